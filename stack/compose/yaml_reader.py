@@ -100,7 +100,7 @@ class _Loader(_BASE):  # type: ignore[misc]  # chosen at run time: the C parser 
 class _LatestAnchors(Composer):
     """PyYAML's composer in Python, which lets a later anchor replace an earlier one."""
 
-    def compose_node(self, parent: nodes.Node | None, index: Any) -> nodes.Node | None:
+    def compose_node(self, parent: nodes.Node | None, index: Any) -> nodes.Node:
         """Compose a node; aliases after it mean this one if they have its anchor."""
         if not self.check_event(AliasEvent):  # type: ignore[attr-defined]  # of the parser
             self.anchors.pop(self.peek_event().anchor, None)  # type: ignore[attr-defined]
