@@ -1,6 +1,6 @@
-"""Computes which tasks a message of the dispatcher adds to this node, changes or removes.
+"""Checks the order of the dispatcher's messages, and finds the tasks that each adds or changes.
 
-`session` checks the sequence of the messages, `worker` applies the differences to its runners.
+`session` calls the check. `worker` applies the differences, removals too, to its runners.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """Tracks when a task that is being shut down gets no new connections any more.
 
-All nodes remove a task from their load balancers before it is stopped. Every node in its networks
-acknowledges the view without the task; then the task is drained, and its own node may stop it. This
-is kept in memory only: a new leader asks all nodes again, and the task's node stops waiting after a
-moment.
+Before a task is stopped, the network views mark it as draining, which takes it out of the load
+balancers. Once every node in its networks has acknowledged such a view or is down, the task is
+drained, and its own node may stop it; `cluster.agent.node_networks` limits how long that one waits.
+This is kept in memory only: a new leader asks all nodes again.
 """
 
 from __future__ import annotations

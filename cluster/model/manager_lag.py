@@ -1,4 +1,7 @@
-"""The lag of a manager: Raft entries that it has not received from the leader yet."""
+"""Describes how far a manager is behind the leader: in Raft entries, bytes and seconds.
+
+`cluster.replication.member_tracker` computes it.
+"""
 
 from __future__ import annotations
 

@@ -271,7 +271,7 @@ COMMAND_LINE = {
     ),
     "service rm": _yes(f"{_SERVICE_COMMANDS}::test_nodes_are_drained_promoted_and_demoted"),
     "node inspect": _yes("compat/test_listing_templates.py::test_both_clients_print_the_same_text"),
-    "node promote and demote": _yes("e2e/test_typed_commands.py::test_the_commands_for_managers_work"),
+    "node promote and demote": _yes("e2e/test_typed_commands.py::test_the_commands_for_remote_access_roles_recovery_and_removal_of_nodes_work"),
     "node ps": _yes("compat/test_listing_filters.py::test_both_clients_list_the_same_objects"),
     "node rm": _yes("e2e/test_membership.py::test_a_ready_node_is_removed_only_with_force_and_then_refused"),
     "node rebalance": _yes(f"{_SERVICE_COMMANDS}::test_tasks_are_rebalanced"),

@@ -43,7 +43,7 @@ def test_the_engines_info_describes_the_node() -> None:
     assert named.named_resource_spec.value == "uuid1"
 
 
-def test_the_order_of_lists_does_not_matter() -> None:
+def test_the_order_of_plugins_and_labels_does_not_change_the_description() -> None:
     other = {**INFO, "Plugins": {"Network": ["bridge", "host"], "Volume": ["local"]}}
     other["Labels"] = ["gpu", "zone=a"]
     assert node_description(other) == node_description(INFO)

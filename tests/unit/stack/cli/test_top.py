@@ -156,7 +156,7 @@ def test_json_output_has_numbers(cli: Cli, usage: list[str]) -> None:
     assert (first["Name"], first["CpuCores"], first["Tasks"]) == ("h2", 2.25, 2)
 
 
-def test_problems_are_explained(cli: Cli, usage: list[str]) -> None:
+def test_an_unknown_stack_or_order_is_named_in_the_error(cli: Cli, usage: list[str]) -> None:
     cli("top", "missing", code=1)
     assert cli.err == "error: stack missing not found\n"
     cli("top", "--by", "pod", code=2)
