@@ -9,7 +9,7 @@ import hashlib
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing
 
-from cluster.errors import ClusterError, NotFound, Unavailable
+from cluster.errors import ClusterError, NotFound, Unavailable, Unimplemented
 from cluster.images.manifest import MAX_MANIFEST_BYTES
 from cluster.rpc import methods
 from cluster.rpc.channel import NodeChannel
@@ -58,6 +58,8 @@ class BlobSource:
                 return
             except Unavailable as error:
                 unavailable = error
+            except Unimplemented:  # a manager of release 0.1.0
+                continue
             except ClusterError:
                 without += 1
                 if not self._asks_all and without * 2 > len(managers):

@@ -1,7 +1,8 @@
 """Copies pushed images to all managers, and removes those that no service uses any more.
 
 So an image survives what the cluster's state survives: the loss of any minority of the managers.
-Managers exchange their records, and each fetches the blobs that it lacks.
+Managers exchange their records, and each fetches the blobs that it lacks. Managers of release 0.1.0
+do not know these methods, and are passed over.
 """
 
 from __future__ import annotations

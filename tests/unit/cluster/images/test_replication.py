@@ -177,6 +177,30 @@ async def test_a_node_downloads_from_the_next_manager_if_one_fails(managers: lis
         await source.manifest(digest_of(b"nowhere"))
 
 
+async def test_managers_of_older_releases_are_skipped(managers: list[Manager]) -> None:
+    first = managers[0]
+    digest, blobs = image(b"app")
+    await fill(first.images, blobs.values())
+    async with AsyncExitStack() as stack:
+        addresses = {}
+        for name in ("old1", "old2"):
+            server = RpcServer(
+                credentials(name, "manager"), clock=SystemClock(), leader_addr=lambda: ""
+            )
+            await stack.enter_async_context(server)
+            host, port = await stack.enter_async_context(
+                open_multiplexer("127.0.0.1", 0, {}, server.serve_connection)
+            )
+            addresses[name] = f"{host}:{port}"
+        addresses["m1"] = first._addresses["m1"]
+        source = BlobSource(lambda: list(addresses.values()), first.connect)
+        assert await source.manifest(digest) == blobs[digest]
+        first._addresses.clear()
+        first._addresses.update(addresses)
+        copies = await first.replication.push("web", digest, "ann")
+        assert (copies.managers, copies.copies, copies.pending) == (3, 1, 0)
+
+
 async def test_only_the_engine_can_pull_from_the_registry(managers: list[Manager]) -> None:
     first = managers[0]
     digest, blobs = image(LAYER)
