@@ -392,7 +392,9 @@ def test_without_stackd_init_does_not_create_a_docker_swarm(desk: Desk) -> None:
     assert lab.engine(1, "GET", "/info")["Swarm"]["LocalNodeState"] == "inactive"
 
 
-def test_the_commands_for_remote_access_roles_recovery_and_removal_of_nodes_work(desk: Desk) -> None:
+def test_the_commands_for_remote_access_roles_recovery_and_removal_of_nodes_work(
+    desk: Desk,
+) -> None:
     cluster = desk.cluster
     form(desk)
     serve, ask = OVER_TCP

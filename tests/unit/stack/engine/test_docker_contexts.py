@@ -149,7 +149,9 @@ def test_an_invalid_configuration_does_not_lead_to_another_cluster(
         ('{"Endpoints": {"docker": {"Host": 5}}}', "Host is not a string"),
     ],
 )
-def test_a_context_with_malformed_metadata_is_an_error(docker: Path, content: str, problem: str) -> None:
+def test_a_context_with_malformed_metadata_is_an_error(
+    docker: Path, content: str, problem: str
+) -> None:
     meta = docker / "contexts/meta" / hashlib.sha256(b"one").hexdigest() / "meta.json"
     meta.write_text(content)
     with pytest.raises(UsageError, match=f"context 'one' is invalid: .*{problem}"):
