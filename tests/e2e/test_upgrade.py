@@ -1,15 +1,16 @@
-"""A cluster of release 0.1.0 is upgraded node by node, while it is in use."""
+"""Clusters of earlier releases are upgraded node by node, while they are in use."""
 
 from __future__ import annotations
 
 import signal
 import tempfile
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
-from tests.support.cluster import Cluster, idle, wait_for
+from tests.support.cluster import HOSTS, WORKERS, Cluster, idle, lean, wait_for
 from tests.support.lab import Lab
 from tests.support.lab_host import ROOT
 from tests.support.tools import tool
@@ -17,27 +18,40 @@ from tests.support.tools import tool
 NAME, SUBNET = "upgrade", "10.79.0.0/24"
 
 
-@pytest.fixture
-def first_release() -> Iterator[Cluster]:
-    """Three hosts with stackd and stack-netd of 0.1.0, in no cluster."""
-    release = tool("stackyard-0.1.0")
+@contextmanager
+def hosts_with(release: str) -> Iterator[Cluster]:
+    """Three hosts with stackd and stack-netd of a release, in no cluster."""
+    checkout = tool(f"stackyard-{release}")
     with Lab(NAME, subnet=SUBNET) as lab, tempfile.TemporaryDirectory(prefix="sy-e2e-") as folder:
         lab.down()  # what a run that was killed has left
-        lab.checkout = release
+        lab.checkout = checkout
         lab.up(3, stackd=True)
         lab.checkout = ROOT
         yield Cluster(lab, Path(folder))
 
 
+@pytest.fixture
+def first_release() -> Iterator[Cluster]:
+    with hosts_with("0.1.0") as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def last_release() -> Iterator[Cluster]:
+    with hosts_with("f05db087") as cluster:
+        yield cluster
+
+
+def upgrade(cluster: Cluster, host: int) -> None:
+    for kill in (cluster.lab.kill_stackd, cluster.lab.kill_netd):
+        kill(host, signal.SIGTERM)
+    cluster.lab.start_netd(host)
+    cluster.lab.start_stackd(host)
+    cluster.wait_for_node(host, "ready")
+
+
 def test_old_and_new_nodes_work_together_during_an_upgrade(first_release: Cluster) -> None:
     cluster = first_release
-
-    def upgrade(host: int) -> None:
-        for kill in (cluster.lab.kill_stackd, cluster.lab.kill_netd):
-            kill(host, signal.SIGTERM)
-        cluster.lab.start_netd(host)
-        cluster.lab.start_stackd(host)
-        cluster.wait_for_node(host, "ready")
 
     def upgraded() -> set[str]:
         """The hosts whose release is known; 0.1.0 neither reports nor stores it."""
@@ -56,7 +70,7 @@ def test_old_and_new_nodes_work_together_during_an_upgrade(first_release: Cluste
     join(2, "manager", 1)
     cluster.deploy("shop", {"web": idle(replicas=2)})
     cluster.wait_running("shop_web", 2)
-    upgrade(2)
+    upgrade(cluster, 2)
 
     # an old node joins through the new manager, while the old one leads
     join(3, "worker", 2)
@@ -64,9 +78,63 @@ def test_old_and_new_nodes_work_together_during_an_upgrade(first_release: Cluste
     assert "h3" in {f"h{one.host}" for one in cluster.wait_running("shop_web", 6)}
 
     # it goes on with new managers only
-    upgrade(1)
+    upgrade(cluster, 1)
     wait_for("the managers to show their release", lambda: upgraded() == {"h1", "h2"})
     cluster.stack("service", "scale", "shop_web=9")
     assert "h3" in {f"h{one.host}" for one in cluster.wait_running("shop_web", 9)}
-    upgrade(3)
+    upgrade(cluster, 3)
     cluster.wait_running("shop_web", 9)
+
+
+def test_only_work_on_volumes_waits_for_the_end_of_an_upgrade(last_release: Cluster) -> None:
+    cluster = last_release
+
+    def enter_all_and_read_logs() -> None:
+        for host in HOSTS:
+            [task] = [one for one in cluster.running_tasks("shop_web") if one.node == f"h{host}"]
+            assert cluster.stack("exec", task.id, "hostname").stdout == f"h{host}\n"
+        assert cluster.stack("service", "logs", "shop_web").stdout.count("began") == len(HOSTS)
+
+    def upgrade_and_wait(host: int) -> None:
+        before = cluster.rows("node", "ls")
+        old = {row["StackdVersion"] for row in before if row["Hostname"] == f"h{host}"}
+        upgrade(cluster, host)
+        wait_for(
+            f"h{host} to report its release",
+            lambda: any(
+                row["Hostname"] == f"h{host}" and row["StackdVersion"] not in old
+                for row in cluster.rows("node", "ls")
+            ),
+        )
+
+    cluster.stack("cluster", "init", "--advertise-addr", cluster.address(1))
+    for host in WORKERS:
+        cluster.join(host)
+    cluster.docker("swarm", "update", "--dispatcher-heartbeat", "30s")  # daemons start slowly
+    stay = "trap exit TERM; while :; do sleep 1; done"
+    services = {
+        "web": {**lean(mode="global"), "command": ["sh", "-c", f"echo began; {stay}"]},
+        "db": {
+            **lean(placement={"constraints": ["node.role == worker"]}),
+            "command": ["sh", "-c", f"hostname >> /data/hosts; {stay}"],
+            "volumes": ["data:/data"],
+        },
+    }
+    file = cluster.compose_file({"services": services, "volumes": {"data": {}}})
+    cluster.stack("deploy", "-c", file, "--resolve-image", "never", "shop")
+    [database] = cluster.wait_running("shop_db", 1)
+    source, target = database.host, next(host for host in WORKERS if host != database.host)
+    move = ("volume", "move", "shop_data", f"h{target}")
+
+    with cluster.unchanged("shop_web", "shop_db"):
+        upgrade_and_wait(target)  # a new worker under the old leader
+        enter_all_and_read_logs()
+        upgrade_and_wait(1)  # and an old one under the new leader
+        enter_all_and_read_logs()
+        refusal = cluster.stack(*move, code=1).stderr
+        assert f"node h{source} has an older release of stackd: finish the upgrade" in refusal
+        upgrade_and_wait(source)
+    cluster.stack(*move)
+    [database] = cluster.wait_running("shop_db", 1)
+    expected = f"h{source}\nh{target}\n"
+    wait_for("the data", lambda: cluster.enter(database, "cat", "/data/hosts").stdout == expected)
