@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager
 from typing import Final, Protocol
 
+from cluster.agent.former_volume_orders import refuse_orders
 from cluster.agent.session import Session
 from cluster.errors import ClusterError, Unimplemented
 from cluster.model.volume import NodeVolume
@@ -58,18 +59,23 @@ class VolumeReports:
         self._session_id = ""
         self._removed: set[str] = set()
         self._is_due = asyncio.Event()
+        self._has_new_session = asyncio.Event()
 
     def follow(self, session_id: str) -> None:
         """Report to a new leader at once, whose state may be older than the last report."""
         if session_id != self._session_id:
             self._session_id = session_id
             self._is_due.set()
+            self._has_new_session.set()
 
     async def run(self) -> None:
         """Report until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._watch())
             group.create_task(self._report())
+            while await self._has_new_session.wait():
+                self._has_new_session.clear()
+                await refuse_orders(self._session)
 
     async def _watch(self) -> None:
         """Notice changes of the engine's volumes."""

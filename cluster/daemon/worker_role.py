@@ -161,7 +161,7 @@ class WorkerRole:
         self._volume_steps = VolumeSteps(self._engine, tasks_dir)
         self._engine_client = EngineClient(config.engine_socket)
         self._lines = NodeLines(
-            self._connect_plainly,
+            self._connect,  # a copy of a volume outlasts a stall of the link, as the session does
             ContainerAccess(self._engine_client, cluster_id, config.forbidden).open,
             self._volume_steps.carry_out,
         )
@@ -209,7 +209,7 @@ class WorkerRole:
             group.create_task(self.plain_containers.run(), name="plain containers")
             group.create_task(self._queries.run(), name="queries")
             group.create_task(self._volumes.run(), name="volumes")
-            group.create_task(self._volume_steps.recover(), name="former copies of volumes")
+            group.create_task(self._volume_steps.run(), name="steps on volumes")
             group.create_task(self.usage.run(), name="usage")
             group.create_task(self._lines.run(), name="lines")
 

@@ -4,7 +4,7 @@
 needs a node for the first time, it has the leader order the node to open a line here, a stream of
 orders. Over the line it orders the node to fetch each request, for which the node opens a stream of
 its own. So data goes from the node to this manager directly, neither through the leader nor through
-the log.
+the log. A request for a container outlives a change of the leader; a step on a volume does not.
 
 Little data is kept in memory: a slow client slows the node, and the other way round. Whatever ends
 on one side, the client, the node or the connection, ends the request on the other.
@@ -18,12 +18,12 @@ from contextlib import asynccontextmanager, suppress
 from typing import Final
 
 from cluster.ca.identity import NodeIdentity
+from cluster.dispatcher.volume_plans import check_release
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
 from cluster.model.container_request import FEATURE as CONTAINERS
 from cluster.model.container_request import ContainerRequest
 from cluster.model.ids import NewId, NodeId
 from cluster.model.node import Node
-from cluster.model.volume import FEATURE as VOLUMES
 from cluster.model.volume import VolumeStep
 from cluster.rpc import methods
 from cluster.rpc.messages import Empty, RequestOrder, RequestPart, ResponsePart
@@ -94,7 +94,12 @@ class NodeRequests:
             raise Unavailable(f"node {name} was removed from the cluster")
         if known.status.state == "down":
             raise Unavailable(f"node {name} is down: {known.status.message}".rstrip(": "))
-        _check_release(known, request)
+        if isinstance(request, VolumeStep):
+            check_release(known)
+        if not known.supports(CONTAINERS):
+            raise FailedPrecondition(
+                f"node {name} does not accept requests for its containers: upgrade stackd there"
+            )
         running = RunningRequest(self._new_id(), node.id, name, request)
         self._running[running.id] = running
         try:
@@ -239,24 +244,6 @@ async def time_limit(node: Node, timeout_s: float) -> AsyncIterator[None]:
         raise Unavailable(
             f"node {node.shown_name} did not finish within {timeout_s:.0f} s"
         ) from error
-
-
-def _check_release(node: Node, request: ContainerRequest | VolumeStep) -> None:
-    """Check that a node knows requests of a kind.
-
-    Raises:
-        FailedPrecondition: it runs an older release.
-    """
-    name = node.shown_name
-    if isinstance(request, VolumeStep) and not node.supports(VOLUMES):
-        raise FailedPrecondition(
-            f"node {name} has an older release of stackd: finish the upgrade there before you work"
-            " on its volumes"
-        )
-    if not node.supports(CONTAINERS):
-        raise FailedPrecondition(
-            f"node {name} does not accept requests for its containers: upgrade stackd there"
-        )
 
 
 def _end_opening(opening: asyncio.Future[Line | ClusterError], result: Line | ClusterError) -> None:

@@ -19,7 +19,14 @@ from typing import Final
 
 from cluster.clock import Clock
 from cluster.dispatcher.node_requests import NodeRequests, time_limit
-from cluster.dispatcher.volume_plans import Copy, check_pause, plan_copy, source_of, users_on
+from cluster.dispatcher.volume_plans import (
+    Copy,
+    check_pause,
+    check_release,
+    plan_copy,
+    source_of,
+    users_on,
+)
 from cluster.errors import FailedPrecondition, NotLeader, Unavailable
 from cluster.log import log
 from cluster.model.ids import NewId
@@ -165,6 +172,7 @@ class VolumeCopies:
         Raises:
             ClusterError: the volume is as it was.
         """
+        check_release(node)
         check_free(self._store.view(), name)
         check_pause(self._store.view(), name, node.id)
         await self._store.update(lambda tx: claim_home(tx, name))

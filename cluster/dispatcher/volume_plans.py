@@ -45,7 +45,8 @@ def source_of(state: ClusterState, name: str, now: Timestamp) -> Node:
 
     Raises:
         NotFound: no node has the volume.
-        FailedPrecondition: several nodes have one, and services do not say which counts.
+        FailedPrecondition: several nodes have one, and services do not say which counts; or the
+            node runs an older release.
         Unavailable: the node is away.
     """
     places = VolumePlaces(state, now)
@@ -69,7 +70,21 @@ def source_of(state: ClusterState, name: str, now: Timestamp) -> Node:
         raise Unavailable(f"volume {name} is on {node.shown_name}, which is {node.status.state}")
     if all(volume.name != name for volume in node.volumes or ()):
         raise NotFound(f"volume {name} is missing on {node.shown_name}")
+    check_release(node)
     return node
+
+
+def check_release(node: Node) -> None:
+    """Check that a node knows steps on volumes, before anything is stopped for them.
+
+    Raises:
+        FailedPrecondition: it runs an older release.
+    """
+    if not node.supports(FEATURE):
+        raise FailedPrecondition(
+            f"node {node.shown_name} has an older release of stackd: finish the upgrade there"
+            " before you work on its volumes"
+        )
 
 
 def plan_copy(state: ClusterState, name: str, target: Node | None, now: Timestamp) -> Copy | None:

@@ -50,14 +50,25 @@ class VolumeSteps:
         self._records = state_dir / "copied-volumes"
         self._paused = state_dir / "paused-containers"
         self._receiving: dict[str, asyncio.Task[Any]] = {}
-        self._pauses: Counter[str] = Counter()  # copies that need a container to be paused
+        # the copies that need a container to be paused; 0: none, but it has not continued yet
+        self._pauses: Counter[str] = Counter()
+        self._pause_ended = asyncio.Event()
         self._pausing_now = asyncio.Lock()
         self._is_recovered = asyncio.Event()
         # of threads, which finish what was begun for a lost leader, before others touch the files
         self._changing = Lock()
 
+    async def run(self) -> None:
+        """Recover; then, until cancelled, let containers continue whose step was cut off."""
+        await self.recover()
+        while await self._pause_ended.wait():
+            self._pause_ended.clear()
+            async with self._pausing_now:
+                with contextlib.suppress(OSError):  # the file names more than are paused
+                    await self._resume()
+
     async def recover(self) -> None:
-        """Undo what an earlier process has left behind; no step begins before."""
+        """Undo the pauses and unfinished copies of an earlier process; no step begins before."""
         while True:
             try:
                 await self._recover()
@@ -115,7 +126,7 @@ class VolumeSteps:
                 finally:
                     with contextlib.suppress(ClusterError):  # the next copy removes the rest
                         await asyncio.to_thread(self._clean, root, step)
-            case "send":
+            case "send":  # the volume, or what has changed since the last archive of this copy
                 if step.is_final:
                     await self._check_unused(step.volume)
                 self._records.mkdir(mode=0o700, exist_ok=True)
@@ -271,6 +282,7 @@ class VolumeSteps:
         ids: list[str] = []
         try:
             async with self._pausing_now:
+                await self._resume()
                 for one in await self._running(volume):
                     container_id = str(one["Id"])
                     is_ours = container_id in self._pauses
@@ -283,11 +295,18 @@ class VolumeSteps:
                         await self._engine.pause(container_id)
             yield
         finally:
+            self._pauses.subtract(ids)
+            self._pause_ended.set()  # the end of the request may cancel what follows
             async with self._pausing_now:
-                self._pauses.subtract(ids)
-                await self._unpause([one for one in ids if not self._pauses[one]])
-                self._pauses = +self._pauses  # without zeros
-                self._write_paused()
+                await self._resume()
+
+    async def _resume(self) -> None:
+        """Let the containers continue that no copy needs paused; hold `_pausing_now`."""
+        unneeded = [one for one, copies in self._pauses.items() if not copies]
+        await self._unpause(unneeded)
+        for container_id in unneeded:
+            del self._pauses[container_id]
+        self._write_paused()
 
     def _write_paused(self) -> None:
         if self._pauses:

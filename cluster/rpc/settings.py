@@ -82,4 +82,4 @@ SESSION_OPTIONS: Final[Options] = (
     ("grpc.http2.ping_timeout_ms", 30_000),
     ("grpc.min_reconnect_backoff_ms", 20_000),
 )
-"""For the channel of a node's session, whose calls all have timeouts of their own."""
+"""For a node's session and its lines, whose calls have timeouts at one of their ends."""

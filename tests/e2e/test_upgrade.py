@@ -86,7 +86,9 @@ def test_old_and_new_nodes_work_together_during_an_upgrade(first_release: Cluste
     cluster.wait_running("shop_web", 9)
 
 
-def test_only_work_on_volumes_waits_for_the_end_of_an_upgrade(last_release: Cluster) -> None:
+def test_only_work_on_volumes_waits_for_the_end_of_an_upgrade(
+    last_release: Cluster, tmp_path: Path
+) -> None:
     cluster = last_release
 
     def enter_all_and_read_logs() -> None:
@@ -124,16 +126,21 @@ def test_only_work_on_volumes_waits_for_the_end_of_an_upgrade(last_release: Clus
     cluster.stack("deploy", "-c", file, "--resolve-image", "never", "shop")
     [database] = cluster.wait_running("shop_db", 1)
     source, target = database.host, next(host for host in WORKERS if host != database.host)
+    save = ("volume", "save", "shop_data", "-o", str(tmp_path / "data.tar"))
     move = ("volume", "move", "shop_data", f"h{target}")
 
     with cluster.unchanged("shop_web", "shop_db"):
-        upgrade_and_wait(target)  # a new worker under the old leader
+        upgrade_and_wait(source)  # a new worker under the old leader
         enter_all_and_read_logs()
+        for command in (save, move):
+            refusal = cluster.stack(*command, code=1).stderr
+            assert "the leader has an older release of stackd: finish the upgrade" in refusal
         upgrade_and_wait(1)  # and an old one under the new leader
         enter_all_and_read_logs()
+        cluster.stack(*save)
         refusal = cluster.stack(*move, code=1).stderr
-        assert f"node h{source} has an older release of stackd: finish the upgrade" in refusal
-        upgrade_and_wait(source)
+        assert f"h{target}: it has an older release of stackd: finish the upgrade" in refusal
+        upgrade_and_wait(target)
     cluster.stack(*move)
     [database] = cluster.wait_running("shop_db", 1)
     expected = f"h{source}\nh{target}\n"

@@ -179,7 +179,7 @@ async def running(lab: Lab) -> AsyncIterator[None]:
         lab.addr = f"{host}:{port}"
         works = [lab.requests.run, lab.control.run]
         for node in (lab.a, lab.b):
-            works += [node.lines.run, node.steps.recover]
+            works += [node.lines.run, node.steps.run]
         tasks = [group.create_task(work()) for work in works]
         while lab.control._group is None:
             await asyncio.sleep(0)
@@ -457,6 +457,38 @@ async def test_a_container_resumes_after_the_last_copy_that_pauses_it(lab: Lab) 
     steps._paused.write_text("")  # after a power failure
     await steps.recover()
     assert not steps._paused.exists()
+
+
+async def test_containers_resume_when_a_backup_is_cancelled_while_they_do(lab: Lab) -> None:
+    engine = lab.a.engine
+    engine.users = [{"Id": one, "State": "running", "Mounts": [{"Name": "data"}]} for one in "123"]
+    engine.failures = 1  # the node waits for the engine
+    async with asyncio.timeout(10), asyncio.TaskGroup() as group:
+        saving = group.create_task(lab.control.save("data", when="paused", write=AsyncMock()))
+        while engine.failures:
+            await asyncio.sleep(0.001)
+        saving.cancel()
+        while engine.paused:
+            await asyncio.sleep(0.01)
+    paused = []
+
+    async def write(data: bytes) -> None:
+        paused.append(set(engine.paused))
+
+    await lab.control.save("data", when="paused", write=write)
+    assert paused[0] == {"1", "2", "3"}, "the next backup pauses them again"
+
+
+async def test_nothing_is_stopped_or_stored_for_a_copy_on_an_outdated_node(lab: Lab) -> None:
+    old = replace(make_node("a", features=(CONTAINERS,)), volumes=lab.node("a").volumes)
+    lab.store.put(old)
+    before = lab.store.view().cluster
+    text = "node a has an older release of stackd"
+    with pytest.raises(FailedPrecondition, match=text):
+        await lab.control.save("data", when="stopped", write=AsyncMock())
+    assert text in (await lab.finished(lab.control.load("data", old))).error
+    assert text in (await lab.finished(lab.control.move("data", lab.node("b")))).error
+    assert lab.store.view().cluster == before
 
 
 async def test_other_data_under_the_same_name_is_not_overwritten(lab: Lab) -> None:
