@@ -23,7 +23,8 @@ from stack.compose.tree import Mark, Notice
 from stack.errors import ComposeError
 
 _KEY = re.compile(r"[ \t]*(?:export[ \t]+)?(?P<key>[\w.\-\[\]]+)[ \t]*(?P<sign>[=:]?)[ \t]*")
-_QUOTED = re.compile(r"""(['"])(?:(?!\1)[^\\]|\\.)*+\1""", re.DOTALL)  # "+" saves memory
+# "*+" saves memory; Python 3.11.2, that of Debian 12, gets a lookahead inside it wrong
+_QUOTED = re.compile(r""" "(?:[^"\\]|\\.)*+" | '(?:[^'\\]|\\.)*+' """, re.DOTALL | re.VERBOSE)
 _ESCAPES = {
     "a": "\a",
     "b": "\b",
