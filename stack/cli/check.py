@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from stack.cli.parser import lazy_click as click
 from stack.cli.project import ProjectOptions, source_options
+from stack.errors import UsageError
 from stack.version import package_version
 
 
@@ -57,11 +58,9 @@ def check(
     known = {rule.id for rule in RULES}
     for rule_id in ignored:
         if rule_id not in known:
-            from click import BadParameter
-
-            raise BadParameter(
-                f"unknown rule {rule_id!r}: expected one of {', '.join(sorted(known))}",
-                param_hint="--ignore",
+            raise UsageError(
+                f"Invalid value for --ignore: unknown rule {rule_id!r}: expected one of"
+                f" {', '.join(sorted(known))} (see 'stack check --help')"
             )
     source = project.source(further_files=arguments)
     found = find(source, profiles=project.profiles, nodes=nodes)

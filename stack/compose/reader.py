@@ -150,8 +150,11 @@ class Reader:
         return number
 
     def number(self, key: str) -> float:
-        """A number; 0 if missing."""
-        return self._parsed(key, float, 0.0, "must be a number")
+        """A finite number; 0 if missing."""
+        number = self._parsed(key, float, 0.0, "must be a number")
+        if not abs(number) < float("inf"):
+            raise self.fail(key, f"must be a number, not {number}")
+        return number
 
     def duration(self, key: str) -> int | None:
         """A duration in nanoseconds; None if missing."""
@@ -167,6 +170,9 @@ class Reader:
 
     def strings(self, key: str) -> tuple[str, ...]:
         """A list of strings; () if missing."""
+        for item in items_at(self.node, key):
+            if isinstance(item, Scalar) and item.value is None:  # the structure allows "!reset"
+                raise fail(item.mark, f"{self.path}.{key}", "must be a list of strings, not of null")
         return texts_at(self.node, key)
 
     def words(self, key: str) -> tuple[str, ...]:
@@ -194,7 +200,10 @@ class Reader:
         return {name: reader.string(name) for name in names if keeps_nulls or reader.has(name)}
 
     def extension(self, known: str) -> bool:
-        """Our own part of a service or volume, ``x-stack``: one key that is true or false."""
+        """Our own part of a service or volume, ``x-stack``: one key that is true or false.
+
+        Docker's clients know nothing of it.
+        """
         reader = self.below("x-stack")
         for name in reader.node.entries if reader.node else ():
             if name != known:

@@ -84,7 +84,7 @@ def converge(
 
 def _filters(stack: str, service_ids: Collection[str]) -> tuple[Filters, Filters]:
     """Return the filters that select services and their tasks."""
-    if stack:
+    if stack or not service_ids:  # an empty filter would select all
         label = {"label": stack_label(stack)}
         return label, label
     return {"id": [*service_ids]}, {"service": [*service_ids]}

@@ -83,3 +83,13 @@ def test_without_revisions_their_members_are_null(cli: Cli) -> None:
     cli(*DEPLOY)
     for row in json.loads(cli("status", "shop", "--format", "json")):
         assert (row["revision"], row["rollout"], row["lease"]) == (None, None, None)
+
+
+def test_an_empty_name_selects_no_services(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    server = StacksServer()
+    server.services["s1"] = {"ID": "s1", "Version": {"Index": 1}, "Spec": SERVICE}
+    with serving(server, tmp_path) as host:
+        assert run(["-H", host, "status", ""]) == 1
+    assert "nothing found in stack" in capsys.readouterr().err

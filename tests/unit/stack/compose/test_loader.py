@@ -356,3 +356,16 @@ def test_the_total_size_of_env_files_is_limited(tmp_path: Path) -> None:
 
 def test_a_whole_file_cannot_be_reset() -> None:
     assert error("!reset\nservices: {}").startswith("a.yml:1: !reset removes a value")
+
+
+@pytest.mark.parametrize(
+    ("setting", "message"),
+    [
+        ("command: [echo, !reset a, b]", "command: must be a list of strings, not of null"),
+        ("cap_drop: [!reset ALL]", "cap_drop: must be a list of strings, not of null"),
+        ("deploy: {update_config: {max_failure_ratio: .nan}}", "ratio: must be a number, not nan"),
+        ("deploy: {update_config: {max_failure_ratio: .inf}}", "ratio: must be a number, not inf"),
+    ],
+)
+def test_a_value_that_the_api_cannot_carry_is_refused(setting: str, message: str) -> None:
+    assert error(f"services: {{web: {{image: i, {setting}}}}}").endswith(message)
