@@ -111,18 +111,18 @@ class Forwarder:
         if not min(own.room, self._all.room):
             return None
         self._enter(client, own, 1)
-        may_send = asyncio.Event()
-        self._when_free(own, may_send.set)
-        await may_send.wait()
+        may_send: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._when_free(own, functools.partial(may_send.set_result, None))
         try:
+            await asyncio.shield(may_send)
             sent = self._batches.new_identifier() + query[2:]
             for server in self.servers():
                 with contextlib.suppress(OSError, TimeoutError, asyncio.IncompleteReadError):
                     async with asyncio.timeout(RESPONSE_TIMEOUT_S):
                         return query[:2] + (await _over_tcp(server, sent))[2:]
             return None
-        finally:
-            self._leave(client, own)
+        finally:  # a query that is cancelled while it waits gives its turn back when it gets it
+            may_send.add_done_callback(lambda _: self._leave(client, own))
 
     def close(self) -> None:
         """Forget all queries, and close the sockets."""

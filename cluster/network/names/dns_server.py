@@ -143,7 +143,8 @@ class DnsServer:
         """Send the response of an external resolver to a query over UDP."""
 
         def respond(_: ForwardedQuery, response: bytes | None) -> None:
-            self.counter(network_id).failed += response is None
+            if response is None:
+                self.counter(network_id).failed += 1
             send(failure(data) if response is None else data[:2] + response)
 
         query = (data[:2], data[2:], None)
@@ -161,7 +162,8 @@ class DnsServer:
         response = self.respond(network_id, client, query, TCP_LIMIT_BYTES)
         if response is None:
             response = await self._forwarder.forward_over_tcp(client, data)
-            self.counter(network_id).failed += response is None
+            if response is None:
+                self.counter(network_id).failed += 1
         return response or error_response(query, SERVFAIL)
 
     def respond(self, network_id: str, client: str, query: Query, limit: int) -> bytes | None:

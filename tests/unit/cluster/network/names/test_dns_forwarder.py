@@ -107,6 +107,24 @@ async def test_queries_above_the_limit_are_queued(
         await received.wait(limit + 22)
 
 
+async def test_a_query_over_tcp_that_is_cancelled_in_the_queue_gives_its_place_back(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    loop = asyncio.get_running_loop()
+    async with before_silent_resolvers(tmp_path, monkeypatch) as (forwarder, resolver):
+        assert forwarder.servers()
+        limit, received = MAX_CONCURRENT // SHARES, Received()
+        forwarder.submit("10.0.0.1", new_queries(limit), received.add)
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(forwarder.forward_over_tcp("10.0.0.1", bytes(20)), 0.001)
+        for _ in range(limit):
+            resolver.sendto(*await loop.sock_recvfrom(resolver, 99))
+        await received.wait(limit)
+        for _ in range(5):
+            await asyncio.sleep(0)
+        assert (forwarder._all.pending, forwarder._all.free) == (0, MAX_CONCURRENT)
+
+
 async def test_a_changed_resolver_gets_queries_whose_responses_were_cached(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
