@@ -25,7 +25,7 @@ from typing import Final
 import msgspec
 
 from cluster.ca.node_lock import FILE_NAME as NODE_KEY
-from cluster.durable_files import sync_directory, write_atomically
+from cluster.durable_files import replace_file, sync_directory
 from cluster.errors import FatalStorageError
 from cluster.model.ids import ClusterId, NodeId
 from cluster.model.node import Role
@@ -119,8 +119,12 @@ class StateDir:
             ) from error
 
     def save(self, membership: Membership) -> None:
-        """Make the node a member, durably."""
-        write_atomically(self._membership, [msgspec.json.format(msgspec.json.encode(membership))])
+        """Make the node a member, durably.
+
+        Raises:
+            OSError: no fatal error, as a member that only lacks open files starts again.
+        """
+        replace_file(self._membership, [msgspec.json.format(msgspec.json.encode(membership))])
 
     def forget_raft(self) -> None:
         """Remove what only managers keep; the membership must not say any more that it is one."""
