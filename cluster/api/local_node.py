@@ -300,7 +300,10 @@ class NetworkAttachments(Protocol):
         ...
 
     def confirm(self, attachment_id: TaskId) -> None:
-        """Note that a place has its container; the place is released together with it."""
+        """Note that a place has its container; the place is released together with it.
+
+        The container may be removed before the next report.
+        """
         ...
 
 

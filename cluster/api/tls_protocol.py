@@ -94,6 +94,7 @@ class TlsProtocol(asyncio.BufferedProtocol):
             transport.abort()
 
     def get_buffer(self, sizehint: int) -> memoryview:  # noqa: ARG002 - it is one for all
+        """Return memory that all connections can share: `buffer_updated` follows at once."""
         return _arrived
 
     def buffer_updated(self, nbytes: int) -> None:

@@ -189,7 +189,11 @@ def _add_host(page: MetricsPage, host: HostCounters) -> None:
 
 
 def _labels(task: Task, container_id: str) -> tuple[str, ...]:
-    """Return the labels of a container; dashboards select those whose ID begins so."""
+    """Return the labels of a container.
+
+    Dashboards select containers by ``id=~"/docker/.*"`` and the host by ``id="/"``, so IDs have
+    this form, whatever the kernel calls the control groups here.
+    """
     container = task.spec.container_spec
     return (
         f"/docker/{container_id}",

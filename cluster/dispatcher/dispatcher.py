@@ -323,6 +323,8 @@ class Dispatcher:
     ) -> Empty:
         """Have a node open a line to a manager; return after some seconds, or when cancelled.
 
+        The manager cancels the call once the line is open.
+
         Raises:
             Unavailable: the node has no session.
         """

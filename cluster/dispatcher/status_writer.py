@@ -45,7 +45,10 @@ def in_leaders_time(
 
 
 class StatusWriter:
-    """Groups reports into store updates; without load a report is written at once."""
+    """Groups reports into store updates; without load a report is written at once.
+
+    All that arrive during one write go into the next.
+    """
 
     def __init__(self, store: ClusterStore) -> None:
         """Write to `store` while `run` runs."""

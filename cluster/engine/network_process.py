@@ -56,7 +56,10 @@ class NetworkProcessClient:
         self._accepted_at: float | None = None
 
     def is_available(self) -> bool:
-        """Whether this node has a network process, which may be restarting."""
+        """Whether this node has a network process, which may be restarting.
+
+        A socket on which no process accepts connections counts for at most `GRACE_S`.
+        """
         now = self._clock()
         if self._accepted_at is not None and now - self._accepted_at < CHECK_INTERVAL_S:
             return True

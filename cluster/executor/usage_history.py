@@ -2,7 +2,7 @@
 
 There is a series for the node, for each task, and for the tasks of each service together. It takes
 15 KB: a value for every 15 s of the last hour and one for every 2 minutes of the last day. All
-nodes begin these steps at the same times, so that the leader can add up their series.
+nodes begin a step at a multiple of its length since 1970, so the leader can add up their series.
 """
 
 from __future__ import annotations

@@ -52,7 +52,7 @@ def restart_after_end(
 ) -> RestartDecision | None:
     """Decide on the replacement of a task that ended by itself; None for no replacement.
 
-    `slot_tasks` are all stored tasks of its slot, this one included.
+    `slot_tasks` are all stored tasks of its slot, this one included. The delay begins at `now`.
     """
     policy = policy_of(task)
     if not _condition_holds(task, policy) or _attempts_are_used_up(task, slot_tasks, policy):

@@ -321,7 +321,11 @@ def new_task(
     now: Timestamp,
     steps: tuple[int, ...] = (),
 ) -> Task:
-    """Create a task of a slot; the service's current spec becomes the task's, for good."""
+    """Create a task of a slot; the service's current spec becomes the task's, for good.
+
+    `desired_state` is READY for a task that is only prepared for now, RUNNING, or COMPLETE for one
+    of a job. A `start_after` of 0 means at once.
+    """
     return Task(
         id=TaskId(task_id),
         meta=Meta(),

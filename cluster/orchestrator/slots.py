@@ -34,6 +34,7 @@ class Slot:
     __slots__ = ("_changed", "_created", "key", "removing", "stored", "tasks")
 
     def __init__(self, key: SlotKey, tasks: Iterable[Task]) -> None:
+        """Take stored tasks, which must all be of this slot."""
         self.key = key
         ordered = sorted(tasks, key=_age)
         self.tasks = [t for t in ordered if t.desired_state < TaskState.REMOVE]

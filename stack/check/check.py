@@ -83,7 +83,13 @@ def check(
 
 
 def merged_tree(source: Source, stack: str) -> Mapping | None:
-    """Merge the files without checking them, for projects that the loader rejects."""
+    """Merge the files without checking them, for projects that the loader rejects.
+
+    Variables are filled in and short syntax is expanded. None if a file is no mapping.
+
+    Raises:
+        ComposeError: invalid YAML or short syntax.
+    """
     environment = {**source.environment, "COMPOSE_PROJECT_NAME": stack}
     merged: Node | None = None
     for file in source.files:

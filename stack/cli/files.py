@@ -72,7 +72,7 @@ def whole_file(path: str) -> Iterator[IO[bytes]]:
         with given.open("wb") as file:
             yield file
         return
-    place = Path(os.path.realpath(path))  # a link stays, and its target is replaced
+    place = Path(os.path.realpath(path))  # a link such as /dev/stdout stays; its target is replaced
     unfinished = place.with_name(f".{place.name}.unfinished")
     try:
         unfinished.unlink(missing_ok=True)

@@ -258,7 +258,7 @@ class Deployment:
             },
         )
         if ends_lease:
-            lease.is_held = False
+            lease.is_held = False  # the server has released it with the deployment
         return applied
 
     def _watch_request(self, removals: Sequence[Step]) -> Json | None:

@@ -34,7 +34,7 @@ class StackLease:
         self._holder = holder
         self._poller = poller
         self._renewed = 0.0
-        self.is_held = False  # also once the server has released it with a deployment
+        self.is_held = False  # false also once the server has released it with a deployment
         self.token = ""  # proves the lease to the server; "" if it keeps no stacks
         self.was_waited_for = False  # another client held the lease first
 

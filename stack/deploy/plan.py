@@ -197,6 +197,7 @@ def updated_spec(current: Service, spec: Json) -> Json:
     running = template.get("ContainerSpec", {}).get("Image", "")
     image = spec["TaskTemplate"]["ContainerSpec"]["Image"]
     pinned = pinned_image(image, running.partition("@")[2])
+    # by full names: earlier releases sent "docker.io/library/redis:8" as it was written
     if full_image(running) == full_image(image):
         spec["TaskTemplate"]["ContainerSpec"]["Image"] = running
     elif "@" not in image and full_image(running) == full_image(pinned):

@@ -113,7 +113,11 @@ class EngineClient(Connection):
         return log_lines(chunks, framed=framed, timestamps=timestamps)
 
     def distribution(self, image: str, login: str = "", stack: str = "") -> Json:
-        """Return what the cluster knows of an image for a stack, or else the image's registry."""
+        """Return what the cluster knows of an image for a stack, or else the image's registry.
+
+        Raises:
+            EngineError: the registry rejected the request, or does not respond.
+        """
         path = f"/distribution/{percent_encode(image, '/:@')}/json"
         return self.request("GET", path, {"stack": stack or None}, headers=_login_header(login))
 

@@ -69,6 +69,7 @@ class LocalEngine(Connection):
         path = f"/images/{percent_encode(repository, '/:@')}/push"
         headers = {REGISTRY_AUTH_HEADER: login}
         rest = b""
+        # without a timeout: the engine is silent while a large layer is on its way
         for chunk in self.stream(path, {"tag": tag}, headers, method="POST"):
             *lines, rest = (rest + chunk).split(b"\n")
             yield from (json.loads(line) for line in lines if line.strip())

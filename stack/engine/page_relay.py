@@ -232,7 +232,7 @@ def _has_ended(idle: _socket.socket) -> bool:
 def _ended_with(browser: socket.socket, opened: _socket.socket) -> Iterator[None]:
     """End the connection `opened` when the browser disconnects.
 
-    A stream such as that of events may be silent for hours.
+    A stream such as that of events may be silent for hours, so nothing else would notice.
     """
     is_done = threading.Event()
 

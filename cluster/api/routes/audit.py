@@ -19,7 +19,7 @@ ROUTES = Routes()
 
 @ROUTES.add("GET", "/stackyard/audit", page="look", is_plain=True)
 async def show_audit(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """List entries of the audit log, the newest first."""
+    """List entries of the audit log, the newest first; all without a `limit` or with 0."""
     since = read_timestamp("since", request.query.get("since")) or 0
     limit = read_number("limit", request.query.get("limit") or "0", "a number of entries")
     stack = request.query.get("stack", "")
