@@ -507,7 +507,8 @@ def test_a_decision_has_number_date_status_and_three_sections(page: Path) -> Non
     number = int(page.name[:4])
     assert text.startswith(f"# {number}. "), "the title begins with the number"
     assert re.search(r"^Date: \d{4}-\d\d-\d\d$", text, re.MULTILINE)
-    assert re.search(r"^Status: (accepted|planned|superseded by \d{4})$", text, re.MULTILINE)
+    status = r"accepted(, amended by \d{4}( and \d{4})*)?|planned|superseded by \d{4}"
+    assert re.search(rf"^Status: ({status})$", text, re.MULTILINE)
     parts = re.findall(r"^## (.+)$", text, re.MULTILINE)
     assert parts[:3] == ["Context", "Decision", "Consequences"]
 
