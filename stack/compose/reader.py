@@ -172,7 +172,8 @@ class Reader:
         """A list of strings; () if missing."""
         for item in items_at(self.node, key):
             if isinstance(item, Scalar) and item.value is None:  # the structure allows "!reset"
-                raise fail(item.mark, f"{self.path}.{key}", "must be a list of strings, not of null")
+                path = f"{self.path}.{key}"
+                raise fail(item.mark, path, "must be a list of strings, not of null")
         return texts_at(self.node, key)
 
     def words(self, key: str) -> tuple[str, ...]:

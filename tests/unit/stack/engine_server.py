@@ -361,10 +361,9 @@ def _shown(kind: str, item: Json) -> Json:
 
 def _labelled(item: Json, filters: dict[str, list[str]]) -> bool:
     labels = item.get("Labels") or {}
+    wanted = (text.partition("=") for text in filters.get("label", []))
     return all(
-        labels.get(text.partition("=")[0], None) is not None
-        and text.partition("=")[2] in ("", labels[text.partition("=")[0]])
-        for text in filters.get("label", [])
+        name in labels and (not is_pair or labels[name] == value) for name, is_pair, value in wanted
     )
 
 
