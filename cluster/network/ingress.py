@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 
 from msgspec.structs import replace
 
@@ -36,10 +37,11 @@ from cluster.network.ingress_rules import (
     render_host,
     render_ingress,
     render_ingress_change,
+    render_uplink,
     unserved_ports,
 )
 from cluster.network.netlink import Netlink
-from cluster.network.nftables import Nftables
+from cluster.network.nftables import Nftables, RulesError
 from cluster.network.overlay import Overlay
 from cluster.network.stored_state import EngineEndpoint
 
@@ -97,6 +99,7 @@ class Ingress:
                 UPLINK_HOST, UPLINK_INSIDE, name, UPLINK_MTU_BYTES, peer_mac=UPLINK_MAC
             )
             self._overlay.invalidate()  # the routes over the old link are gone
+            self._applied = None  # and so is the chain of its device
         self._host.add_address(UPLINK_HOST, UPLINK_HOST_ADDRESS, UPLINK_PREFIX)
         self._host.set_up(UPLINK_HOST, mtu=UPLINK_MTU_BYTES)
         inside.add_address(UPLINK_INSIDE, UPLINK_INSIDE_ADDRESS, UPLINK_PREFIX)
@@ -123,6 +126,8 @@ class Ingress:
         has_changed = self._applied is None or self._applied.ports != wanted.ports
         if self._applied is None:
             self._rules.run(render_ingress(wanted, turn))
+            with suppress(RulesError):  # a kernel without the family netdev has the same rule above
+                self._rules.run(render_uplink())
         elif text := render_ingress_change(self._applied, wanted, turn):
             self._applied = None  # until the change has succeeded
             self._rules.run(text)

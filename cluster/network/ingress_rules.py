@@ -36,8 +36,12 @@ _OF_CONTAINERS = ("docker*", "br-*", UPLINK_HOST)
 """Devices through which containers of the host send: the engine's bridges, and the uplink."""
 
 OWN_ZONE = 65535
-DO_NOT_CUT = "0x4000"
-"""The DF flag of a packet that is not a fragment."""
+_CLEAR_DF = "meta l4proto udp ip frag-off 0x4000 ip frag-off set 0"
+"""Lets UDP datagrams be fragmented, as the tunnel's MTU is smaller than the host's.
+
+Otherwise the host would learn that smaller path MTU for the called node, and apply it to all
+tunnels to that node; and it ignores a path MTU to itself.
+"""
 INDEX_MASK = 0xFFFF
 HIDING_MARK = 0x10000
 """Mark of connections whose server sees the address of the entry node, not of the client."""
@@ -130,10 +134,7 @@ def render_ingress(wanted: IngressRules, turn: str) -> str:
         "  }",
         "  chain marks {",
         "    type filter hook prerouting priority mangle;",
-        # The tunnel's MTU is smaller than the host's, so UDP datagrams may be fragmented. Otherwise
-        # the host would learn that smaller path MTU for the called node, and apply it to all
-        # tunnels to that node; and it ignores a path MTU to itself.
-        f"    {from_host} meta l4proto udp ip frag-off {DO_NOT_CUT} ip frag-off set 0",
+        f"    {from_host} {_CLEAR_DF}",
         f"    {from_node} ct state new ct mark set ether saddr map @entries",
         f"    {from_host} ct state new meta l4proto . th dport @hiding"
         f" ct mark set {HIDING_MARK:#x}",
@@ -159,6 +160,20 @@ def render_ingress(wanted: IngressRules, turn: str) -> str:
     lines = [element("add", "entries", f"{tunnel_mac(i)} : {i}") for i in wanted.peers]
     lines += change_chains({}, _chains(wanted), turn)
     return table + "".join(f"{line}\n" for line in lines)
+
+
+def render_uplink() -> str:
+    """Return the commands that replace the table of the uplink's device in the namespace.
+
+    Newer kernels, such as 7.3, skip a write to the DF flag anywhere but in a device's ingress hook.
+    """
+    return new_table(
+        "netdev",
+        "  chain fragments {",
+        f'    type filter hook ingress device "{UPLINK_INSIDE}" priority filter;',
+        f"    {_CLEAR_DF}",
+        "  }",
+    )
 
 
 def render_ingress_change(have: IngressRules, wanted: IngressRules, turn: str) -> str:
