@@ -1,5 +1,6 @@
-"""Identifies the caller of a request by its connection or its deploy token.
+"""Identifies a request's caller by its connection, and slows clients that fail to authenticate.
 
+It also reads the deploy token from the header or the page's cookie; `request_handler` verifies it.
 A client on the unix socket or with a client certificate is an administrator. A deploy token only
 restricts: a request that carries one has the token's rights, on such a connection too.
 

@@ -1,4 +1,7 @@
-"""Proxies requests that do not concern the cluster to the local engine."""
+"""Proxies requests that do not concern the cluster to the local engine.
+
+In lists of containers it applies the filter ``is-task``, as the engine does not know our tasks.
+"""
 
 from __future__ import annotations
 
