@@ -11,7 +11,9 @@ from tests.support.random_input import TARGETS, run
 
 
 @pytest.mark.parametrize("name", TARGETS)
-def test_random_input_causes_no_crash_hang_or_wrong_result(name: str, only_seed: int | None) -> None:
+def test_random_input_causes_no_crash_hang_or_wrong_result(
+    name: str, only_seed: int | None
+) -> None:
     seed = random.randrange(10**6) if only_seed is None else only_seed
     print(f"--seed {seed}")
     run(TARGETS[name], seed, cases(300))
