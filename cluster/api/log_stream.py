@@ -46,6 +46,7 @@ async def stream_logs(
     options = _options(request.query)
     has_terminal = template.container_spec is not None and template.container_spec.tty
     has_timestamps = lenient_flag(request.query, "timestamps")
+    sees_values = api.caller.sees_values
     is_framed = request.version >= _FRAMES_SINCE and not has_terminal
     response = web.StreamResponse(headers={"Content-Type": _FRAMES if is_framed else _RAW})
     unfinished = ""  # the task whose line goes on: terminals' long lines come in parts
@@ -57,9 +58,8 @@ async def stream_logs(
             for line in lines:
                 content = line.data
                 if options.has_details and task.id != unfinished:
-                    ids = task.node_id, task.service_id, task.id
-                    added = line.details if api.caller.sees_values else ""
-                    content = _details(*ids, added) + content
+                    added = line.details if sees_values else ""
+                    content = _details(task.node_id, task.service_id, task.id, added) + content
                 if has_timestamps and task.id != unfinished:
                     content = f"{rfc3339_fixed(line.timestamp)} ".encode() + content
                 parts.append(content if has_terminal else encode_frame(line.stream, content))

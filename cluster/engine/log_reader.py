@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from functools import lru_cache
+from itertools import starmap
 from typing import Final
 
 from cluster.model.ids import TaskId
@@ -78,8 +79,7 @@ class LogReader:
 
     def _frames(self) -> Iterator[LogLine]:
         frames, self._rest = split_frames(self._rest)
-        for stream, content in frames:
-            yield self._line(stream, content)
+        return starmap(self._line, frames)
 
     def _line(self, stream: int, content: bytes) -> LogLine:
         match, details = _TIMESTAMP.match(content), ""

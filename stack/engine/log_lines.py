@@ -12,7 +12,7 @@ from stack.engine_api.log_frames import STDERR, STDOUT, split_frames
 from stack.engine_api.well_known import NODE_ID_LABEL, TASK_ID_LABEL
 
 
-class LogLine(msgspec.Struct, frozen=True):
+class LogLine(msgspec.Struct, frozen=True, gc=False):
     """A line that a task printed, with its end of line.
 
     `timestamp` is "" if none was requested.

@@ -6,28 +6,29 @@ number) and a line, or a part of one.  Logs of containers with a terminal have n
 
 from __future__ import annotations
 
+from struct import Struct
 from typing import Final
 
 STDOUT: Final = 1
 STDERR: Final = 2
 
-_HEADER_BYTES: Final = 8
+_HEADER: Final = Struct(">B3xI")
+_HEADER_BYTES: Final = _HEADER.size
 
 
 def encode_frame(stream: int, content: bytes) -> bytes:
     """Return a frame."""
-    return b"%c\0\0\0%b%b" % (stream, len(content).to_bytes(4, "big"), content)
+    return _HEADER.pack(stream, len(content)) + content
 
 
 def split_frames(data: bytes) -> tuple[list[tuple[int, bytes]], bytes]:
     """Return the streams and contents of all complete frames, and the bytes after the last."""
     frames = []
-    begin = 0
-    while len(data) - begin >= _HEADER_BYTES:
-        length = int.from_bytes(data[begin + 4 : begin + _HEADER_BYTES], "big")
-        end = begin + _HEADER_BYTES + length
-        if len(data) < end:
+    begin, size = 0, len(data)
+    while (start := begin + _HEADER_BYTES) <= size:
+        stream, length = _HEADER.unpack_from(data, begin)
+        if size < start + length:
             break
-        frames.append((data[begin], data[begin + _HEADER_BYTES : end]))
-        begin = end
+        begin = start + length
+        frames.append((stream, data[start:begin]))
     return frames, data[begin:]
