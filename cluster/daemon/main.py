@@ -19,6 +19,7 @@ from cluster.daemon.process_settings import (
     quick_imports,
     raise_file_limit,
     return_free_memory,
+    return_large_blocks,
     share_heap,
 )
 from cluster.log import configure_logging
@@ -50,6 +51,7 @@ def main(ctx: click.Context, /, *, log_level: str, **options: Any) -> None:
     configure_logging(log_level)
     raise_file_limit()
     share_heap()
+    return_large_blocks()
     mend_timeouts()
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     with errors_printed("stackd"):

@@ -62,11 +62,18 @@ def share_heap() -> None:
     """Have all threads allocate from one heap, before any has started.
 
     glibc gives each thread one of its own, and what one of them frees is of no use to the others.
-    Python lets its threads take turns, so that they hardly wait for each other. What is large goes
-    back to the system at once: on the heap it would leave gaps that stay.
+    Python lets its threads take turns, so that they hardly wait for each other.
     """
     with contextlib.suppress(AttributeError, OSError):  # other C libraries have one anyway
         ctypes.CDLL(None).mallopt(_ARENA_MAX, 1)
+
+
+def return_large_blocks() -> None:
+    """Have what is large go back to the system at once: on the heap it leaves gaps that stay.
+
+    Not for `stack-netd`, where that doubles the CPU time of a change of rules.
+    """
+    with contextlib.suppress(AttributeError, OSError):  # only glibc has the setting
         ctypes.CDLL(None).mallopt(_MMAP_THRESHOLD, _LARGE_BYTES)
 
 
