@@ -105,10 +105,13 @@ async def sent(response: web.StreamResponse, http: web.BaseRequest) -> web.Strea
         status=response.status, reason=response.reason, headers=response.headers
     )
     stream.content_length = len(response.body)
-    await stream.prepare(http)
-    for start in range(0, len(response.body), PART_BYTES):
-        await stream.write(response.body[start : start + PART_BYTES])
-    await stream.write_eof()
+    try:
+        await stream.prepare(http)
+        for start in range(0, len(response.body), PART_BYTES):
+            await stream.write(response.body[start : start + PART_BYTES])
+        await stream.write_eof()
+    finally:
+        response.body = None  # the error of a lost connection would keep it until a collection
     return stream
 
 
