@@ -122,7 +122,8 @@ class StateDir:
         """Make the node a member, durably.
 
         Raises:
-            OSError: no fatal error, as a member that only lacks open files starts again.
+            OSError: the file cannot be written. It is not `FatalStorageError`, so that a member
+                that only lacks open files starts again.
         """
         replace_file(self._membership, [msgspec.json.format(msgspec.json.encode(membership))])
 
