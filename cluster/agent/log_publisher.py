@@ -14,6 +14,7 @@ from cluster.model.task import Task
 from cluster.rpc import methods
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import LogOrder, PublishLogsRequest
+from cluster.task_group import TaskGroup
 
 PUBLISH_TIMEOUT_S = 30.0
 
@@ -34,7 +35,7 @@ class LogPublisher:
         self._link = link
         self._running: dict[tuple[str, TaskId], asyncio.Task[None]] = {}
 
-    def handle(self, order: LogOrder, group: asyncio.TaskGroup) -> None:
+    def handle(self, order: LogOrder, group: TaskGroup) -> None:
         """Start or stop sending a log, as a manager ordered; `group` runs it."""
         if order.is_closed:
             for key, running in self._running.items():

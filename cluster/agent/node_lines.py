@@ -22,6 +22,7 @@ from cluster.rpc.bounded_stream import BoundedStream
 from cluster.rpc.channel import DuplexCall, NodeChannel
 from cluster.rpc.error_status import kind_of
 from cluster.rpc.messages import Empty, LineOrder, RequestOrder, RequestPart, ResponsePart
+from cluster.task_group import TaskGroup
 
 CHUNK_BYTES: Final = 256 * 1024
 """The most that one message of a container carries, as keystrokes have to wait for it."""
@@ -78,7 +79,7 @@ class NodeLines:
 
     async def run(self) -> None:
         """Open lines until cancelled."""
-        async with asyncio.TaskGroup() as group:
+        async with TaskGroup() as group:
             while True:
                 order = await self._orders.get()
                 line = group.create_task(self._hold(order), name="line")
@@ -88,7 +89,7 @@ class NodeLines:
     async def _hold(self, order: LineOrder) -> None:
         """Keep a line open until the manager ends it."""
         try:
-            async with self._connect(order.addr) as link, asyncio.TaskGroup() as group:
+            async with self._connect(order.addr) as link, TaskGroup() as group:
                 async for request in link.stream(methods.OPEN_LINE, Empty()):
                     group.create_task(self._fetch(request, order.addr, link))
         except* ClusterError as errors:
@@ -119,7 +120,7 @@ class NodeLines:
             ClusterError: the end.
         """
         sent: BoundedStream[bytes] = BoundedStream(MAX_PARTS)
-        async with asyncio.TaskGroup() as group:
+        async with TaskGroup() as group:
             group.create_task(self._respond(request, sent, exchange))
             while (part := await exchange.receive()) is not None:
                 if part.data:

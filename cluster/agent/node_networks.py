@@ -20,6 +20,7 @@ from cluster.model.network_view import NetworkView, NodeView
 from cluster.model.network_view_change import ViewChange, merge
 from cluster.model.task import Task
 from cluster.rpc.messages import AssignmentsMessage
+from cluster.task_group import TaskGroup
 
 RETRY_PAUSE_S = 2.0
 
@@ -178,7 +179,7 @@ class NodeNetworks:
 
     async def run(self) -> None:
         """Apply the newest view, until cancelled."""
-        async with asyncio.TaskGroup() as group:
+        async with TaskGroup() as group:
             group.create_task(self._watch())
             group.create_task(self._remove_when_due())
             group.create_task(self._settle())

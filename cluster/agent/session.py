@@ -42,6 +42,7 @@ from cluster.rpc.messages import (
     UpdateTaskStatusRequest,
 )
 from cluster.rpc.methods import Method
+from cluster.task_group import TaskGroup
 
 Request = TypeVar("Request")
 Response = TypeVar("Response")
@@ -381,7 +382,7 @@ class Session:
         self._timeouts.clear()
         log.info("session opened", session=first.session_id)
         # Large messages have a connection of their own, so that they do not delay heartbeats.
-        async with self._connect(self._addr_now) as bulk_link, asyncio.TaskGroup() as group:
+        async with self._connect(self._addr_now) as bulk_link, TaskGroup() as group:
             group.create_task(self._follow(messages))
             group.create_task(self._beat(link, first))
             group.create_task(self._follow_assignments(bulk_link, first.session_id))
@@ -462,7 +463,7 @@ class Session:
 
     async def _send_logs(self, link: NodeChannel) -> NoReturn:
         publisher = LogPublisher(self._worker.task, self._worker.log, link)
-        async with asyncio.TaskGroup() as group:
+        async with TaskGroup() as group:
             async for order in link.stream(methods.LOGS, Empty()):
                 publisher.handle(order, group)
             raise SessionEnded

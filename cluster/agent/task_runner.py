@@ -30,6 +30,7 @@ from cluster.log import log
 from cluster.model.ids import TaskId
 from cluster.model.task import ContainerStatus, Task, TaskStatus
 from cluster.model.task_state import TaskState
+from cluster.task_group import TaskGroup
 
 RETRY_PAUSE_S = 1.0  # before a failed step is repeated
 
@@ -212,7 +213,7 @@ class TaskRunner:
                 return error
             return None
 
-        async with asyncio.TaskGroup() as group:
+        async with TaskGroup() as group:
             self._attempt = group.create_task(attempt())
             try:
                 await asyncio.wait({self._attempt})

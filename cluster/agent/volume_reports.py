@@ -18,6 +18,7 @@ from cluster.errors import ClusterError, Unimplemented
 from cluster.model.volume import NodeVolume
 from cluster.rpc import methods
 from cluster.rpc.messages import VolumesReport
+from cluster.task_group import TaskGroup
 
 CALL_TIMEOUT_S: Final = 10.0
 RETRY_S: Final = 1.0
@@ -70,7 +71,7 @@ class VolumeReports:
 
     async def run(self) -> None:
         """Report until cancelled."""
-        async with asyncio.TaskGroup() as group:
+        async with TaskGroup() as group:
             group.create_task(self._watch())
             group.create_task(self._report())
             while await self._has_new_session.wait():

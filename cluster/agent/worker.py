@@ -38,6 +38,7 @@ from cluster.model.ids import TaskId
 from cluster.model.logs import LogLine, LogOptions
 from cluster.model.task import Task, TaskStatus
 from cluster.rpc.messages import AssignmentsMessage, ManagerAddress, TaskStatusUpdate
+from cluster.task_group import TaskGroup
 
 
 class Worker:
@@ -67,7 +68,7 @@ class Worker:
         self._sweep_due = asyncio.Event()
         self._is_idle = asyncio.Event()
         self._is_dropping = False  # then assignments are ignored
-        self._group: asyncio.TaskGroup | None = None
+        self._group: TaskGroup | None = None
         saved = local_state.load()
         self._tasks = {task.id: task for task in saved.tasks}
         self._restored = {update.task_id: update.status for update in saved.statuses}
@@ -89,7 +90,7 @@ class Worker:
 
     async def run(self) -> None:
         """Run the tasks until cancelled; their containers then stay as they are."""
-        async with asyncio.TaskGroup() as group:
+        async with TaskGroup() as group:
             self._group = group
             group.create_task(self._local_state.run(), name="local state")
             group.create_task(self._sweep_when_due(), name="sweep")

@@ -38,6 +38,7 @@ from cluster.engine.client import EngineClient
 from cluster.errors import InvalidArgument, PermissionDenied
 from cluster.log import log
 from cluster.open_files import is_reserved
+from cluster.task_group import TaskGroup
 from stack.engine_api.cookies import cookie_value
 
 _HTTP2: Final = b"PRI * HTTP/2.0"
@@ -70,7 +71,7 @@ class ConnectionSettings(msgspec.Struct):
 
     http: Callable[[], asyncio.Protocol]
     engine: EngineClient
-    group: asyncio.TaskGroup
+    group: TaskGroup
     is_relayed: Callable[[str, str], bool] = lambda _method, _path: False
     is_handled: Callable[[str, str], bool] = lambda _method, _path: False
     # A half-closed connection has no reader in the event loop: without this reference it would be

@@ -49,6 +49,7 @@ from cluster.model.token import DeployToken
 from cluster.store.audit_log import may_record_read, may_record_refusal, record_read, record_refusal
 from cluster.store.change import StoredObject
 from cluster.store.state import ClusterState
+from cluster.task_group import TaskGroup
 from stack.engine_api.redaction import without_values
 
 T = TypeVar("T")
@@ -72,7 +73,7 @@ class RequestContext(msgspec.Struct, frozen=True, kw_only=True):
     clock: Clock
     new_id: NewId
     events: ClusterEvents
-    group: asyncio.TaskGroup
+    group: TaskGroup
     write_rates: WriteRates = msgspec.field(default_factory=WriteRates)
     sizes: Sizes = msgspec.field(default_factory=Sizes)
     json_cache: JsonCache = msgspec.field(default_factory=JsonCache)

@@ -28,6 +28,7 @@ from cluster.errors import NotManager, Unavailable
 from cluster.model.units import Timestamp
 from cluster.store.change import StoredObject
 from cluster.store.transaction import ClusterStore
+from cluster.task_group import TaskGroup
 
 _KEPT: Final = 256
 _MAX_QUEUED: Final = 4096
@@ -86,7 +87,7 @@ class ClusterEvents:
             self._queues.discard(queue)
 
     async def _follow(self, store: ClusterStore) -> None:
-        async with asyncio.TaskGroup() as group:
+        async with TaskGroup() as group:
             reading = group.create_task(self._read(store))
             leader = self._node.leader_id()
             while self._store() is store and not reading.done():
@@ -230,7 +231,7 @@ async def _write_both(
                 await response.write(event.line())
         close()  # the client did not keep up
 
-    async with asyncio.TaskGroup() as group:
+    async with TaskGroup() as group:
         writing = group.create_task(write_cluster())
         async for line in engines:
             await response.write(line)

@@ -14,6 +14,7 @@ from cluster.api.engine_relay import end_output
 from cluster.errors import ClusterError
 from cluster.rpc.messages import ResponsePart
 from cluster.rpc.running_request import RunningRequest
+from cluster.task_group import TaskGroup
 from stack.engine_api.log_frames import STDERR, encode_frame
 
 _MAX_WAITING_BYTES: Final = 256 * 1024
@@ -42,7 +43,7 @@ class RemoteRelay:
         self._client.write(_head_bytes(head, protocol))
         self._client.resume_reading()
         try:
-            async with asyncio.TaskGroup() as group:
+            async with TaskGroup() as group:
                 tasks = (
                     group.create_task(self._send(remote)),
                     group.create_task(self._receive(remote)),

@@ -37,6 +37,7 @@ from cluster.log import log
 from cluster.model.ids import NewId
 from cluster.rpc.connection_limit import ConnectionLimit
 from cluster.rpc.refusal_log import RefusalLog
+from cluster.task_group import TaskGroup
 
 _MAX_FIELD_BYTES = 128 * 1024
 _READ_AHEAD_BYTES = 32 * 1024
@@ -81,7 +82,7 @@ class ApiServer:
         """
         listener = listen(socket_path)
         try:
-            async with EngineClient(self._engine_socket) as engine, asyncio.TaskGroup() as group:
+            async with EngineClient(self._engine_socket) as engine, TaskGroup() as group:
                 context = RequestContext(
                     node=self._local_node,
                     engine=engine,
@@ -106,7 +107,7 @@ class ApiServer:
         listener: socket.socket,
         tcp: Sequence[TcpEndpoint],
         context: RequestContext,
-        group: asyncio.TaskGroup,
+        group: TaskGroup,
     ) -> AsyncIterator[tuple[int, ...]]:
         handle = RequestHandler(context, Path(listener.getsockname())).handle
         http, scrapes = _http_server(handle), _http_server(only_metrics(handle))

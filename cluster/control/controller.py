@@ -45,6 +45,7 @@ from cluster.model.units import SECOND_NS, Timestamp, after
 from cluster.store.change import Change, Created, Deleted, Plan, Updated
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Subscription, Transaction
+from cluster.task_group import TaskGroup
 
 MAX_CHANGES_A_TURN = 1000
 """Keeps a log entry near a megabyte."""
@@ -133,7 +134,7 @@ class Controller:
             for number, reconciler in enumerate(self._reconcilers):
                 for key in reconciler.all_keys(feed.start):
                     self._queue.add((number, key))
-            async with asyncio.TaskGroup() as group:
+            async with TaskGroup() as group:
                 group.create_task(self._follow(feed))
                 group.create_task(self._work())
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any
 
@@ -26,6 +25,7 @@ from cluster.replication.role_manager import RoleManager
 from cluster.scheduler.rebalancer import Rebalancer
 from cluster.scheduler.schedule import Scheduler
 from cluster.store.transaction import ClusterStore
+from cluster.task_group import TaskGroup
 
 Duty = Callable[[], Coroutine[Any, Any, None]]
 """Something that only the leader does; it runs until it is cancelled."""
@@ -43,7 +43,7 @@ async def run_duties(store: ReplicatedStore, duties: Callable[[], Sequence[Duty]
         await store.wait_leader()
         log.info("became leader")
         try:
-            async with asyncio.TaskGroup() as group:
+            async with TaskGroup() as group:
                 running = [group.create_task(duty()) for duty in duties()]
                 await store.wait_not_leader()
                 for task in running:

@@ -20,6 +20,7 @@ from cluster.raft.quorum import majority
 from cluster.rpc import methods
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import Empty
+from cluster.task_group import TaskGroup
 
 if TYPE_CHECKING:
     from cluster.replication.replicated_store import ReplicatedStore
@@ -38,7 +39,7 @@ async def diagnose_managers(
     nodes, own_id, voters = store.view().nodes, store.driver.raft_id, store.driver.conf.voters
     managers = {node.manager_status.raft_id: node for node in nodes if node.manager_status}
     own = managers.get(own_id)
-    async with asyncio.TaskGroup() as group:
+    async with TaskGroup() as group:
         checks = {
             raft_id: group.create_task(_check(node, connect))
             for raft_id, node in managers.items()
@@ -65,7 +66,7 @@ async def diagnose_managers(
 async def diagnose_locked(locked: Membership, hostname: str) -> tuple[Finding, ...]:
     """Return what a locked manager can say: it cannot read the cluster's state."""
     others = [addr for addr in locked.managers if addr != locked.manager_addr]
-    async with asyncio.TaskGroup() as group:
+    async with TaskGroup() as group:
         checks = [group.create_task(connection_error(addr)) for addr in others]
     node = locked.node_id, hostname
     text = "is locked, and takes no part in the cluster" + NOT_CHECKED
@@ -114,7 +115,7 @@ async def check_majority_lost(
     others = [voter for voter in voters if voter != own_id]
     if not others:
         return
-    async with asyncio.TaskGroup() as group:
+    async with TaskGroup() as group:
         leading = group.create_task(_leads(store))
         asked = [group.create_task(knows_leader(address_of(other), connect)) for other in others]
     answers = [one.result() for one in asked]

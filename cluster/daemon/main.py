@@ -23,6 +23,7 @@ from cluster.daemon.process_settings import (
     share_heap,
 )
 from cluster.log import configure_logging
+from cluster.task_group import TaskGroup
 
 SWITCH_INTERVAL_S = 0.0005
 """A busy thread must not hold up the event loop for Python's default of 5 ms a time."""
@@ -71,7 +72,7 @@ async def _run(config: DaemonConfig) -> None:
     with quick_imports():  # heavy ones; --help needs none of it
         from cluster.daemon.process import NodeProcess
 
-    async with asyncio.TaskGroup() as group:
+    async with TaskGroup() as group:
         trimming = group.create_task(return_free_memory())
         await NodeProcess(config).run(stop_signal())
         trimming.cancel()

@@ -75,6 +75,7 @@ from cluster.rpc.server import RpcServer
 from cluster.rpc.settings import HEARTBEAT_SERVER_NAME, JOIN_SERVER_NAME
 from cluster.store.change import Deleted
 from cluster.store.state import ClusterState
+from cluster.task_group import TaskGroup
 
 ASK_TIMEOUT_S: Final = 2.0
 CATCH_UP_S: Final = 2.0
@@ -318,7 +319,7 @@ class ManagerRole:
         head: ForwardPart | None = None
         failure: ClusterError | None = None
         try:
-            async with asyncio.timeout(None) as limit, asyncio.TaskGroup() as group:
+            async with asyncio.timeout(None) as limit, TaskGroup() as group:
                 watching = group.create_task(self._until_replaced(limit))
                 try:
                     head = await anext(parts, None)
@@ -420,7 +421,7 @@ class ManagerRole:
             HEARTBEAT_SERVER_NAME: self._heartbeat_server.serve_connection,
         }
         async with (
-            asyncio.TaskGroup() as group,
+            TaskGroup() as group,
             self.server,
             open_multiplexer(host, port, routes, self.server.serve_connection),
         ):

@@ -35,6 +35,7 @@ from cluster.rpc.channel import NodeChannel
 from cluster.rpc.error_status import LeaderRedirect
 from cluster.rpc.messages import Empty, RenewCertificateRequest
 from cluster.rpc.methods import Method
+from cluster.task_group import TaskGroup
 
 if TYPE_CHECKING:
     from cluster.daemon.manager_role import ManagerRole
@@ -68,7 +69,7 @@ class Member:
         self._lock = lock = context.lock
         self._clock = context.clock
         self._rng = context.rng
-        self._group: asyncio.TaskGroup | None = None
+        self._group: TaskGroup | None = None
         self._managing: asyncio.Task[None] | None = None
         self._renewing = asyncio.Lock()  # one certificate at a time, each on top of the last
         self._is_superseded = asyncio.Event()
@@ -98,7 +99,7 @@ class Member:
         Raises:
             BaseExceptionGroup: of what made going on impossible.
         """
-        async with asyncio.TaskGroup() as group:
+        async with TaskGroup() as group:
             self._group = group
             if self.manager is None and self._lock.exists:
                 await self._save_credentials()  # an interrupted demotion

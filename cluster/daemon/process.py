@@ -68,6 +68,7 @@ from cluster.model.network_view import NodeView
 from cluster.model.units import SECOND_NS
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
+from cluster.task_group import TaskGroup
 from stack.version import package_version
 
 if TYPE_CHECKING:
@@ -100,7 +101,7 @@ class NodeProcess:
         self._metrics = NodeMetrics(config, self._clock)
         self._rng = random.Random()  # noqa: S311 - jitter for retries, not for secrets
         self._changing = asyncio.Lock()  # one change of the membership at a time
-        self._group: asyncio.TaskGroup | None = None
+        self._group: TaskGroup | None = None
         self._lock: NodeLock | None = None
         self._member: Member | None = None
         self._news = asyncio.Event()
@@ -122,7 +123,7 @@ class NodeProcess:
                 self._former.resume()
                 self._state_dir.sweep()
             self._lock = NodeLock(self._state_dir.root)
-            async with asyncio.TaskGroup() as group:
+            async with TaskGroup() as group:
                 self._group = group
                 if membership is not None and self._lock.is_locked:
                     self._locked = membership

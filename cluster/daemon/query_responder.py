@@ -32,6 +32,7 @@ from cluster.rpc.messages import (
     SessionMessage,
 )
 from cluster.rpc.methods import Method
+from cluster.task_group import TaskGroup
 
 CONNECT_TIMEOUT_S: Final = 4.0
 COUNTERS_TIMEOUT_S: Final = 8.0
@@ -98,7 +99,7 @@ class QueryResponder:
 
     async def run(self) -> None:
         """Carry out orders until cancelled."""
-        async with asyncio.TaskGroup() as group:
+        async with TaskGroup() as group:
             while True:
                 group.create_task(self._respond(await self._orders.get()), name="query")
 
@@ -106,7 +107,7 @@ class QueryResponder:
         match order:
             case DiagnosisOrder():
                 async with self._diagnosing:
-                    async with asyncio.TaskGroup() as group:
+                    async with TaskGroup() as group:
                         checking = group.create_task(check_engine(self._engine, self._state_dir))
                         diagnosis = await diagnose(
                             order, self._network_process, self._clock, self._addr_of
@@ -158,7 +159,7 @@ async def diagnose(
 ) -> NodeDiagnosis:
     """Test the connections to managers and to other nodes' networks; read the clock."""
     asked_at = clock.now()
-    async with asyncio.TaskGroup() as group:
+    async with TaskGroup() as group:
         managers = group.create_task(_connect_all([addr_of(addr) for addr in order.managers]))
         networks = group.create_task(_diagnose_networks(order, network_process))
     network, error = networks.result()
@@ -238,7 +239,7 @@ async def _diagnose_networks(
 
 
 async def _connect_all(addresses: Sequence[str]) -> list[str]:
-    async with asyncio.TaskGroup() as group:
+    async with TaskGroup() as group:
         attempts = [group.create_task(connection_error(address)) for address in addresses]
     return [one.result() for one in attempts]
 

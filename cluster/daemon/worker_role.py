@@ -50,6 +50,7 @@ from cluster.model.node import NETWORK_PLUGIN, Node, NodeDescription
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import SessionMessage
 from cluster.rpc.settings import SESSION_OPTIONS
+from cluster.task_group import TaskGroup
 from stack.version import package_version
 
 STOP_TIMEOUT_S = 20.0
@@ -196,7 +197,7 @@ class WorkerRole:
             self._engine,
             self._engine_client,
             self._registry.serving(),
-            asyncio.TaskGroup() as group,
+            TaskGroup() as group,
         ):
             group.create_task(self._executor.run(), name="engine events")
             group.create_task(self.agent.run(), name="worker")
@@ -231,7 +232,7 @@ class WorkerRole:
             log.warning("cannot remove all containers in time", seconds=LEAVE_TIMEOUT_S)
 
     async def wait_unreachable(self) -> None:
-        async with asyncio.TaskGroup() as group:
+        async with TaskGroup() as group:
             waiting = (
                 group.create_task(self._executor.wait_unreachable()),
                 group.create_task(self._description_changed.wait()),

@@ -98,6 +98,7 @@ from cluster.rpc.server import RpcServer
 from cluster.store.change import Change, Deleted
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Committed, Subscription, Transaction
+from cluster.task_group import TaskGroup
 
 LINE_TIMEOUT_S: Final = 10.0
 """For how long a node gets the order to open a line."""
@@ -179,7 +180,7 @@ class Dispatcher:
             try:
                 await term.begin()
                 self._term = term
-                async with asyncio.TaskGroup() as group:
+                async with TaskGroup() as group:
                     group.create_task(term.follow(feed))
                     group.create_task(term.mark_late_nodes())
                     group.create_task(term.update_peers())
@@ -344,7 +345,7 @@ class Dispatcher:
         term = self._leading()
         if term.diagnosing.locked():  # nodes run one at a time
             raise Unavailable("a diagnosis is already running: retry in a few seconds")
-        async with term.diagnosing, asyncio.TaskGroup() as group:
+        async with term.diagnosing, TaskGroup() as group:
             hosts = group.create_task(responding_hosts(self._store.view().nodes))
             responses = await term.queries.run(
                 diagnosis.orders_for(self._store.view(), self._new_id()),

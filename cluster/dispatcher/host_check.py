@@ -11,6 +11,7 @@ from typing import Final
 
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
+from cluster.task_group import TaskGroup
 
 PORT: Final = 2377
 """Any port would do: a host that refuses the connection responds as well."""
@@ -21,7 +22,7 @@ TIMEOUT_S: Final = 3.0
 async def responding_hosts(nodes: Iterable[Node]) -> dict[NodeId, bool]:
     """Return for each node that is down whether its host responds."""
     down = [node for node in nodes if node.status.state == "down" and node.address]
-    async with asyncio.TaskGroup() as group:
+    async with TaskGroup() as group:
         checks = [group.create_task(_responds(node.address)) for node in down]
     return {node.id: check.result() for node, check in zip(down, checks, strict=True)}
 

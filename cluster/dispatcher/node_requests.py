@@ -31,6 +31,7 @@ from cluster.rpc.running_request import RunningRequest
 from cluster.rpc.server import RpcServer
 from cluster.store.change import Deleted
 from cluster.store.transaction import ClusterStore
+from cluster.task_group import TaskGroup
 
 CONNECT_TIMEOUT_S: Final = 10.0
 """How long a node may take to fetch a request, a first connection included."""
@@ -59,7 +60,7 @@ class NodeRequests:
         self._lines: dict[NodeId, Line] = {}
         self._openings: dict[NodeId, asyncio.Future[Line | ClusterError]] = {}
         self._running: dict[str, RunningRequest] = {}
-        self._group: asyncio.TaskGroup | None = None
+        self._group: TaskGroup | None = None
 
     def serve_on(self, server: RpcServer) -> None:
         """Add the handlers to a server that is not started yet."""
@@ -68,7 +69,7 @@ class NodeRequests:
 
     async def run(self) -> None:
         """Receive responses, and notice lost nodes, until cancelled."""
-        async with self._store.subscribe() as feed, asyncio.TaskGroup() as group:
+        async with self._store.subscribe() as feed, TaskGroup() as group:
             self._group = group
             async for committed in feed:
                 for change in committed.changes:

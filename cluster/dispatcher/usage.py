@@ -31,6 +31,7 @@ from cluster.model.usage import (
     UsageTimes,
     UsedOnNode,
 )
+from cluster.task_group import TaskGroup
 
 TIMEOUT_S: Final = 3.0
 """Nodes respond within milliseconds."""
@@ -119,7 +120,7 @@ class UsageQueries:
                 else:
                     self._silent.setdefault(node_id, until_s)
 
-        async with asyncio.TaskGroup() as group:
+        async with TaskGroup() as group:
             group.create_task(query(others, TIMEOUT_S))
             group.create_task(query(silent, SILENT_TIMEOUT_S))
         return responses

@@ -29,6 +29,7 @@ from cluster.rpc.messages import Empty, VolumesReport
 from cluster.rpc.server import RpcServer
 from cluster.store.transaction import ClusterStore, Transaction
 from cluster.store.volume_homes import check_free, forget_home, release_all, report_volumes
+from cluster.task_group import TaskGroup
 
 SIZES_TIMEOUT_S: Final = 60.0
 REMOVE_TIMEOUT_S: Final = 60.0
@@ -51,7 +52,7 @@ class VolumeControl:
         self._requests = requests
         self._new_id = new_id
         self._copies = VolumeCopies(store, requests, clock, new_id)
-        self._group: asyncio.TaskGroup | None = None
+        self._group: TaskGroup | None = None
         self._jobs: dict[str, _Job] = {}
 
     def serve_on(self, server: RpcServer) -> None:
@@ -66,7 +67,7 @@ class VolumeControl:
         """
         await self._store.update(release_all)
         try:
-            async with asyncio.TaskGroup() as self._group:
+            async with TaskGroup() as self._group:
                 await asyncio.Event().wait()
         finally:
             self._group = None
@@ -100,7 +101,7 @@ class VolumeControl:
             except (ClusterError, msgspec.DecodeError) as error:
                 log.info("no sizes of volumes", node=node.id, error=str(error))
 
-        async with asyncio.TaskGroup() as group:
+        async with TaskGroup() as group:
             for node in self._store.view().nodes:
                 if node.status.state == "ready" and any(
                     name in ("", volume.name) for volume in node.volumes or ()
@@ -170,7 +171,7 @@ class VolumeControl:
         group.create_task(_carry_out(job, work), name="volume copy")
         return job
 
-    def _leading(self) -> asyncio.TaskGroup:
+    def _leading(self) -> TaskGroup:
         if self._group is None:
             raise NotLeader("this manager does not lead")
         return self._group

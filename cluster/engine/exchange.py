@@ -15,6 +15,7 @@ from typing import Final
 from cluster.engine.client import EngineClient
 from cluster.engine.errors import unreachable
 from cluster.errors import Unavailable
+from cluster.task_group import TaskGroup
 
 Headers = Sequence[tuple[str, str]]
 
@@ -107,7 +108,7 @@ async def upgraded_exchange(
 
             yield Answer(status, reason, received, message)
             return
-        async with asyncio.TaskGroup() as group:
+        async with TaskGroup() as group:
             sending = group.create_task(_send(sent, writer))
             yield Answer(status, reason, received, lambda: _chunks(reader))
             sending.cancel()

@@ -29,6 +29,7 @@ from cluster.executor.observed_container import (
 from cluster.log import log
 from cluster.model.ids import ClusterId, TaskId
 from cluster.model.observed_container import ObservedContainer
+from cluster.task_group import TaskGroup
 from stack.engine_api.well_known import TASK_ID_LABEL
 
 Json = dict[str, Any]
@@ -62,7 +63,7 @@ class ContainerMonitor:
 
     async def run(self) -> None:
         """Follow the engine until cancelled."""
-        async with asyncio.TaskGroup() as group:
+        async with TaskGroup() as group:
             group.create_task(self._follow())
             group.create_task(self._list_when_due())
             group.create_task(self._inspect_started())
@@ -186,7 +187,7 @@ class ContainerMonitor:
         for task_id in known - set(listed):
             if self._changes.get(task_id) == before.get(task_id):
                 self._mark_removed(task_id)
-        async with asyncio.TaskGroup() as group:
+        async with TaskGroup() as group:
             for task_id, entry in listed.items():
                 container = self._containers.get(task_id)
                 if container is None or not is_up_to_date(container, entry):

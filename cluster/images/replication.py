@@ -30,6 +30,7 @@ from cluster.rpc.server import RpcServer
 from cluster.store.state import ClusterState
 from cluster.store.table import Table
 from cluster.store.transaction import ClusterStore
+from cluster.task_group import TaskGroup
 
 CHUNK_BYTES: Final = 1024 * 1024
 STREAMS: Final = 16
@@ -173,7 +174,7 @@ class ImageReplication:
         )
 
     async def _exchange_with_all(self) -> list[ImagesResponse]:
-        async with asyncio.TaskGroup() as group:
+        async with TaskGroup() as group:
             calls = [group.create_task(self._exchange_with(addr)) for addr in self._others()]
         responses = [found for call in calls if (found := call.result()) is not None]
         await self._images.merge(image for one in responses for image in one.images)

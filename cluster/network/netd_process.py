@@ -40,6 +40,7 @@ from cluster.network.names.dns_server import DnsServer
 from cluster.network.node_network import NodeNetwork
 from cluster.network.plugin import Plugin
 from cluster.network.probe import try_peers
+from cluster.task_group import TaskGroup
 
 VERIFY_INTERVAL_S: Final = 15.0
 RETRY_INTERVAL_S: Final = 2.0
@@ -71,15 +72,13 @@ class NetworkProcess:
         """
         network = await self._call(NodeNetwork, self._state_dir)
         try:
-            async with asyncio.TaskGroup() as tasks:
+            async with TaskGroup() as tasks:
                 await self._serve(network, tasks, stop)
         finally:
             await self._call(network.close)
             self._thread.shutdown()
 
-    async def _serve(
-        self, network: NodeNetwork, tasks: asyncio.TaskGroup, stop: asyncio.Event
-    ) -> None:
+    async def _serve(self, network: NodeNetwork, tasks: TaskGroup, stop: asyncio.Event) -> None:
         dns = DnsServer(tasks, random.SystemRandom())
         plugin = Plugin(network, self._thread, lambda: dns.retain(network.sandboxes))
         restored = tasks.create_task(self._restore(network, dns))

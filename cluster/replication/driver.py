@@ -58,6 +58,7 @@ from cluster.raft.ready import ReadState, Ready, Role, SoftState
 from cluster.replication.member_tracker import MemberTracker
 from cluster.replication.snapshot_policy import SnapshotPolicy
 from cluster.replication.storage import RaftStorage
+from cluster.task_group import TaskGroup
 
 REPLY_TIMEOUT_S = 1.0
 """A member that sends nothing for this long does not respond."""
@@ -301,7 +302,7 @@ class Driver:
             FatalStorageError: the disk failed; the process must stop.
         """
         try:
-            async with asyncio.TaskGroup() as group:
+            async with TaskGroup() as group:
                 group.create_task(self._tick())
                 if self._core.conf.voters == (self._core.id,):
                     self._core.campaign()  # a single member need not wait for a timeout
@@ -467,7 +468,7 @@ class Driver:
             async with asyncio.timeout(IDLE_TICKS * self._options.tick_s):
                 await self._has_peers.wait()
 
-    async def _work(self, machine: StateMachine, group: asyncio.TaskGroup) -> None:
+    async def _work(self, machine: StateMachine, group: TaskGroup) -> None:
         while True:
             await self._wake.wait()
             self._wake.clear()
@@ -580,7 +581,7 @@ class Driver:
 
     # -- snapshots ---------------------------------------------------------------------------
 
-    def _maybe_snapshot(self, machine: StateMachine, group: asyncio.TaskGroup) -> None:
+    def _maybe_snapshot(self, machine: StateMachine, group: TaskGroup) -> None:
         applied = self._core.log.applied
         if self._is_saving or applied == self._last_snapshot:
             return

@@ -28,6 +28,7 @@ from cluster.replication.driver import Driver
 from cluster.rpc import methods
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import BatchChunk, RaftBatch
+from cluster.task_group import TaskGroup
 
 CALL_TIMEOUT_S: Final = 1.5
 SLOW_CALL_TIMEOUT_S: Final = 4.0
@@ -156,7 +157,7 @@ class MemberLink:
     async def run(self) -> None:
         """Deliver messages until cancelled."""
         try:
-            async with asyncio.TaskGroup() as group:
+            async with TaskGroup() as group:
                 group.create_task(self._send_all_entries(group))
                 while True:
                     await self._small_wake.wait()
@@ -261,7 +262,7 @@ class MemberLink:
 
     # -- entries -----------------------------------------------------------------------------
 
-    async def _send_all_entries(self, group: asyncio.TaskGroup) -> None:
+    async def _send_all_entries(self, group: TaskGroup) -> None:
         while True:
             await self._entries_wake.wait()
             self._entries_wake.clear()

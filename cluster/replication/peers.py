@@ -48,6 +48,7 @@ from cluster.rpc.messages import (
 )
 from cluster.rpc.server import RpcServer
 from cluster.rpc.settings import MAX_MESSAGE_BYTES
+from cluster.task_group import TaskGroup
 
 INSTALL_TIMEOUT_S: Final = 30.0
 """Includes the time to write the snapshot to disk after its last chunk."""
@@ -95,7 +96,7 @@ class RaftPeers:
         self._book = book
         self._connect = connect
         self._member: Driver | None = None
-        self._group: asyncio.TaskGroup | None = None
+        self._group: TaskGroup | None = None
         self._links: dict[int, MemberLink] = {}
         self._term = 0
         self._sending: set[int] = set()  # members to which a snapshot is in transit
@@ -118,7 +119,7 @@ class RaftPeers:
     async def run(self) -> None:
         """Deliver messages until cancelled."""
         try:
-            async with asyncio.TaskGroup() as group:
+            async with TaskGroup() as group:
                 self._group = group
                 await asyncio.Event().wait()
         finally:
@@ -162,7 +163,7 @@ class RaftPeers:
             for link in self._links.values():
                 link.drop_older(message.term)
 
-    def _link_to(self, group: asyncio.TaskGroup, raft_id: int) -> MemberLink:
+    def _link_to(self, group: TaskGroup, raft_id: int) -> MemberLink:
         link = self._links.get(raft_id)
         if link is None:
             link = self._links[raft_id] = MemberLink(
@@ -176,7 +177,7 @@ class RaftPeers:
             group.create_task(link.run(), name=f"raft to {raft_id}")
         return link
 
-    def _send_snapshot(self, group: asyncio.TaskGroup, message: InstallSnapshot) -> None:
+    def _send_snapshot(self, group: TaskGroup, message: InstallSnapshot) -> None:
         if message.to in self._sending:
             return  # the transfer in progress will report its result
         self._sending.add(message.to)

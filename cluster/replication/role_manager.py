@@ -28,6 +28,7 @@ from cluster.replication.role_changes import (
 )
 from cluster.store.change import Change
 from cluster.store.transaction import ClusterStore, Subscription, Transaction
+from cluster.task_group import TaskGroup
 
 POLL_INTERVAL_S: Final = 0.1
 """The polling interval while a step has to wait for something that is not in the state."""
@@ -65,7 +66,7 @@ class RoleManager:
             NotLeader: this manager is no longer leader.
         """
         changed = asyncio.Event()
-        async with self._store.subscribe() as feed, asyncio.TaskGroup() as group:
+        async with self._store.subscribe() as feed, TaskGroup() as group:
             group.create_task(_watch(feed, changed))
             while True:
                 changed.clear()

@@ -23,6 +23,7 @@ from cluster.open_files import is_reserved
 from cluster.rpc.client_hello import RECORD_HEADER_BYTES, NotTls, record_bytes, server_name
 from cluster.rpc.connection_limit import ConnectionLimit, UnauthenticatedClient
 from cluster.rpc.heartbeat_connection import wait_readable
+from cluster.task_group import TaskGroup
 
 ConnectionHandler = Callable[[socket.socket, UnauthenticatedClient], Awaitable[None]]
 """Serves one accepted, non-blocking connection until it ends; the multiplexer closes it.
@@ -63,7 +64,7 @@ async def open_multiplexer(
     with contextlib.closing(_listen(host, port)) as listener:
         bound = listener.getsockname()
         failure: Exception | None = None
-        async with asyncio.TaskGroup() as group:
+        async with TaskGroup() as group:
             accepting = group.create_task(_accept(listener, routes, default))
             try:
                 yield bound[0], bound[1]
@@ -96,7 +97,7 @@ async def _accept(
 ) -> None:
     slots = asyncio.Semaphore(_MAX_CONNECTIONS)
     limit = ConnectionLimit()
-    async with asyncio.TaskGroup() as group:
+    async with TaskGroup() as group:
         for number in itertools.count(1):
             if number % _ACCEPT_BATCH == 0:
                 await asyncio.sleep(0)  # let other tasks run

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import gzip
 from collections.abc import Mapping
 from contextlib import suppress
@@ -25,6 +24,7 @@ from cluster.ca.chain import issuer_info
 from cluster.engine.api_version import ApiVersion
 from cluster.errors import Unavailable
 from cluster.metrics.page import CONTENT_TYPE, MetricsPage
+from cluster.task_group import TaskGroup
 from stack.engine_api.redaction import without_values
 from stack.version import package_version
 
@@ -180,7 +180,7 @@ async def show_metrics(api: RequestContext, request: ApiRequest) -> web.StreamRe
     is left out.
     """
     page = MetricsPage()
-    async with asyncio.TaskGroup() as group:  # stack-netd may hang when the engine does
+    async with TaskGroup() as group:  # stack-netd may hang when the engine does
         asking = group.create_task(api.scrapes.engine(api.engine, api.clock))
         await api.node.add_metrics(page)
     add_engine(page, asking.result())

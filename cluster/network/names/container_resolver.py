@@ -49,6 +49,7 @@ from cluster.network.names.resolver_redirect import (
 )
 from cluster.network.names.udp_queries import UdpQuery
 from cluster.open_files import is_reserved
+from cluster.task_group import TaskGroup
 
 MAX_QUERY_BYTES: Final = 4096
 BATCH: Final = 8
@@ -116,7 +117,7 @@ class ContainerResolvers:
     """The resolvers of all tasks on the node; lives in the event loop."""
 
     def __init__(
-        self, names: Names, forwarder: Forwarder, tasks: asyncio.TaskGroup, rng: random.Random
+        self, names: Names, forwarder: Forwarder, tasks: TaskGroup, rng: random.Random
     ) -> None:
         self._names = names
         self._forwarder = forwarder

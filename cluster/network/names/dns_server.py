@@ -51,6 +51,7 @@ from cluster.network.names.dns_message import (
 )
 from cluster.network.names.dns_records import SEARCH_SUFFIX, Directory, build_directory, look_up
 from cluster.open_files import is_reserved
+from cluster.task_group import TaskGroup
 
 PORT: Final = 53
 RECEIVE_BUFFER_BYTES: Final = 1 << 20
@@ -68,7 +69,7 @@ Responder = Callable[[str, bytes], Awaitable[bytes | None]]
 class DnsServer:
     """The resolver in all networks of the node; lives in the event loop."""
 
-    def __init__(self, tasks: asyncio.TaskGroup, rng: random.Random) -> None:
+    def __init__(self, tasks: TaskGroup, rng: random.Random) -> None:
         self._forwarder = Forwarder(rng)
         self._directory = Directory()
         self._listeners: dict[str, _Listener] = {}
