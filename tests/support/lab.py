@@ -29,6 +29,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Literal, Self
 
+from tests.support import lab_clock, lab_disk
 from tests.support.image_store import give_images
 from tests.support.lab_boot import boot
 from tests.support.lab_engine import call, image_archive, load_images
@@ -265,6 +266,14 @@ class Lab:
                 raise LabError(f"{host.name}: processes {pids or 'of before'} do not end")
             time.sleep(0.01)
         self.switch.unplug(host)
+        lab_disk.wait_until_released(host)
+
+    def crash(self, which: int | str) -> None:
+        """As `poweroff` for a host with a disk of its own, which loses what was not synced."""
+        host = self.host(which)
+        self.link(which, "down")  # nobody outside learns of the errors of the last moment
+        lab_disk.drop_unsynced(host)
+        self.poweroff(which)
 
     def link(self, which: int | str, state: Literal["up", "down"]) -> None:
         """Pull a host's network cable out of the switch, or plug it in again."""
@@ -327,6 +336,72 @@ class Lab:
             remember(host, what, int(done.stdout))
             place.write_text(str(local))
         return f"http://127.0.0.1:{local}/"
+
+    # ---- a host's own disk and clock
+
+    def give_disk(
+        self, which: int | str, size_bytes: int, file_system: lab_disk.FileSystem = "ext4"
+    ) -> None:
+        """Move the engine's data and the state of stackd to a new disk; XFS can clone files.
+
+        A host that is on is powered off and on for it; one that `up` has yet to make begins with it.
+        Only the host sees these files: see `path_in`.
+        """
+        with self._powered_off(which) as host:
+            lab_disk.remove_disk(host)
+            lab_disk.make_disk(host, size_bytes, file_system)
+
+    def take_disk(self, which: int | str) -> None:
+        """Undo `give_disk`; the files are kept. `down` needs no such step."""
+        with self._powered_off(which) as host:
+            lab_disk.remove_disk(host)
+
+    def fill_disk(self, which: int | str, leave_bytes: int = 0) -> None:
+        """Fill a host's own disk until so much room is left."""
+        lab_disk.fill(self.host(which), leave_bytes)
+
+    def free_disk(self, which: int | str) -> None:
+        """Undo `fill_disk`."""
+        lab_disk.free(self.host(which))
+
+    def free_bytes(self, which: int | str) -> int:
+        """The room on a host's own disk."""
+        return lab_disk.free_bytes(self.host(which))
+
+    def path_in(self, which: int | str, path: Path | str) -> Path:
+        """Where the machine finds a file of a host that is on, one on its own disk too."""
+        return lab_disk.seen_from_outside(self.host(which), Path(path))
+
+    def give_clock(self, which: int | str) -> None:
+        """Give a host's stackd a wall clock for `set_clock`; one that runs is started again."""
+        host = self.host(which)
+        if lab_clock.has_clock(host):
+            return
+        host.folder.mkdir(parents=True, exist_ok=True)
+        lab_clock.make_clock(host)
+        if running(host, "stackd"):
+            self.kill_stackd(which, signal.SIGTERM)
+            self.start_stackd(which)
+
+    def set_clock(self, which: int | str, offset_s: float) -> None:
+        """Let the wall clock of a host's stackd jump to so far ahead of the machine's, or behind."""
+        lab_clock.set_offset(self.host(which), offset_s)
+
+    def take_clock(self, which: int | str) -> None:
+        """Undo `give_clock`; stackd goes on, with the machine's time."""
+        lab_clock.remove_clock(self.host(which))
+
+    @contextlib.contextmanager
+    def _powered_off(self, which: int | str) -> Iterator[Host]:
+        host = self.host(which)
+        was_on = running(host, "init")
+        if was_on:
+            self.poweroff(which)
+        try:
+            yield host
+        finally:
+            if was_on:
+                self.poweron(which)
 
     # ---- what runs in a host
 
@@ -443,7 +518,8 @@ class Lab:
         if memory_bytes:
             group = str(limited_memory(host, memory_bytes))
             command = ["sh", "-c", 'echo 0 >"$0" && exec "$@"', group, *command]
-        self._start(host, "stackd", host.stackd_socket, command, dict(variables or {}))
+        extra = {**lab_clock.clock_variables(host), **(variables or {})}
+        self._start(host, "stackd", host.stackd_socket, command, extra)
 
     def kill_stackd(self, which: int | str, sig: int = signal.SIGKILL) -> None:
         """Send a signal to a host's stackd and wait for its end; containers stay."""
@@ -541,7 +617,8 @@ class Lab:
             return
         endpoint.unlink(missing_ok=True)
         variables = {**environment(), **extra}
-        if self.warm_starts and what != "engine" and self.checkout == ROOT:
+        can_fork = what != "engine" and self.checkout == ROOT and "LD_PRELOAD" not in extra
+        if self.warm_starts and can_fork:
             inner = self.warm_starts.start(host, what, command, variables)
         else:
             script = 'log=$1; shift; setsid "$@" </dev/null >>"$log" 2>&1 & echo $!'

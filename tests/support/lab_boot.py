@@ -85,6 +85,10 @@ cp "$2/resolv.conf" "$2/hosts" /etc/
 echo "$1" >/etc/hostname
 mkdir -p /etc/docker
 mount --bind "$2/docker" /etc/docker
+if [ -e "$2/disk.img" ]; then
+    mount -o loop "$2/disk.img" "$2/disk"
+    for place in data stackd; do mount --bind "$2/disk/$place" "$2/$place"; done
+fi
 : >/run/booted
 # With this signal ignored, which lasts through exec, the kernel reaps the orphans process 1 is given.
 trap '' CHLD
