@@ -113,6 +113,10 @@ class Executor(Protocol):
         """
         ...
 
+    async def wait_synced(self) -> None:
+        """Wait until the controllers know their containers, also after an outage of the engine."""
+        ...
+
     def controller(self, task: Task, on_change: Callable[[], None]) -> TaskController:
         """Return the controller of a task, which may have one at a time.
 

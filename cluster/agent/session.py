@@ -363,7 +363,11 @@ class Session:
     async def _open(self, link: NodeChannel, description: NodeDescription) -> None:
         note = self.note
         request = SessionRequest(
-            description=description, addr=self._addr, manager_addr=self._manager_addr, note=note
+            description=description,
+            addr=self._addr,
+            manager_addr=self._manager_addr,
+            note=note,
+            running=await self._worker.running_tasks(self._times.engine_timeout_s),
         )
         messages = link.stream(methods.SESSION, request)
         timeout_s = self._first_response_timeout_s(self._addr_now)

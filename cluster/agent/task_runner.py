@@ -85,6 +85,16 @@ class TaskRunner:
         """The newest observed status."""
         return self._status
 
+    @property
+    def is_at_work(self) -> bool:
+        """Whether its container runs and is to go on, or has done the work of a job."""
+        container = self._controller.container
+        if container is None or not self._task.is_wanted or self._status.is_unhealthy:
+            return False
+        if self._task.is_of_job and container.exit_code == 0:
+            return container.phase == "ended"
+        return container.phase == "running" and not self._status.state.is_terminal
+
     def update(self, task: Task) -> None:
         """Apply a newer assignment, and the manager's status if its state is later."""
         if task.desired_state < self._task.desired_state:

@@ -14,7 +14,8 @@ What the worker guarantees:
 - Without a session nothing changes: tasks keep running as they were last assigned.
 - Cancelling `run` leaves the containers as they are. The next process adopts them.
 - A task that is no longer assigned is stopped, and its container is removed. If it is assigned
-  again meanwhile, the new runner starts when the old one has ended.
+  again meanwhile, the new runner starts when the old one has ended. So does a task with one of
+  its volumes: the managers forget removed tasks of a node that is down, and cannot wait for them.
 - After each complete set, and after each start, containers without an assigned task are removed.
   This includes tasks that were removed while this process did not run.
 """
@@ -22,6 +23,7 @@ What the worker guarantees:
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import AsyncGenerator, Sequence
 
 from cluster.agent.assignments import apply
@@ -37,6 +39,7 @@ from cluster.log import log
 from cluster.model.ids import TaskId
 from cluster.model.logs import LogLine, LogOptions
 from cluster.model.task import Task, TaskStatus
+from cluster.model.volume_mounts import volumes_of
 from cluster.rpc.messages import AssignmentsMessage, ManagerAddress, TaskStatusUpdate
 from cluster.task_group import TaskGroup
 
@@ -87,6 +90,19 @@ class Worker:
     def task(self, task_id: TaskId) -> Task | None:
         """Return the assigned task of that ID, or None."""
         return self._tasks.get(task_id)
+
+    async def running_tasks(self, timeout_s: float) -> frozenset[TaskId]:
+        """Return the tasks that are at work; as last known, if the engine takes longer to say."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                if self._runners:
+                    await self._executor.wait_synced()
+                return frozenset(i for i, runner in self._runners.items() if runner.is_at_work)
+        return frozenset(
+            task_id
+            for task_id, runner in self._runners.items()
+            if runner.task.observed(runner.status).is_serving
+        )
 
     async def run(self) -> None:
         """Run the tasks until cancelled; their containers then stay as they are."""
@@ -187,11 +203,11 @@ class Worker:
         self._runners[task.id] = runner
         if status is not None:
             self.reporter.report(task.id, runner.status)
-        former = self._leaving.get(task.id)
-        self._group.create_task(self._drive(runner, former), name=f"task {task.id}")
+        formers = [former for former in self._leaving.values() if _must_follow(task, former)]
+        self._group.create_task(self._drive(runner, formers), name=f"task {task.id}")
 
-    async def _drive(self, runner: TaskRunner, former: TaskRunner | None) -> None:
-        if former is not None:  # the task was removed and is assigned again
+    async def _drive(self, runner: TaskRunner, formers: Sequence[TaskRunner]) -> None:
+        for former in formers:
             await former.ended.wait()
         await runner.run()
         task_id = runner.task.id
@@ -247,3 +263,13 @@ class Worker:
 
     def _is_known(self, task_id: TaskId) -> bool:
         return task_id in self._runners or task_id in self._leaving
+
+
+def _must_follow(task: Task, leaving: TaskRunner) -> bool:
+    """Whether a task that was removed is the same one, or may still write to one of its volumes."""
+    if leaving.task.id == task.id:
+        return True
+    if leaving.status.state.is_terminal:
+        return False
+    names = {volume.name for volume in volumes_of(task)}
+    return any(volume.name in names for volume in volumes_of(leaving.task))

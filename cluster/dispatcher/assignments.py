@@ -82,7 +82,7 @@ def wanted_by(
         configs=configs,
         logins=logins,
         view=view,
-        drained=drained.intersection(tasks),
+        drained=frozenset(i for i in drained if i in tasks and not tasks[i].is_serving),
     )
 
 

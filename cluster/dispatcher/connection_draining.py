@@ -45,7 +45,8 @@ class ConnectionDraining:
             task = change.item
             if not isinstance(task, Task):
                 continue
-            if isinstance(change, Deleted) or task.status.state.is_terminal:
+            # one serves again if its node was down and has returned with it
+            if isinstance(change, Deleted) or task.status.state.is_terminal or task.is_serving:
                 self._known.pop(task.id, None)
                 self._done.discard(task.id)
             else:

@@ -76,6 +76,7 @@ from cluster.model.task import Task
 from cluster.model.units import SECOND_NS
 from cluster.model.usage import ClusterUsage, UsageHistories
 from cluster.orchestrator.node_removal import drop_former_nodes
+from cluster.orchestrator.node_return import keep_tasks
 from cluster.rpc import methods
 from cluster.rpc.messages import (
     AcknowledgeViewRequest,
@@ -453,7 +454,7 @@ class _Term:
         session = Session(node_id, self._new_id(), self._new_id())
         session.drained = self._draining.drained_on(node_id)
 
-        def work(tx: Transaction) -> None:
+        def work(tx: Transaction) -> int:
             node = tx.state.node(node_id)
             if node is None:
                 raise not_a_member(node_id)
@@ -472,8 +473,10 @@ class _Term:
             tx.update(
                 with_status(described, tx, "ready", readable_note(request.note), addr=request.addr)
             )
+            return keep_tasks(tx, node_id, request.running) if node.status.state == "down" else 0
 
-        await self._store.update(work)
+        if kept := await self._store.update(work):
+            log.info("node keeps tasks that ran while it was down", node=node_id, tasks=kept)
         self._heartbeats.check(node_id, session.id)  # a later registration may have been faster
         self._end_session(node_id, NotFound("the session was replaced by a newer one"))
         self._sessions[node_id] = self.by_key[session.heartbeat_key] = session

@@ -69,7 +69,7 @@ class ContainerMonitor:
             group.create_task(self._inspect_started())
 
     async def wait_synced(self) -> None:
-        """Wait until all containers have been listed once."""
+        """Wait until all containers have been listed since the event stream was last opened."""
         await self._is_current.wait()
 
     async def wait_unreachable(self) -> None:
@@ -152,6 +152,7 @@ class ContainerMonitor:
                     log.warning("lost the event stream of the engine", error=str(error))
             is_away_known = True
             self._is_away.set()
+            self._is_current.clear()
             if self._was_opened and loop.time() - began_s >= STABLE_AFTER_S:
                 pause_s = MIN_PAUSE_S
             await asyncio.sleep(pause_s)

@@ -124,6 +124,9 @@ class DockerExecutor:
         """Count the engine's images, and remove unused ones if the order says so."""
         return await clean_up(self._engine, order, self._pulled.has)
 
+    async def wait_synced(self) -> None:
+        await self._monitor.wait_synced()
+
     def controller(self, task: Task, on_change: Callable[[], None]) -> ContainerController:
         return ContainerController(task, self._parts, on_change)
 

@@ -95,4 +95,7 @@ DESIRED_ORDER: tuple[TaskState, ...] = (
     _S.SHUTDOWN,
     _S.REMOVE,
 )
-"""Desired states, written only by the orchestrator, in the order in which they may follow."""
+"""Desired states, written only by the orchestrator, in the order in which they may follow.
+
+Only a SHUTDOWN of which the node never heard is taken back: `cluster.orchestrator.node_return`.
+"""

@@ -17,8 +17,8 @@ Services that are bound to volumes are always updated stop-first.
 So an image that cannot be pulled never costs a running task. A task on a drained node is shut down
 even if its replacement failed or finds no node, as the node is to be emptied.
 
-A task that is lost with its node is shut down and replaced at once. `rolling_update` decides when
-an outdated task that runs is replaced.
+A task that is lost with its node is shut down and replaced at once; `node_return` takes that back
+if the node returns first. `rolling_update` decides when an outdated task that runs is replaced.
 """
 
 from __future__ import annotations

@@ -7,8 +7,10 @@
   down or gone. If that node returns, it removes containers without a task.
 * The tasks of a removed service are deleted together, shortly after the last one has ended:
   clients that wait for a removal count them.
-* Tasks on a node that was removed, or has been down for a day, become ORPHANED, as no node will
-  report on them.
+* Tasks on a node that was removed become ORPHANED, as no node will report on them. So do those on a
+  node that has been down for a day, once they are replaced or outdated: until then the node may
+  return and keep them (`node_return`). One that is bound to a volume stays, as the next one must
+  wait for its end.
 """
 
 from __future__ import annotations
@@ -26,13 +28,16 @@ from cluster.model.service import Service
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState, Writer, may_move
 from cluster.model.units import SECOND_NS, Timestamp, after
+from cluster.orchestrator.node_return import is_replaced
+from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from cluster.orchestrator.restart_policy import is_attempt, policy_of
 from cluster.orchestrator.slots import TASK_WRITES, Slot, group, with_desired_state
 from cluster.store.change import Change, Created, Deleted, Plan, StoredObject
 from cluster.store.state import ClusterState
+from cluster.store.volume_places import VolumePlaces
 
 ORPHANED_AFTER_NS = 24 * 3600 * SECOND_NS
-"""Tasks of a node that has been down for this long become ORPHANED."""
+"""Replaced tasks of a node that has been down for this long become ORPHANED."""
 
 REMOVAL_PAUSE_NS = SECOND_NS // 4
 """How long clients can see that the last task of a removed service has ended."""
@@ -101,6 +106,7 @@ class _Reaping:
     def __init__(self, state: ClusterState, now: Timestamp) -> None:
         self._state = state
         self._now = now
+        self._places = VolumePlaces(state, now)
         self._updated: dict[str, Task] = {}
         self._deleted: dict[str, Task] = {}
         self._wakes: list[Timestamp] = []
@@ -127,6 +133,9 @@ class _Reaping:
             lost_at = after(node.status.since, ORPHANED_AFTER_NS)
             if lost_at > self._now:
                 self._wakes.append(lost_at)
+                return task
+            if self._is_awaited(task):
+                self._wakes.append(after(self._now, ORPHANED_AFTER_NS))
                 return task
             message = NODE_IS_DOWN
         status = replace(
@@ -181,6 +190,13 @@ class _Reaping:
             is_history = task.status.state.is_terminal and not task.is_wanted
             if is_history and task.id not in keep:
                 self._deleted[task.id] = task
+
+    def _is_awaited(self, task: Task) -> bool:
+        service = self._state.service(task.service_id)
+        if service is None:
+            return False
+        is_over = is_replaced(self._state, task) or OutdatedCheck(self._state, service)(task)
+        return not is_over or bool(self._places.bound_volumes(task))
 
     def _update(self, task: Task) -> Task:
         self._updated[task.id] = task

@@ -53,13 +53,15 @@ class SessionRequest(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """Opens a session; `addr` is the node's IP address for the traffic of networks.
 
     `manager_addr` is the host:port on which other nodes reach it while it is a manager, with the
-    address that it advertises. `note` is a message about the node for users.
+    address that it advertises. `note` is a message about the node for users. `running` are the
+    tasks that it was last told to run and still runs; it may keep them if it was down.
     """
 
     description: NodeDescription
     addr: str = ""
     manager_addr: str = ""
     note: str = ""
+    running: frozenset[TaskId] = frozenset()
 
 
 class LineOrder(ObjectStruct, frozen=True, kw_only=True, gc=False):

@@ -257,6 +257,47 @@ def test_tasks_of_a_disconnected_worker_are_replaced(cluster: Cluster, measure: 
     steady(cluster, "shop_web", 6)
 
 
+def test_a_worker_that_was_away_keeps_the_tasks_that_nothing_replaced(cluster: Cluster) -> None:
+    on_h2 = {"constraints": ["node.hostname == h2"]}
+    services = {
+        "db": {
+            **lean(placement=on_h2, restart_policy={"condition": "on-failure"}),
+            "command": ["sh", "-c", "trap 'exit 0' TERM; while :; do sleep 1 & wait; done"],
+            "volumes": ["data:/data"],
+        },
+        "agent": idle(mode="global"),
+    }
+    file = cluster.compose_file({"services": services, "volumes": {"data": {}}})
+    cluster.stack("deploy", "-c", file, "--stable", "0", "--resolve-image", "never", "shop")
+    before = cluster.container_ids()
+    [database] = cluster.containers("shop_db")
+    [asking] = [one for one in cluster.containers("shop_agent") if one.host == 1]
+
+    def counts() -> list[str]:
+        return [row["Replicas"] for row in cluster.rows("services", "shop")]
+
+    def names() -> int:
+        found = cluster.enter(asking, "nslookup", "-type=a", "tasks.agent.").stdout
+        return found.count("Name:")
+
+    for leave, come_back in (
+        (lambda: cluster.lab.link(2, "down"), lambda: cluster.lab.link(2, "up")),
+        (lambda: cluster.lab.kill_stackd(2), lambda: cluster.lab.start_stackd(2)),
+    ):
+        leave()
+        wait_for("h2's tasks not to count", lambda: counts() == ["2/2", "0/1"] and names() == 2)
+        come_back()
+        wait_for("h2's tasks to count", lambda: counts() == ["3/3", "1/1"] and names() == 3)
+        assert cluster.container_ids() == before
+
+    # one that has ended meanwhile is lost, whatever its restart policy says of such an end
+    cluster.lab.kill_stackd(2)
+    cluster.wait_for_node(2, "down")
+    cluster.lab.engine(2, "POST", f"/containers/{database.id}/stop")
+    cluster.lab.start_stackd(2)
+    cluster.wait_running("shop_db", 1, without={database.id})
+
+
 def test_a_short_network_failure_moves_no_task(cluster: Cluster) -> None:
     cluster.deploy("shop", {"web": lean(replicas=6)})
     with cluster.unchanged("shop_web"):

@@ -339,6 +339,9 @@ def test_tasks_of_a_node_that_is_down_for_a_day_are_orphaned() -> None:
     model.run_for(2)
     model.lose_node("a")
     model.run_for(24 * 3600 + 1)
+    assert TaskState.ORPHANED not in {t.status.state for t in model.tasks("web")}, "not replaced"
+    model.put(make_node("b"))
+    model.run_for(24 * 3600)
     assert TaskState.ORPHANED in {t.status.state for t in model.tasks("web")}
 
 

@@ -61,6 +61,10 @@ class FakeExecutor:
         while not self.is_away:
             await asyncio.sleep(0.001)
 
+    async def wait_synced(self) -> None:
+        while self.is_away:
+            await asyncio.sleep(0.001)
+
     def controller(self, task: Task, on_change: Callable[[], None]) -> FakeController:
         self.listeners[task.id] = on_change
         return FakeController(self, task, on_change)
@@ -175,8 +179,8 @@ class FakeController:
         executor = self._executor
         executor.check()
         executor.calls.append(("shutdown", self._id))
-        if self._id in executor.obstinate:
-            await asyncio.Event().wait()
+        while self._id in executor.obstinate:
+            await asyncio.sleep(0.001)
         if self.container is not None and self.container.phase == "running":
             executor.end(self._id, executor.stop_exit_code)
 

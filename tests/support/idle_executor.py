@@ -46,6 +46,9 @@ class IdleExecutor:
     async def wait_unreachable(self) -> None:
         await asyncio.Event().wait()
 
+    async def wait_synced(self) -> None:
+        """Return at once: there is no engine."""
+
     def controller(self, task: Task, on_change: Callable[[], None]) -> IdleController:
         return IdleController(task.id, on_change)
 

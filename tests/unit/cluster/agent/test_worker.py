@@ -5,11 +5,15 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from cluster.agent.task_dependencies import TaskDependencies
 from cluster.agent.worker import Worker
 from cluster.clock import SystemClock
 from cluster.errors import ClusterError, NotFound, Unavailable
+from cluster.model.container import ContainerSpec, Mount
 from cluster.model.ids import NodeId, TaskId
+from cluster.model.service import TaskSpec
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.rpc.messages import AssignmentsMessage, ManagerAddress
@@ -313,3 +317,35 @@ async def test_addresses_of_managers_are_saved(tmp_path: Path) -> None:
     async with at_work(tmp_path) as bench:
         bench.worker.update_managers(managers)
     assert local_state(tmp_path).load().managers == managers
+
+
+async def test_a_restarted_worker_names_only_the_tasks_that_are_still_at_work(
+    tmp_path: Path,
+) -> None:
+    executor = FakeExecutor()
+    job = replace(a_task("job", S.COMPLETE), mode="replicated-job")
+    async with at_work(tmp_path, executor) as bench:
+        bench.assign(a_task("one"), a_task("ended"), a_task("told"), a_task("ready", S.READY), job)
+        for name in ("one", "ended", "told", "job"):
+            await bench.until_state(S.RUNNING, TaskId(name))
+        executor.obstinate.add(TaskId("told"))
+        bench.change(a_task("told", S.SHUTDOWN))
+    executor.end(TaskId("ended"), 0)
+    executor.end(job.id, 0)
+    async with at_work(tmp_path, executor) as bench:
+        assert await bench.worker.running_tasks(TIMEOUT_S) == {"one", "job"}
+
+
+async def test_a_task_starts_after_the_end_of_a_removed_one_with_its_volume(tmp_path: Path) -> None:
+    mount = Mount(type="volume", source="data", target="/data")
+    spec = TaskSpec(container_spec=ContainerSpec(image="db", mounts=(mount,)))
+    old, new = (replace(a_task(name), spec=spec) for name in ("one", "new"))
+    async with at_work(tmp_path) as bench:
+        bench.assign(old)
+        await bench.until_state(S.RUNNING)
+        bench.executor.obstinate.add(ONE)
+        bench.assign(new, a_task("other"))
+        await bench.until_state(S.RUNNING, TaskId("other"))
+        assert new.id not in bench.executor.containers
+        bench.executor.obstinate.clear()
+        await bench.until_state(S.RUNNING, new.id)

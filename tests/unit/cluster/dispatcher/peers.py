@@ -72,10 +72,12 @@ class Peer:
             not_after=Timestamp(0),
         )
         self.session_id = ""
+        self.running: frozenset[TaskId] = frozenset()
         self.hostname = hostname or f"host-{name}"
 
     def open(self, addr: str = "10.0.0.5"):
-        request = SessionRequest(description=NodeDescription(hostname=self.hostname), addr=addr)
+        description = NodeDescription(hostname=self.hostname)
+        request = SessionRequest(description=description, addr=addr, running=self.running)
         return self.dispatcher.session(self.caller, request)
 
     async def register(self) -> SessionMessage:

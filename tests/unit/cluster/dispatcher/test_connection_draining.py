@@ -152,3 +152,12 @@ def test_tasks_that_have_ended_are_not_checked_again() -> None:
     assert not drains.take_drained(never)
     assert not drains.take_drained(never)
     assert asked == ["a"]
+
+
+def test_a_task_that_serves_again_is_drained_anew_before_its_next_stop() -> None:
+    drains = no_drains()
+    for desired, drained in ((S.SHUTDOWN, {"t1"}), (S.RUNNING, set()), (S.SHUTDOWN, {"t1"})):
+        changed = task("t1", "a", desired)
+        drains.apply([Updated(changed)], make_state(FRONT, WEB, changed))
+        assert {one.id for one in drains.take_drained(at_once)} == drained
+        assert drains.drained_on(NodeId("a")) == drained

@@ -39,6 +39,7 @@ from cluster.rpc.messages import (
 )
 from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import RpcServer
+from tests.support.builders import make_service
 from tests.support.identities import credentials
 from tests.support.memory_store import MemoryStore
 from tests.support.virtual_time import VirtualClock, jump, run_virtual
@@ -462,3 +463,25 @@ async def test_a_session_works_over_real_sockets() -> None:
                 await anext(assignments)
     assert store.view().task(TaskId("a")).status.state == TaskState.RUNNING
     assert status(store, "w1") == ("down", GOODBYE_MESSAGE)
+
+
+# -- nodes that return ---------------------------------------------------------------------------
+
+
+@leading(
+    node("w1", "down"),
+    node("w2"),
+    node("w3", "down"),
+    make_service("web", is_global=True),
+    *(task(f"t{n}", f"w{n}", TaskState.RUNNING, TaskState.SHUTDOWN) for n in (1, 2, 3)),
+)
+async def test_only_a_node_that_was_down_keeps_tasks_and_only_its_own(store, dispatcher) -> None:
+    sent = {}
+    for name in ("w1", "w2"):
+        peer = Peer(dispatcher, name)
+        peer.running = frozenset(map(TaskId, ("t1", "t2", "t3", "unknown")))
+        await peer.register()
+        async with aclosing(peer.assignments()) as stream:
+            sent |= {one.id: one.desired_state for one in (await anext(stream)).tasks}
+    assert sent == {"t1": TaskState.RUNNING, "t2": TaskState.SHUTDOWN}
+    assert not store.view().task(TaskId("t3")).is_wanted

@@ -104,13 +104,15 @@ def test_a_node_that_was_removed_orphans_its_tasks() -> None:
     assert task.status.message == "Task belonged to a node that has been deleted"
 
 
-def test_a_node_that_is_down_for_a_day_orphans_its_tasks() -> None:
+def test_a_node_that_is_down_for_a_day_orphans_its_replaced_tasks() -> None:
     node = make_node("a", state="down", since=1000)
     task = make_task("t", WEB, node="a", desired=S.SHUTDOWN)
     early = reap(node, WEB, task, now=1000 + DAY - 1)
     assert early.is_empty
     assert early.wake_at == seconds(1000 + DAY)
-    (orphan,) = reap(node, WEB, task, now=1000 + DAY).update
+    assert reap(node, WEB, task, now=1000 + DAY).is_empty
+    other = make_node("b"), make_task("new", WEB, node="b")
+    (orphan,) = reap(node, WEB, task, *other, now=1000 + DAY).update
     assert orphan.status.state is S.ORPHANED
 
 

@@ -1,0 +1,79 @@
+"""Lets a node that was down keep the tasks that still run there, unless others took their place.
+
+`slot_reconciler` shuts the tasks of a node down as soon as it is down, as it may never return. The
+node does not hear of that. When it registers again it names the tasks that it still runs, and the
+dispatcher calls `keep_tasks` in the same transaction. So the node never sees a desired state go
+back, and a host that was rebooted gets the replacements that are waiting for it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from msgspec.structs import replace
+
+from cluster.model.constraint import node_fits
+from cluster.model.ids import NodeId, TaskId
+from cluster.model.placement import Placement
+from cluster.model.service import Service
+from cluster.model.task import Task
+from cluster.model.task_state import TaskState
+from cluster.orchestrator.outdated_tasks import OutdatedCheck
+from cluster.orchestrator.slots import Slot, SlotKey, group, with_desired_state
+from cluster.store.state import ClusterState, carried_key, place_key
+from cluster.store.transaction import Transaction
+from cluster.store.volume_places import VolumePlaces
+
+
+def keep_tasks(tx: Transaction, node_id: NodeId, running: Collection[TaskId]) -> int:
+    """Want the `running` tasks of a returning node again where they may stay, and count these.
+
+    Their replacements that have found no node are removed.
+    """
+    state = tx.state
+    places = VolumePlaces(state, tx.now)
+    slots: dict[str, dict[SlotKey, Slot]] = {}  # by service
+    kept = 0
+    lost = (task for task in state.tasks.find("load", carried_key(node_id)) if task.id in running)
+    for task in sorted(lost, key=lambda task: task.meta.created_at, reverse=True):
+        service = state.service(task.service_id)
+        if service is None or task.desired_state is not TaskState.SHUTDOWN:
+            continue
+        if service.id not in slots:
+            slots[service.id] = group(state.tasks_of_service(service.id))
+        slot = slots[service.id][task.place]
+        if is_replaced(tx.state, task) or _must_go(state, service, task, places):
+            continue
+        goal = TaskState.COMPLETE if task.is_of_job else TaskState.RUNNING
+        tx.update(replace(task, desired_state=goal))
+        for waiting in slot.active:
+            if waiting.status.state < TaskState.ASSIGNED:
+                tx.update(with_desired_state(waiting, TaskState.REMOVE, tx.now))
+        kept += 1
+    return kept
+
+
+def is_replaced(state: ClusterState, task: Task) -> bool:
+    """Whether another task of its slot has a node and may run there."""
+    return any(
+        other.id != task.id and other.is_wanted and other.desired_state is not TaskState.READY
+        for other in state.tasks.find("load", place_key(task.service_id, task.place))
+    )
+
+
+def _must_go(state: ClusterState, service: Service, task: Task, places: VolumePlaces) -> bool:
+    """Whether there is another reason to stop the task than that its node was down."""
+    node = state.node(task.node_id)
+    assert node is not None
+    placement = service.spec.task_template.placement or Placement()
+    update = service.update_status
+    is_updated = update is not None and update.state in {"completed", "rollback_completed"}
+    return (
+        task.is_restarted
+        or task.is_moving
+        or node.spec.availability == "drain"
+        or not node_fits(placement.constraints, node)
+        or (is_updated and OutdatedCheck(state, service)(task))
+        or bool(places.hold_on(task))
+        or any(places.home_of(name) not in (None, node.id) for name in places.bound_volumes(task))
+    )
