@@ -12,8 +12,10 @@ import os
 import socket
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
+from email.utils import formatdate
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from aiohttp import web
 from aiohttp.http import SERVER_SOFTWARE
@@ -35,6 +37,7 @@ from cluster.engine.client import EngineClient
 from cluster.errors import InvalidArgument
 from cluster.log import log
 from cluster.model.ids import NewId
+from cluster.model.units import SECOND_NS
 from cluster.rpc.connection_limit import ConnectionLimit
 from cluster.rpc.refusal_log import RefusalLog
 from cluster.task_group import TaskGroup
@@ -110,7 +113,10 @@ class ApiServer:
         group: TaskGroup,
     ) -> AsyncIterator[tuple[int, ...]]:
         handle = RequestHandler(context, Path(listener.getsockname())).handle
-        http, scrapes = _http_server(handle), _http_server(only_metrics(handle))
+        http, scrapes = (
+            _http_server(handle, self._clock),
+            _http_server(only_metrics(handle), self._clock),
+        )
         settings = ConnectionSettings(http, context.engine, group, _is_relayed, _is_handled)
         for_scrapes = ConnectionSettings(scrapes, context.engine, group)
         limit, scrape_limit = ConnectionLimit(), ConnectionLimit()
@@ -154,10 +160,10 @@ class ApiServer:
                 await server.wait_closed()
 
 
-def _http_server(handle: HttpHandler) -> web.Server:
+def _http_server(handle: HttpHandler, clock: Clock) -> web.Server:
     return web.Server(
         handle,
-        request_factory=partial(_HttpRequest, loop=asyncio.get_running_loop()),
+        request_factory=partial(_HttpRequest, clock, loop=asyncio.get_running_loop()),
         handler_cancellation=True,
         access_log=None,
         logger=http_logger(),
@@ -245,7 +251,12 @@ def _is_handled(method: str, target: str) -> bool:
 class _HttpRequest(web.BaseRequest):
     """A request whose response, also that of the HTTP library itself, has the right headers."""
 
+    def __init__(self, clock: Clock, *arguments: Any, loop: asyncio.AbstractEventLoop) -> None:
+        super().__init__(*arguments, loop=loop)  # type: ignore[misc]  # the library's own order
+        self._clock = clock
+
     async def _prepare_hook(self, response: web.StreamResponse) -> None:
+        response.headers["Date"] = formatdate(self._clock.now() // SECOND_NS, usegmt=True)
         response.headers["X-Content-Type-Options"] = "nosniff"
         if response.headers.get("Server") == SERVER_SOFTWARE:  # the releases of Python and aiohttp
             del response.headers["Server"]

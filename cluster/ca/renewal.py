@@ -13,7 +13,7 @@ _EARLIEST: Final = 0.5
 _LATEST: Final = 0.8
 _FIRST_RETRY_S: Final = 5.0
 _MAX_RETRY_S: Final = 3600.0
-_MAX_PAUSE_S: Final = 3600.0
+_MAX_PAUSE_S: Final = 10.0
 
 
 def renewal_time(identity: NodeIdentity, rng: Random) -> Timestamp:
@@ -30,10 +30,16 @@ def renewal_time(identity: NodeIdentity, rng: Random) -> Timestamp:
 def pause_before(due: Timestamp, now: Timestamp) -> float:
     """Return how many seconds to sleep before checking again whether a renewal is due; 0 if it is.
 
-    At most an hour: the clock may be set after boot, and a suspended machine does not count as
+    At most ten seconds: the clock may be set at any time, and a suspended machine does not count as
     sleeping.
     """
     return min(max(0.0, (due - now) / SECOND_NS), _MAX_PAUSE_S)
+
+
+def longest_delay_s(identity: NodeIdentity) -> float:
+    """Return a delay between attempts that leaves several of them before a certificate expires."""
+    validity_s = (identity.not_after - identity.not_before - BACKDATE_NS) / SECOND_NS
+    return max(_FIRST_RETRY_S, validity_s / 8)
 
 
 def retry_delay_s(failures: int, rng: Random) -> float:

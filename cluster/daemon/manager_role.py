@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing
+from functools import partial
 from typing import Any, Final
 
 import msgspec
@@ -37,6 +38,7 @@ from cluster.daemon.leave import (
 from cluster.daemon.remote_containers import RemoteContainers
 from cluster.daemon.state_dir import Membership
 from cluster.daemon.worker_role import RoleContext
+from cluster.daemon.wrong_clocks import absent_clocks, hand_over_if_wrong
 from cluster.dispatcher.attachments import Attachments
 from cluster.dispatcher.dispatcher import Dispatcher
 from cluster.dispatcher.log_broker import LogBroker
@@ -51,6 +53,7 @@ from cluster.errors import (
 from cluster.images.image_store import ImageStore
 from cluster.images.replication import ImageReplication
 from cluster.model.cluster import Cluster
+from cluster.model.diagnosis import Finding
 from cluster.model.generation import FIRST_RAFT_ID
 from cluster.model.ids import NodeId
 from cluster.model.manager_lag import ManagerLag
@@ -64,6 +67,7 @@ from cluster.replication.role_manager import RoleManager, group_of
 from cluster.rpc import methods
 from cluster.rpc.authorization import check_membership
 from cluster.rpc.channel import NodeChannel
+from cluster.rpc.cluster_clock import ClusterClock
 from cluster.rpc.error_status import NotConnected
 from cluster.rpc.heartbeat_connection import HeartbeatServer
 from cluster.rpc.join_client import split_addr
@@ -107,9 +111,10 @@ class ManagerRole:
         Raises:
             FatalStorageError: the state is damaged or another process has it.
         """
-        clock, new_id, state_dir = context.clock, context.new_id, context.state_dir
+        new_id, state_dir = context.new_id, context.state_dir
         self._credentials = credentials
-        self._clock = clock
+        self._host_clock = context.clock
+        self.clock = clock = ClusterClock(context.clock, credentials.identity)
         self._own_addr = membership.manager_addr
         raft_id = membership.raft_id or FIRST_RAFT_ID
         self._peers = RaftPeers(raft_id, self._own_addr, self, self.connect, on_superseded)
@@ -130,10 +135,16 @@ class ManagerRole:
             clock=clock,
             leader_addr=self.leader_addr,
             check_member=self._check_member,
+            on_clock=clock.hear,
         )
         self._peers.serve_on(self.server)
         self.dispatcher = Dispatcher(
-            self.store, clock=clock, rng=context.rng, new_id=new_id, lagging=self.raft.lagging
+            self.store,
+            clock=clock,
+            rng=context.rng,
+            new_id=new_id,
+            lagging=self.raft.lagging,
+            is_shut_out=clock.shuts_out,
         )
         self.dispatcher.serve_on(self.server)
         self._heartbeat_server = HeartbeatServer(credentials, self.dispatcher.beat_with_key)
@@ -161,7 +172,8 @@ class ManagerRole:
         self.server.handle(methods.LEAVE, LeaveHandler(self.store, self.check_demotion).release)
         ForwardedRequests(context.config.socket, lambda: self.store.is_leader).serve_on(self.server)
         roles = RoleManager(self.store, self.raft, next_raft_id)
-        streams = (self.dispatcher.run, self.logs.run, self.volumes.run)
+        hand_over = partial(hand_over_if_wrong, clock, self.store, self.raft)
+        streams = (self.dispatcher.run, self.logs.run, self.volumes.run, hand_over)
         self._duties = leader_duties(self.store, streams, roles, clock, new_id)
         self.counts = ChangeCounts()
         self.listening = asyncio.Event()
@@ -194,7 +206,7 @@ class ManagerRole:
 
     def connect(self, addr: str) -> NodeChannel:
         """Make a connection to another manager as this node."""
-        return NodeChannel(addr, self._credentials)
+        return NodeChannel(addr, self._credentials, clock=self._host_clock)
 
     # -- leader ------------------------------------------------------------------------------
 
@@ -213,6 +225,10 @@ class ManagerRole:
         raft_id = node.manager_status.raft_id
         lagging = self.raft.lagging() if self.store.is_leader else self._lagging
         return next((lag for lag in lagging if lag.raft_id == raft_id), None)
+
+    async def diagnose(self) -> tuple[Finding, ...]:
+        """Return the problems of the cluster; errors as `Dispatcher.diagnose`."""
+        return (*await self.dispatcher.diagnose(), *absent_clocks(self.clock, self.store.view()))
 
     async def wait_leader(self) -> bool:
         try:
@@ -291,7 +307,7 @@ class ManagerRole:
         return channel
 
     async def forward(self, request: ForwardRequest) -> AsyncGenerator[ForwardPart, None]:
-        deadline_s = self._clock.monotonic_s() + LEADER_TIMEOUT_S
+        deadline_s = self.clock.monotonic_s() + LEADER_TIMEOUT_S
         while True:
             channel = await self._channel_to_leader()
             if channel is None:
@@ -300,7 +316,7 @@ class ManagerRole:
                 try:
                     head = await self._first_part(parts)
                 except NotConnected as error:  # a new leader will be known soon
-                    if self._clock.monotonic_s() > deadline_s:
+                    if self.clock.monotonic_s() > deadline_s:
                         raise self.no_leader() from error
                     await asyncio.sleep(RETRY_S)
                     continue
@@ -394,6 +410,7 @@ class ManagerRole:
     def replace_credentials(self, credentials: NodeCredentials) -> None:
         """Serve with a renewed certificate from now on."""
         self._credentials = credentials
+        self.clock.own = credentials.identity
         self._is_channel_stale = True
         self._peers.replace_connections()
         self.server.replace_credentials(credentials)
@@ -446,6 +463,7 @@ class ManagerRole:
                     if isinstance(change.item, Node):
                         if isinstance(change, Deleted):
                             self.server.end_streams_of(change.item.id)
+                            self.clock.forget(change.item.id)
                         elif change.item.role != "manager":
                             self.server.end_streams_of(change.item.id, as_manager=True)
                     elif isinstance(change.item, Cluster):

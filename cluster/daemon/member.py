@@ -20,7 +20,7 @@ from cluster.ca.chain import is_signed_by
 from cluster.ca.credentials import Issued, NodeCredentials, belong_together
 from cluster.ca.credentials_file import CredentialsFile
 from cluster.ca.file_key import FileKey
-from cluster.ca.renewal import pause_before, renewal_time, retry_delay_s
+from cluster.ca.renewal import longest_delay_s, pause_before, renewal_time, retry_delay_s
 from cluster.daemon.addresses import way_to
 from cluster.daemon.leave import DEMOTION_TIMEOUT_S, LEADER_TIMEOUT_S, request_demotion
 from cluster.daemon.state_archive import StateArchiver
@@ -49,6 +49,7 @@ RENEW_TIMEOUT_S = 10.0
 ROLE_RETRY_S = 1.0
 WORKER_RELEASE_S = 2.0  # how long a worker that leaves waits for the leader
 ROTATION_SPREAD_S = 0.5
+LOOK_AT_CLOCK_S = 1.0  # between two attempts to renew
 FOLLOW_FASTER = 10.0  # than a renewal that is not urgent
 POLL_INTERVAL_S = 0.05  # polling interval for the replicated state
 GIVES_WAY = "was a manager until the cluster began anew without it, and looks for its managers"
@@ -158,7 +159,9 @@ class Member:
         mine = self.membership
 
         async def ask(addr: str) -> None:
-            async with NodeChannel(way_to(addr, mine), self._credentials) as channel:
+            async with NodeChannel(
+                way_to(addr, mine), self._credentials, clock=self._clock
+            ) as channel:
                 await channel.call(methods.LEAVE, Empty(), timeout_s=timeout_s)
 
         await request_demotion(self._leader_addr, ask, leader_timeout_s=leader_timeout_s)
@@ -354,25 +357,35 @@ class Member:
     # -- certificate -------------------------------------------------------------------------
 
     async def _renew_certificates(self) -> None:
-        failures = 0
-        due = renewal_time(self._credentials.identity, self._rng)
+        """Renew the certificate when it is due, or if a wrong clock has dated it ahead.
+
+        By a wrong clock a new certificate is due at once, so all attempts in a row pause.
+        """
+        attempts, retry_s = 0, 0.0
+        mine = self._credentials.identity
+        due = renewal_time(mine, self._rng)
         while True:
+            if mine != self._credentials.identity:
+                mine = self._credentials.identity
+                due = renewal_time(mine, self._rng)
             now = self._clock.now()
-            pause_s = retry_delay_s(failures, self._rng) if failures else pause_before(due, now)
-            await asyncio.sleep(pause_s)
-            if self._clock.now() < due:
-                continue
-            try:
-                await self._renew()
-            except ClusterError as error:
-                failures += 1
-                log.warning(
-                    "certificate renewal failed, retrying", error=str(error), failures=failures
-                )
-                self._tell_if_expired()
+            if mine.not_before <= now < due:
+                attempts, retry_s = 0, 0.0
+                await asyncio.sleep(pause_before(due, now))
+            elif self._clock.monotonic_s() < retry_s:
+                await asyncio.sleep(LOOK_AT_CLOCK_S)
             else:
-                failures = 0
-                due = renewal_time(self._credentials.identity, self._rng)
+                attempts += 1
+                retry_s = self._clock.monotonic_s() + min(
+                    retry_delay_s(attempts, self._rng), longest_delay_s(mine)
+                )
+                try:
+                    await self._renew()
+                except ClusterError as error:
+                    log.warning(
+                        "certificate renewal failed, retrying", error=str(error), failures=attempts
+                    )
+                    self._tell_if_expired()
 
     def _tell_if_expired(self) -> None:
         """Log how to recover: managers close connections with an expired certificate.
@@ -381,7 +394,10 @@ class Member:
         """
         mine = self._credentials.identity
         if mine.role == "worker" and mine.not_after < self._clock.now():
-            log.error("the certificate has expired: leave and join again", node=mine.node_id)
+            log.error(
+                "the certificate has expired: if this host's clock is right, leave and join again",
+                node=mine.node_id,
+            )
 
     async def _renew(self) -> None:
         async with self._renewing:
@@ -433,7 +449,7 @@ class Member:
             asked.append(addr)
             try:
                 way = way_to(addr, self.membership)
-                async with NodeChannel(way, self._credentials) as channel:
+                async with NodeChannel(way, self._credentials, clock=self._clock) as channel:
                     return await channel.call(method, request, timeout_s=timeout_s)
             except Unavailable as error:
                 failure = error

@@ -65,7 +65,7 @@ from cluster.metrics.page import MetricsPage
 from cluster.model.diagnosis import Finding
 from cluster.model.ids import ID_LENGTH, NodeId, id_from_int
 from cluster.model.network_view import NodeView
-from cluster.model.units import SECOND_NS
+from cluster.model.units import SECOND_NS, Timestamp
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
 from cluster.task_group import TaskGroup
@@ -131,7 +131,7 @@ class NodeProcess:
                 elif membership is not None:
                     await self._start(self._moved(membership))
                 api = ApiServer(
-                    self, engine_socket=self._config.engine_socket, clock=self._clock, new_id=new_id
+                    self, engine_socket=self._config.engine_socket, clock=self, new_id=new_id
                 )
                 self._config.socket.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
                 serving = group.create_task(
@@ -166,6 +166,15 @@ class NodeProcess:
         return moved
 
     # -- state -------------------------------------------------------------------------------
+
+    def now(self) -> Timestamp:
+        """Return the time of the API's `Clock`: on a manager the cluster's, else the host's."""
+        manager = self._member.manager if self._member is not None else None
+        return self._clock.now() if manager is None else manager.clock.now()
+
+    def monotonic_s(self) -> float:
+        """Return the host's monotonic time."""
+        return self._clock.monotonic_s()
 
     def info(self) -> LocalNodeInfo:
         member = self._member
@@ -235,7 +244,7 @@ class NodeProcess:
         manager = self.manager()
         try:
             if manager.store.is_leader:
-                return await manager.dispatcher.diagnose()
+                return await manager.diagnose()
             await manager.wait_leader()
         except NotLeader:
             if not manager.store.leader:
@@ -325,7 +334,7 @@ class NodeProcess:
 
         state = self.replica().view()
         # deriving the key takes a while
-        return await asyncio.to_thread(encrypt_backup, state, passphrase, self._clock.now())
+        return await asyncio.to_thread(encrypt_backup, state, passphrase, self.now())
 
     async def restore(self, request: RestoreRequest, content: bytes) -> NodeId:
         from cluster.replication.backup_file import decrypt_backup

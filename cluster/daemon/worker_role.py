@@ -97,6 +97,7 @@ class WorkerRole:
         config, clock = context.config, context.clock
         tasks_dir = context.state_dir.tasks
         self._tasks_dir = tasks_dir
+        self._clock = clock
         self._membership = membership
         self.credentials = credentials
         self._hostname = config.hostname
@@ -253,11 +254,14 @@ class WorkerRole:
 
     def _connect(self, addr: str) -> NodeChannel:
         return NodeChannel(
-            way_to(addr, self._membership), self.credentials, options=SESSION_OPTIONS
+            way_to(addr, self._membership),
+            self.credentials,
+            options=SESSION_OPTIONS,
+            clock=self._clock,
         )
 
     def _connect_plainly(self, addr: str) -> NodeChannel:
-        return NodeChannel(way_to(addr, self._membership), self.credentials)
+        return NodeChannel(way_to(addr, self._membership), self.credentials, clock=self._clock)
 
     def _image_managers(self) -> Sequence[str]:
         """Return the managers to fetch images from, the one on this node first.

@@ -289,7 +289,7 @@ def _clock(node: Node, response: Response[NodeDiagnosis]) -> Iterator[Finding]:
         return
     severity: Severity = "error" if least_s >= SKEW_ERROR_S else "warning"
     relation = "ahead of" if offset_s > 0 else "behind"
-    text = f"its clock is {abs(offset_s):.1f} s {relation} the leader's"
+    text = f"its clock is {abs(offset_s):.1f} s {relation} the cluster's"
     yield _finding(severity, "clock", node, text, "synchronize the clocks of all nodes with NTP")
 
 

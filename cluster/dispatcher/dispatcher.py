@@ -137,6 +137,7 @@ class Dispatcher:
         rng: Random,
         new_id: NewId,
         lagging: Callable[[], Sequence[ManagerLag]] = tuple,
+        is_shut_out: Callable[[NodeId], bool] = lambda _: False,
     ) -> None:
         """Work on `store`.
 
@@ -146,12 +147,14 @@ class Dispatcher:
             rng: varies the heartbeat period.
             new_id: names sessions and queries.
             lagging: returns the managers that lag behind the leader.
+            is_shut_out: whether a node may be silent by this manager's fault; it is not down then.
         """
         self._store = store
         self._clock = clock
         self._rng = rng
         self._new_id = new_id
         self._lagging = lagging
+        self._is_shut_out = is_shut_out
         self._term: _Term | None = None
 
     def serve_on(self, server: RpcServer) -> None:
@@ -183,7 +186,7 @@ class Dispatcher:
                 self._term = term
                 async with TaskGroup() as group:
                     group.create_task(term.follow(feed))
-                    group.create_task(term.mark_late_nodes())
+                    group.create_task(term.mark_late_nodes(self._is_shut_out))
                     group.create_task(term.update_peers())
                     group.create_task(term.statuses.run())
             finally:
@@ -502,8 +505,8 @@ class _Term:
         )
         return round(period_s * SECOND_NS)
 
-    async def mark_late_nodes(self) -> None:
-        """Mark nodes down whose deadline has passed."""
+    async def mark_late_nodes(self, is_shut_out: Callable[[NodeId], bool]) -> None:
+        """Mark nodes down whose deadline has passed; those that are shut out get a new one."""
         while True:
             deadline_s = self._heartbeats.next_deadline_s()
             poll_s = self._clock.monotonic_s() + _POLL_INTERVAL_S
@@ -519,7 +522,9 @@ class _Term:
                 continue
             now_s = self._clock.monotonic_s()
             late = self._heartbeats.take_late(now_s, self._beat_period_s())
-            if late:
+            for node_id in filter(is_shut_out, late):
+                self._await_return(node_id)
+            if late := [node_id for node_id in late if node_id not in self._heartbeats]:
                 await self.mark_down(late, DOWN_MESSAGE)
 
     async def mark_down(

@@ -34,7 +34,8 @@ def check_caller(
         )
     if caller.not_after < now:
         raise Unauthenticated(
-            f"the certificate of node {caller.node_id} has expired: leave and join again"
+            f"the certificate of node {caller.node_id} has expired: if the managers' clocks are"
+            " right, leave and join again"
         )
     if caller.role not in method.roles:
         allowed = " or ".join(sorted(method.roles))

@@ -15,12 +15,13 @@ import grpc
 import msgspec
 
 from cluster.ca.credentials import NodeCredentials
+from cluster.clock import Clock, SystemClock
 from cluster.errors import Unavailable
 from cluster.rpc.error_status import DeadlineExceeded, NotConnected, error_of_call
 from cluster.rpc.heartbeat_connection import HeartbeatConnection
 from cluster.rpc.join_client import split_addr
 from cluster.rpc.methods import Method
-from cluster.rpc.settings import CHANNEL_OPTIONS, Options
+from cluster.rpc.settings import CHANNEL_OPTIONS, CLOCK_KEY, Options
 
 Request = TypeVar("Request")
 Response = TypeVar("Response")
@@ -37,14 +38,20 @@ class NodeChannel:
     """
 
     def __init__(
-        self, addr: str, credentials: NodeCredentials, *, options: Options = CHANNEL_OPTIONS
+        self,
+        addr: str,
+        credentials: NodeCredentials,
+        *,
+        options: Options = CHANNEL_OPTIONS,
+        clock: Clock | None = None,
     ) -> None:
         """Prepare to call the manager at `addr` (host:port) as the node of `credentials`.
 
         The options set how long a peer may be silent. That is longer with `SESSION_OPTIONS`, where
-        heartbeats detect a failure.
+        heartbeats detect a failure. Calls tell the time of `clock`, by default the system's.
         """
         self.addr = addr
+        self._clock = clock or SystemClock()
         self._root_ca_pem = credentials.root_ca_pem
         self._heartbeats: HeartbeatConnection | None = None
         self._channel = grpc.aio.secure_channel(
@@ -124,7 +131,9 @@ class NodeChannel:
             method.path
         )
         with self.errors():
-            body = await remote(msgspec.msgpack.encode(request), timeout=timeout_s)
+            body = await remote(
+                msgspec.msgpack.encode(request), timeout=timeout_s, metadata=self._time()
+            )
         return self.decoded(method, body)
 
     async def stream(
@@ -139,7 +148,7 @@ class NodeChannel:
         remote: grpc.aio.UnaryStreamMultiCallable[bytes, bytes] = self._channel.unary_stream(
             method.path
         )
-        running = remote(msgspec.msgpack.encode(request))
+        running = remote(msgspec.msgpack.encode(request), metadata=self._time())
         try:
             with self.errors():
                 async for body in running:
@@ -154,6 +163,9 @@ class NodeChannel:
             method.path
         )
         return DuplexCall(method, remote(), self)
+
+    def _time(self) -> tuple[tuple[str, str]]:
+        return ((CLOCK_KEY, str(self._clock.now())),)
 
     @contextmanager
     def errors(self) -> Iterator[None]:

@@ -16,12 +16,13 @@ NO_CERTIFICATE: Final = (
 )
 INVALID_CERTIFICATE: Final = (
     "its certificate has probably expired or was issued by another cluster: if it is your node,"
-    " leave on that node and join again; otherwise block the address in the firewall"
+    " check the clocks of both hosts, and only if they are right leave on that node and join again;"
+    " otherwise block the address in the firewall"
 )
 UNKNOWN_MANAGER: Final = (
     "it closed the connection when it saw this manager's certificate, so it is probably a node of"
-    " another cluster: if it is your node, leave on that node and join again; otherwise block the"
-    " address in the firewall"
+    " another cluster: if it is your node, check the clocks of both hosts, and only if they are"
+    " right leave on that node and join again; otherwise block the address in the firewall"
 )
 
 _CHANGE_CIPHER_SPEC: Final = 20

@@ -57,13 +57,14 @@ from cluster.errors import (
 )
 from cluster.log import log
 from cluster.model.ids import NodeId
+from cluster.model.units import Timestamp
 from cluster.rpc.authorization import check_caller
 from cluster.rpc.connection_limit import UnauthenticatedClient
 from cluster.rpc.error_status import KIND_KEY, LEADER_KEY, LeaderRedirect, code_of, kind_of
 from cluster.rpc.handshake_observer import HandshakeObserver
 from cluster.rpc.methods import Method
 from cluster.rpc.refusal_log import RefusalLog
-from cluster.rpc.settings import SERVER_OPTIONS
+from cluster.rpc.settings import CLOCK_KEY, SERVER_OPTIONS
 from cluster.rpc.unix_relay import relay_to_unix
 from cluster.rpc.write_limit import WriteLimit
 
@@ -74,6 +75,7 @@ StreamHandler = Callable[[NodeIdentity, Request], AsyncGenerator[Response, None]
 DuplexHandler = Callable[[NodeIdentity, AsyncIterator[Request]], AsyncGenerator[Response, None]]
 
 _STOP_GRACE_S: Final = 0.5
+_CLOCK_DIGITS: Final = 20
 _ADDRESS_MARK: Final = "-from-"
 """Stands before the client's address in the name of a relayed connection."""
 
@@ -90,6 +92,7 @@ class RpcServer:
         clock: Clock,
         leader_addr: Callable[[], str],
         check_member: Callable[[NodeIdentity, str, Method[Any, Any]], None] | None = None,
+        on_clock: Callable[[NodeIdentity, Timestamp], None] = lambda _caller, _time: None,
     ) -> None:
         """Serve as the node of `credentials`.
 
@@ -100,9 +103,11 @@ class RpcServer:
             check_member: raises a `ClusterError` if the caller may not call the method according to
                 the cluster's state. It gets the caller's identity, its certificate with the chain
                 (PEM), and the method. Without it the certificate alone decides.
+            on_clock: gets the wall clock of each caller that is accepted, if it tells it.
         """
         self._cluster_id = credentials.identity.cluster_id
         self._check_member = check_member
+        self._on_clock = on_clock
         self._credentials = credentials
         self._accepted_roots = credentials.root_ca_pem
         # running streams of each node, and whether it called as a manager
@@ -283,6 +288,9 @@ class RpcServer:
         except (PermissionDenied, Unauthenticated) as error:
             self._refusals.refused(_address_of(context), str(error))
             raise
+        for key, value in context.invocation_metadata() or ():
+            if key == CLOCK_KEY and value.isdigit() and len(value) <= _CLOCK_DIGITS:
+                self._on_clock(caller, Timestamp(int(value)))
         if self._unauthenticated:
             client = self._unauthenticated.pop(context.peer(), None)
             if client is not None:

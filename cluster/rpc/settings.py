@@ -16,6 +16,9 @@ JOIN_SERVER_NAME: Final = "join.stackyard"
 HEARTBEAT_SERVER_NAME: Final = "heartbeat.stackyard"
 """The TLS server name of connections for heartbeats only."""
 
+CLOCK_KEY: Final = "stackyard-clock"
+"""The metadata of a call that holds the caller's wall clock, in nanoseconds since 1970."""
+
 KEEPALIVE_INTERVAL_MS: Final = 5000
 KEEPALIVE_TIMEOUT_MS: Final = 5000
 """Pings detect dead connections; heartbeats detect a dead manager sooner."""

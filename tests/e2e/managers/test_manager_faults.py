@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -154,3 +155,31 @@ def test_tasks_of_a_lost_worker_run_elsewhere(group: ManagerGroup, measure: Meas
             )
         assert group.leader() == leader
     group.wait_running("shop_web", 5)
+
+
+def test_a_leader_whose_clock_is_months_ahead_costs_the_others_nothing(group: ManagerGroup) -> None:
+    for host in MANAGERS:
+        group.lab.give_clock(host)
+    wrong = group.asked = group.leader()
+    rest = [host for host in MANAGERS if host != wrong]
+    group.deploy(
+        "shop", {"web": lean(replicas=2, placement={"constraints": ["node.role==worker"]})}
+    )
+    before = group.container_ids()
+    try:
+        group.lab.set_clock(wrong, 92 * 86_400)
+        group.asked = group.leader(rest)
+        for host in rest:
+            group.write(host)
+        wait_for("the workers' sessions", lambda: workers_ready(group))
+        wait_for(
+            "the doctor to name the clock",
+            lambda: re.search(
+                rf"h{wrong} .*its clock", group.stack("cluster", "doctor", code=None).stdout
+            ),
+        )
+    finally:
+        for host in MANAGERS:
+            group.lab.take_clock(host)
+    group.wait_for_node(wrong, "ready")
+    assert group.container_ids() == before

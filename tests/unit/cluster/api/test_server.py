@@ -17,7 +17,7 @@ from cluster.api.server import ApiServer, listen
 from cluster.api.tcp_endpoint import TcpEndpoint
 from tests.compat.memory_node import MemoryNode, counting_ids
 from tests.support.captured_logs import captured_logs
-from tests.support.manual_clock import ManualClock
+from tests.support.manual_clock import START, ManualClock
 from tests.unit.cluster.api.api_client import SERVICE, Client, client_of
 
 
@@ -48,7 +48,7 @@ async def test_every_response_has_a_date(manager: Client, tmp_path: Path) -> Non
     for path in paths:
         async with manager.session.get(f"http://d/{path}") as answer:
             sent_at = parsedate_to_datetime(answer.headers["Date"])
-            assert sent_at.tzinfo is UTC, path
+            assert (sent_at.tzinfo, sent_at.timestamp() * 10**9) == (UTC, START), path
     reader, writer = await asyncio.open_unix_connection(str(tmp_path / "stackd.sock"))
     writer.write(
         b"POST /session HTTP/1.1\r\nHost: d\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n"

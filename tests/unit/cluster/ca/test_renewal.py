@@ -38,7 +38,7 @@ def test_pauses_between_retries_grow(failures: int, longest: float) -> None:
     assert longest / 2 <= delay <= longest
 
 
-def test_the_clock_is_checked_at_least_every_hour() -> None:
-    assert pause_before(Timestamp(START + 60 * 24 * HOUR), START) == 3600
-    assert pause_before(Timestamp(START + HOUR // 2), START) == 1800
+def test_the_clock_is_checked_at_least_every_ten_seconds() -> None:
+    assert pause_before(Timestamp(START + 60 * 24 * HOUR), START) == 10
+    assert pause_before(Timestamp(START + 5 * SECOND_NS), START) == 5
     assert pause_before(Timestamp(START - HOUR), START) == 0

@@ -36,10 +36,17 @@ class OtherClock(SystemClock):
     """A clock that is so many days ahead."""
 
     def __init__(self, days: int) -> None:
-        self._ahead_ns = days * DAY_NS
+        self.ahead_ns = days * DAY_NS
 
     def now(self) -> Timestamp:
-        return Timestamp(super().now() + self._ahead_ns)
+        return Timestamp(super().now() + self.ahead_ns)
+
+
+class StandingClock(OtherClock):
+    """One for which no pause ends."""
+
+    def monotonic_s(self) -> float:
+        return 0.0
 
 
 def member(
@@ -94,6 +101,54 @@ async def test_a_cluster_starts_again_after_its_certificate_has_expired(
         manager = member(state_dir, lock, membership, credentials, initial=state)
         assert not is_renewed()
         await run_until(manager, is_renewed)
+
+
+async def test_a_certificate_that_a_wrong_clock_has_dated_ahead_is_replaced(tmp_path: Path) -> None:
+    membership, credentials, state = new_cluster(free_port())
+    state_dir, clock = StateDir(tmp_path / "state"), OtherClock(100)
+    lock = NodeLock(state_dir.root)
+    files = CredentialsFile(state_dir.certificates, lock)
+
+    def is_valid_again() -> bool:
+        found = files.load()
+        assert found is not None
+        if found.identity.not_before > SystemClock().now():
+            clock.ahead_ns = 0
+            return False
+        return clock.ahead_ns == 0
+
+    with state_dir.lock():
+        manager = member(state_dir, lock, membership, credentials, initial=state, clock=clock)
+        await run_until(manager, is_valid_again)
+
+
+async def test_a_node_whose_clock_is_ahead_does_not_renew_without_a_pause(tmp_path: Path) -> None:
+    membership, own, state = new_cluster(free_port())
+    assert state.cluster is not None
+    first_dir, second_dir = StateDir(tmp_path / "first"), StateDir(tmp_path / "second")
+    with first_dir.lock(), second_dir.lock(), captured_logs() as logs:
+        first = member(first_dir, NodeLock(first_dir.root), membership, own, initial=state)
+        assert first.manager is not None
+
+        def renewals() -> int:
+            return sum(entry["event"] == "certificate renewed" for entry in logs)
+
+        async with asyncio.timeout(60), asyncio.TaskGroup() as group:
+            running = [group.create_task(first.run())]
+            await first.manager.store.wait_leader()
+            addresses = NodeAddresses("127.0.0.1:0", "127.0.0.1", "127.0.0.1:0")
+            joined = await join_cluster(
+                membership.managers, state.cluster.worker_token, "active", addresses
+            )
+            clock = StandingClock(80)
+            second = member(second_dir, NodeLock(second_dir.root), *joined, clock=clock)
+            running.append(group.create_task(second.run()))
+            while not renewals():
+                await asyncio.sleep(0.05)
+            await asyncio.sleep(0.5)
+            for task in running:
+                task.cancel()
+        assert renewals() == 1
 
 
 async def test_a_new_manager_waits_for_an_election() -> None:

@@ -1,0 +1,69 @@
+"""Acts on wrong clocks that `cluster.rpc.cluster_clock` has found, and names them."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from typing import Final
+
+from cluster.errors import FailedPrecondition
+from cluster.log import log
+from cluster.model.diagnosis import Finding
+from cluster.replication.driver import Driver
+from cluster.rpc.cluster_clock import ClusterClock
+from cluster.store.state import ClusterState
+from cluster.store.transaction import ClusterStore
+
+LOOK_EVERY_S: Final = 1.0
+HAND_OVER_EVERY_S: Final = 5.0
+"""Writes wait while the leader hands over, so an attempt that failed is not repeated at once."""
+
+
+async def hand_over_if_wrong(clock: ClusterClock, store: ClusterStore, raft: Driver) -> None:
+    """Let another manager lead while this host's clock is wrong; a duty of the leader.
+
+    Its decisions have the right time, but its TLS may refuse every new connection.
+    """
+    was_wrong, attempts = False, 0
+    while True:
+        ahead_s = clock.host_ahead_s()
+        if ahead_s and not was_wrong:
+            log.error(
+                "this host's clock is wrong, and nodes may be unable to connect: set it with NTP",
+                ahead_s=round(ahead_s),
+            )
+        was_wrong = bool(ahead_s)
+        successors = _successors(clock, store.view(), raft) if ahead_s else []
+        if successors:
+            attempts += 1
+            with contextlib.suppress(FailedPrecondition):  # it does not lead any more
+                raft.transfer_leadership(successors[attempts % len(successors)])
+        await asyncio.sleep(HAND_OVER_EVERY_S if successors else LOOK_EVERY_S)
+
+
+def absent_clocks(clock: ClusterClock, state: ClusterState) -> list[Finding]:
+    """Return the wrong clocks of nodes that are away, which the doctor cannot ask."""
+    return [
+        Finding(
+            severity="error",
+            check="clock",
+            node_id=node.id,
+            node=node.shown_name,
+            text=f"its clock was {abs(ahead_s):.0f} s {'ahead of' if ahead_s > 0 else 'behind'}"
+            " the cluster's when it last called",
+            remedy="synchronize the clocks of all nodes with NTP; then it comes back by itself",
+        )
+        for node in state.nodes
+        if node.status.state != "ready" and (ahead_s := clock.ahead_s(node.id))
+    ]
+
+
+def _successors(clock: ClusterClock, state: ClusterState, raft: Driver) -> list[int]:
+    able = raft.reachable().intersection(raft.conf.voters) - {raft.raft_id}
+    return [
+        node.manager_status.raft_id
+        for node in state.nodes
+        if node.manager_status is not None
+        and node.manager_status.raft_id in able
+        and not clock.ahead_s(node.id)
+    ]

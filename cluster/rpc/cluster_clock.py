@@ -1,0 +1,133 @@
+"""Keeps a manager's time right while the clock of its host is wrong.
+
+Every call tells the caller's wall clock (`channel`), and `server` reports it here. A manager takes
+the time of all its decisions from `ClusterClock`: expiry of certificates, tokens and leases, and
+all that it stores.
+
+That time is the host's, unless other nodes contradict it. Managers can outvote it with a time of
+their own. Workers are not trusted with that: they only confirm a time that a manager has, such as
+the one that this host had before its clock jumped.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from cluster.ca.identity import NodeIdentity
+from cluster.clock import Clock
+from cluster.model.ids import NodeId
+from cluster.model.units import SECOND_NS, Timestamp
+
+TOLERANCE_NS: Final = 60 * SECOND_NS
+"""Clocks that differ by less agree."""
+
+VOTE_S: Final = 3600.0
+"""A node's clock counts for so long after its last call."""
+
+SETTING_S: Final = 900.0
+"""How long a host may take to set its clock, if a manager starts with an invalid certificate."""
+
+_DECIDE_EVERY_S: Final = 1.0
+
+
+class _Caller(NamedTuple):
+    identity: NodeIdentity
+    origin_ns: int  # what its clock showed when this host's monotonic time was 0
+    heard_s: float
+
+
+class ClusterClock:
+    """A `Clock` with the time on which most nodes agree."""
+
+    def __init__(self, host: Clock, own: NodeIdentity) -> None:
+        """Begin with the time of `host`; `own` is this manager's certificate."""
+        self._host = host
+        self.own = own
+        self._callers: dict[NodeId, _Caller] = {}
+        self._decided_s = host.monotonic_s()
+        self._origin_ns = self._host_origin_ns = self._origin_of(host.now())
+        self._set_by_s = self._decided_s + (0.0 if _is_valid(own, host.now()) else SETTING_S)
+
+    def now(self) -> Timestamp:
+        """Return the cluster's time in nanoseconds since 1970 (UTC)."""
+        now = self._host.now()
+        return Timestamp(now - self._error_ns(now))
+
+    def monotonic_s(self) -> float:
+        """Return the host's monotonic time."""
+        return self._host.monotonic_s()
+
+    def hear(self, caller: NodeIdentity, its_time: Timestamp) -> None:
+        """Note the wall clock of a member that is calling."""
+        before, origin_ns = self._callers.get(caller.node_id), self._origin_of(its_time)
+        self._callers[caller.node_id] = _Caller(caller, origin_ns, self.monotonic_s())
+        if caller.role == "manager" and (before is None or not _agree(before.origin_ns, origin_ns)):
+            self._decided_s = -_DECIDE_EVERY_S  # at once: this manager may just have been elected
+
+    def forget(self, node_id: NodeId) -> None:
+        """Stop counting the clock of a node that was removed."""
+        self._callers.pop(node_id, None)
+
+    def host_ahead_s(self) -> float:
+        """Return how far the host's clock is ahead, negative if behind, 0 if it agrees."""
+        return self._error_ns(self._host.now()) / SECOND_NS
+
+    def ahead_s(self, node_id: NodeId) -> float:
+        """Return the same of a node's clock at its last call; 0 without one."""
+        caller, origin_ns = self._callers.get(node_id), self._origin_of(self.now())
+        if caller is None or _agree(caller.origin_ns, origin_ns):
+            return 0.0
+        return (caller.origin_ns - origin_ns) / SECOND_NS
+
+    def shuts_out(self, node_id: NodeId) -> bool:
+        """Return whether the host's clock may be why a node cannot connect.
+
+        TLS checks certificates by the host's clock, and cannot be given another time.
+        """
+        if self.monotonic_s() < self._set_by_s:
+            return True
+        caller, now = self._callers.get(node_id), self._host.now()
+        identity = self.own if caller is None else caller.identity
+        return bool(self._error_ns(now)) and not _is_valid(identity, now)
+
+    def _error_ns(self, host_now: Timestamp) -> int:
+        host_ns, now_s = self._origin_of(host_now), self.monotonic_s()
+        if now_s - self._decided_s >= _DECIDE_EVERY_S or not _agree(host_ns, self._host_origin_ns):
+            self._decided_s, self._host_origin_ns = now_s, host_ns
+            self._origin_ns = self._elect(host_ns, since_s=now_s - VOTE_S)
+        return 0 if self._origin_ns == self._host_origin_ns else host_ns - self._origin_ns
+
+    def _elect(self, host_ns: int, *, since_s: float) -> int:
+        """Return the clock with most managers, then with most nodes, then the one held so far."""
+        voters = [
+            caller
+            for node_id, caller in self._callers.items()
+            if caller.heard_s >= since_s and node_id != self.own.node_id
+        ]
+        managers = [caller.origin_ns for caller in voters if caller.identity.role == "manager"]
+        others = [one for one in (self._origin_ns, *managers) if not _agree(one, host_ns)]
+        if not others:
+            return host_ns
+        nodes = [host_ns, *(caller.origin_ns for caller in voters)]
+        if managers:  # the only manager would always outvote its workers
+            managers.append(host_ns)
+
+        def support(origin_ns: int) -> tuple[int, int, bool]:
+            return (
+                sum(_agree(origin_ns, one) for one in managers),
+                sum(_agree(origin_ns, one) for one in nodes),
+                _agree(origin_ns, self._origin_ns),
+            )
+
+        return max((host_ns, *others), key=support)
+
+    def _origin_of(self, time: Timestamp) -> int:
+        return time - round(self.monotonic_s() * SECOND_NS)
+
+
+def _agree(one_ns: int, other_ns: int) -> bool:
+    return abs(one_ns - other_ns) < TOLERANCE_NS
+
+
+def _is_valid(identity: NodeIdentity, now: Timestamp) -> bool:
+    return identity.not_before <= now <= identity.not_after
