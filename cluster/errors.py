@@ -14,6 +14,7 @@
         ├── NotManager       this node is not a manager
         └── NotLeader        this manager is not the leader
     FatalStorageError        the disk failed: the process must stop
+    └── DamagedState         a manager's files lack what it may have acknowledged
 
 `cluster.api.error_response` maps them to HTTP, `cluster.rpc` to gRPC.
 """
@@ -78,3 +79,21 @@ class NotLeader(Unavailable):
 
 class FatalStorageError(Exception):
     """Durable state cannot be read or written; to continue could lose acknowledged changes."""
+
+
+class DamagedState(FatalStorageError):
+    """A manager's files are damaged; the message adds the way out.
+
+    With an older copy a member would forget what it has acknowledged, and could vote for a leader
+    that lacks it (Raft thesis, section 3.8).
+    """
+
+    def __init__(self, problem: str) -> None:
+        super().__init__(
+            f"{problem}; acknowledged changes may be lost. If the cluster has other managers, do"
+            " not put back a copy: run 'stack node demote NODE' and 'stack node rm --force NODE' on"
+            " one of them, move the state directory away here, start stackd and join again. If this"
+            " is the only manager: put back a copy of the whole state directory, or move it away"
+            " and run 'stack cluster restore'"
+        )
+        self.problem = problem

@@ -78,8 +78,8 @@ class Member:
         credentials = self._key_files.load()
         if credentials is None:
             raise FatalStorageError(
-                f"{state_dir.certificates}: the node's certificate is missing; restore it from a"
-                f" copy, or remove {state_dir.root} and join again"
+                f"{state_dir.certificates}: the node's certificate is missing; restore it alone"
+                f" from a copy, or remove {state_dir.root} and join again"
             )
         self._credentials: NodeCredentials = credentials
         state_dir.tasks.mkdir(mode=0o700, parents=True, exist_ok=True)

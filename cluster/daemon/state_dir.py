@@ -114,8 +114,8 @@ class StateDir:
             return msgspec.json.decode(text, type=Membership)
         except msgspec.DecodeError as error:
             raise FatalStorageError(
-                f"{self._membership}: damaged ({error}); restore it from a copy, or remove"
-                f" {self.root} and join again"
+                f"{self._membership}: damaged ({error}); restore it alone from a copy, or"
+                f" remove {self.root} and join again"
             ) from error
 
     def save(self, membership: Membership) -> None:

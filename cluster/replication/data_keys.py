@@ -16,7 +16,7 @@ from typing import Final
 
 from cluster.ca.node_lock import NodeLock
 from cluster.durable_files import fatal_errors, write_atomically
-from cluster.errors import FatalStorageError
+from cluster.errors import DamagedState, FatalStorageError
 from cluster.replication.encryption import DataKey
 
 _CLEAR: Final = "stackyard-data-key 1"
@@ -63,15 +63,11 @@ class DataKeys:
         if first == _WRAPPED and content is not None:
             content = lock.unwrap(content, _PURPOSE) if lock else None
             if content is None:
-                raise FatalStorageError(
-                    f"{path}: cannot be decrypted with the node key; restore both from a backup"
-                )
+                raise DamagedState(f"{path}: cannot be decrypted with the node key")
         elif first != _CLEAR:
             content = None
         if not content or len(content) % _KEY_BYTES:
-            raise FatalStorageError(
-                f"{path}: not a data key of this version; restore the file from a backup"
-            )
+            raise DamagedState(f"{path}: not a data key of this version")
         return cls(
             [DataKey(content[at : at + _KEY_BYTES]) for at in range(0, len(content), _KEY_BYTES)]
         )
@@ -113,9 +109,9 @@ class DataKeys:
 
     def unknown(self, path: Path, key_id: bytes) -> FatalStorageError:
         """Return the error for a file whose key is missing."""
-        return FatalStorageError(
+        return DamagedState(
             f"{path}: encrypted with data key {key_id.hex()}, but this node's key is "
-            f"{self.current.id.hex()}; restore the matching key file"
+            f"{self.current.id.hex()}"
         )
 
 

@@ -17,7 +17,7 @@ from typing import Final
 import msgspec
 
 from cluster.durable_files import fatal_errors, read_written
-from cluster.errors import FatalStorageError
+from cluster.errors import DamagedState, FatalStorageError
 from cluster.raft.entry import Entry, HardState, Snapshot
 from cluster.replication.data_keys import DataKeys
 from cluster.replication.encryption import CorruptData, FileCipher
@@ -27,6 +27,8 @@ MAGIC: Final = b"SYWAL001"
 HEADER: Final = struct.Struct("<8sQ16s8sI20x")  # magic, sequence, salt, key ID, CRC-32
 RECORD: Final = struct.Struct("<IIIBB2x")  # payload length, CRC-32, batch, kind, ends the batch
 ALIGNMENT: Final = 8
+SECTOR_BYTES: Final = 64
+"""Every disk's sector is a multiple of this; a sector is written whole or not at all."""
 
 
 class Kind(IntEnum):
@@ -95,11 +97,12 @@ class SegmentReader:
         # The invalid record belongs to the incomplete batch, or begins the next one.
         torn_batch = self.batches + 1
         later = self._intact_record_after(bad_at, torn_batch)
-        if later is not None or self.batches == 0:
-            why = "a record is damaged"
-            if later is not None:
-                why += f", but a later one at offset {later} is intact"
-            raise self._damaged(bad_at, why)
+        if later is not None:
+            raise self._damaged(
+                bad_at, f"a record is damaged, but a later one at offset {later} is intact"
+            )
+        if self.batches == 0 or not self._lacks_sector(bad_at) or self._has_wrong_length(bad_at):
+            raise self._damaged(bad_at, "a record that was written whole is damaged")
 
     def last_batch(self) -> bytes:
         """Return the bytes of the last complete batch."""
@@ -119,12 +122,31 @@ class SegmentReader:
             batch, starts_batch = number, ends_batch
             offset += size_on_disk(payload)
 
-    def _record_at(self, offset: int) -> tuple[int, Kind, bool, bytes] | None:
-        """Return (batch, kind, ends the batch, payload), None without a valid record there."""
+    def _lacks_sector(self, offset: int) -> bool:
+        """Whether a sector of a record was never written: it is zero, or beyond the file's end."""
+        end = offset + RECORD.size + int.from_bytes(self._data[offset : offset + 4], "little")
+        if end > len(self._data):
+            return True
+        starts = range(offset - offset % SECTOR_BYTES, end, SECTOR_BYTES)
+        return not all(any(self._data[max(at, offset) : at + SECTOR_BYTES]) for at in starts)
+
+    def _has_wrong_length(self, offset: int) -> bool:
+        """Whether a record is intact but for its length, which may reach unwritten sectors."""
+        following = self._intact_record_after(offset, 0) or len(self._data.rstrip(b"\0"))
+        about = following - offset - RECORD.size  # but for padding, and zeros at its end
+        lengths = range(max(1, about - ALIGNMENT), about + ALIGNMENT)
+        return any(self._record_at(offset, length) for length in lengths)
+
+    def _record_at(self, offset: int, length: int = 0) -> tuple[int, Kind, bool, bytes] | None:
+        """Return (batch, kind, ends the batch, payload), None without a valid record there.
+
+        A `length` replaces the one in the record's header.
+        """
         start = offset + RECORD.size
         if start > len(self._data):
             return None
-        length, checksum, batch, kind, ends_batch = RECORD.unpack_from(self._data, offset)
+        stated, checksum, batch, kind, ends_batch = RECORD.unpack_from(self._data, offset)
+        length = length or stated
         if kind not in _KINDS or ends_batch > 1 or not 0 < length <= len(self._data) - start:
             return None
         payload = self._data[start : start + length]
@@ -179,10 +201,7 @@ class SegmentReader:
         return bytes(salt), bytes(key_id)
 
     def _damaged(self, offset: int, why: str) -> FatalStorageError:
-        return FatalStorageError(
-            f"{self._path}: offset {offset}: {why}; acknowledged changes may be lost: "
-            "restore the directory from a backup, or remove it and join the cluster again"
-        )
+        return DamagedState(f"{self._path}: offset {offset}: {why}")
 
 
 def segment_header(sequence: int, salt: bytes, key_id: bytes) -> bytes:

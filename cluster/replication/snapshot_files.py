@@ -22,7 +22,7 @@ from cluster.durable_files import (
     sync_directory,
     write_atomically,
 )
-from cluster.errors import FatalStorageError
+from cluster.errors import DamagedState, FatalStorageError
 from cluster.raft.entry import Snapshot
 from cluster.replication.data_keys import DataKeys
 from cluster.replication.encryption import CorruptData, FileCipher, new_salt
@@ -123,9 +123,7 @@ class SnapshotFiles:
             cipher = self._open_header(path, content)
             return _read_frames(cipher, content)
         except (CorruptData, struct.error, msgspec.DecodeError) as error:
-            raise FatalStorageError(
-                f"{path}: the snapshot is damaged ({error}); restore the file from a backup"
-            ) from error
+            raise DamagedState(f"{path}: the snapshot is damaged ({error})") from error
 
     def _open_header(self, path: Path, content: bytes) -> FileCipher:
         magic, salt, key_id = _HEADER.unpack_from(content)

@@ -20,7 +20,7 @@ from cluster.durable_files import (
     remove_leftovers,
     sync_directory,
 )
-from cluster.errors import FailedPrecondition, FatalStorageError
+from cluster.errors import DamagedState, FailedPrecondition, FatalStorageError
 from cluster.log import log
 from cluster.metrics.histogram import Histogram
 from cluster.raft.entry import Entry, HardState, Snapshot
@@ -32,10 +32,6 @@ from cluster.replication.wal import DEFAULT_SEGMENT_BYTES, WriteAheadLog
 _KEY_FILE: Final = "data-key"
 _LOG: Final = "log"
 _SNAPSHOTS: Final = "snapshots"
-_DATA_LOSS: Final = (
-    "acknowledged changes may be lost: restore the directory from a backup, or remove it and "
-    "join the cluster again"
-)
 
 
 @dataclass(frozen=True)
@@ -98,8 +94,8 @@ class RaftStorage:
             self._keys = DataKeys.load(self._key_file, lock)
             self._snapshots = SnapshotFiles(directory / _SNAPSHOTS, self._keys)
             if not any((directory / _LOG).glob("*.wal")):
-                raise FatalStorageError(
-                    f"{directory / _LOG}: there are snapshots, but the log is missing; {_DATA_LOSS}"
+                raise DamagedState(
+                    f"{directory / _LOG}: there are snapshots, but the log is missing"
                 )
             self._wal = WriteAheadLog(directory / _LOG, self._keys, segment_bytes=segment_bytes)
             self.recovered = self._recover(self._wal.content, directory / _LOG)
@@ -210,22 +206,23 @@ class RaftStorage:
         first_error: FatalStorageError | None = None
         for found in self._snapshots.newest_first():
             if isinstance(found, FatalStorageError):
-                log.error("snapshot unreadable", error=str(found))
+                problem = found.problem if isinstance(found, DamagedState) else str(found)
+                log.error("snapshot unreadable", error=problem)  # an older one may do
                 first_error = first_error or found
                 continue
             snapshot, data = found
             entries = content.after(snapshot)
             if entries is None:
-                first_error = first_error or FatalStorageError(
+                first_error = first_error or DamagedState(
                     f"{place}: the log begins at entry {content.base_index + 1}, but the newest "
-                    f"snapshot ends at entry {snapshot.index}; {_DATA_LOSS}"
+                    f"snapshot ends at entry {snapshot.index}"
                 )
                 continue
             last = snapshot.index + len(entries)
             if content.hard.commit > last:
-                first_error = first_error or FatalStorageError(
+                first_error = first_error or DamagedState(
                     f"{place}: entry {content.hard.commit} is committed, but the log ends at entry "
-                    f"{last}; {_DATA_LOSS}"
+                    f"{last}"
                 )
                 continue
             return Recovered(snapshot, data, content.hard, entries)

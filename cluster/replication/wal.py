@@ -22,8 +22,9 @@ means:
 
 - With valid records of a later batch after it, it was durable and was damaged since. Acknowledged
   entries may be lost, so the log does not open.
-- At the end of the last segment, a crash has interrupted the write. No part of the batch was
-  acknowledged, so the whole batch is dropped.
+- At the end of the last segment, and with a sector that was never written, a crash has interrupted
+  the write. No part of the batch was acknowledged, so the whole batch is dropped.
+- Without such a sector it was written whole and may have been acknowledged: the log does not open.
 
 After a failed sync, Linux marks pages as clean that never reached the disk, so a restart may read a
 batch that is not durable. Only the last batch can be affected. Opening the log therefore writes it
@@ -54,7 +55,7 @@ from cluster.durable_files import (
     remove_leftovers,
     sync_directory,
 )
-from cluster.errors import FatalStorageError
+from cluster.errors import DamagedState, FatalStorageError
 from cluster.metrics.histogram import Histogram
 from cluster.raft.entry import Entry, HardState, Snapshot
 from cluster.replication.data_keys import DataKeys
@@ -268,11 +269,7 @@ class WriteAheadLog:
         sequences = [int(path.stem) for path in paths]
         for before, sequence in itertools.pairwise(sequences):
             if sequence != before + 1:
-                raise FatalStorageError(
-                    f"{self._directory}: segment {before + 1:020d}.wal is missing; acknowledged "
-                    "changes may be lost: restore the directory from a backup, or remove it and "
-                    "join the cluster again"
-                )
+                raise DamagedState(f"{self._directory}: segment {before + 1:020d}.wal is missing")
         for path, sequence in zip(paths, sequences, strict=True):
             reader = SegmentReader(path, sequence, self._keys)
             reader.replay(content, is_last=path == paths[-1])

@@ -145,7 +145,7 @@ def test_a_log_that_begins_after_the_snapshot_is_rejected_with_a_fix(tmp_path: P
         path.unlink()
     with pytest.raises(
         FatalStorageError,
-        match=rf"{tmp_path / 'log'}: .* begins at entry \d+, .* ends at entry 200; .*join the",
+        match=rf"{tmp_path / 'log'}: .* begins at entry \d+, .* ends at entry 200; .*join again",
     ):
         reopen(tmp_path)
 

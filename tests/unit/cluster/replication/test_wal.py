@@ -1,7 +1,9 @@
 from __future__ import annotations
 
 import errno
+import itertools
 import os
+import shutil
 from pathlib import Path
 
 import pytest
@@ -13,6 +15,7 @@ from cluster.raft.entry import ConfState, Entry, HardState, Snapshot
 from cluster.replication.data_keys import DataKeys
 from cluster.replication.encryption import DataKey
 from cluster.replication.log_content import LogContent
+from cluster.replication.segment import SECTOR_BYTES
 from cluster.replication.wal import WriteAheadLog
 from tests.support.random_cases import cases
 
@@ -134,6 +137,10 @@ def test_restarts_do_not_accumulate_segments(tmp_path: Path) -> None:
     assert len(list(tmp_path.glob("*.wal"))) == 2
 
 
+TWO_BATCHES = HardState(1, 1, 2), entries(1, 3)
+THREE_BATCHES = HardState(1, 1, 3), entries(1, 6)
+
+
 def write_three_batches(path: Path) -> tuple[Path, int, int]:
     """Return the segment, and where its third batch begins and ends."""
     wal = open_log(path)
@@ -150,22 +157,45 @@ def test_a_log_truncated_in_its_last_batch_is_opened_without_it(tmp_path: Path) 
     segment, start, end = write_three_batches(tmp_path / "whole")
     content = segment.read_bytes()
     for cut in range(start, end + 1):
-        for name, torn in (
-            ("short", content[:cut]),  # the file ends there
-            ("zero", content[:cut] + bytes(len(content) - cut)),  # preallocated, never written
-            ("hole", content[:start] + bytes(cut - start) + content[cut:]),  # only the end arrived
-        ):
-            path = tmp_path / f"{name}-{cut}"
-            path.mkdir()
-            (path / segment.name).write_bytes(torn)
-            found = facts(reopened(path))
-            older = (HardState(1, 1, 2), entries(1, 3))
-            newer = (HardState(1, 1, 3), entries(1, 6))
-            assert found in (older, newer), (name, cut)
-            if name == "short":
-                assert facts(reopened(path)) == found
-            for left in path.iterdir():
-                left.unlink()
+        path = log_of(tmp_path, segment.name, content[:cut])
+        found = facts(reopened(path))
+        assert found in (TWO_BATCHES, THREE_BATCHES), cut
+        assert facts(reopened(path)) == found
+
+
+def log_of(tmp_path: Path, name: str, content: bytes | bytearray) -> Path:
+    """Return a log with this one segment."""
+    path = tmp_path / "changed"
+    shutil.rmtree(path, ignore_errors=True)
+    path.mkdir()
+    (path / name).write_bytes(content)
+    return path
+
+
+def test_a_write_of_which_any_sectors_are_missing_is_dropped(tmp_path: Path) -> None:
+    segment, start, end = write_three_batches(tmp_path / "whole")
+    sectors = range(start - start % SECTOR_BYTES, end, SECTOR_BYTES)
+    for count in range(1, len(sectors) + 1):
+        for missing in itertools.combinations(sectors, count):
+            content = bytearray(segment.read_bytes())
+            for at in missing:
+                first, last = max(at, start), at + SECTOR_BYTES
+                content[first:last] = bytes(last - first)
+            expected = THREE_BATCHES if content == segment.read_bytes() else TWO_BATCHES
+            assert outcome(log_of(tmp_path, segment.name, content)) == expected, missing
+
+
+@pytest.mark.parametrize("damage", ["lowest bit", "highest bit", "zero"])
+def test_a_damaged_byte_in_the_last_batch_is_refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, damage: str
+) -> None:
+    monkeypatch.setattr("cluster.replication.wal.new_salt", lambda: bytes(16))
+    segment, start, end = write_three_batches(tmp_path / "whole")
+    for at in range(start, end):
+        content = bytearray(segment.read_bytes())
+        content[at] ^= {"lowest bit": 1, "highest bit": 128, "zero": content[at]}[damage]
+        path = log_of(tmp_path, segment.name, content)
+        assert outcome(path) in (THREE_BATCHES, str(path / segment.name)), at  # whole: padding
 
 
 def test_a_repaired_log_can_be_extended(tmp_path: Path) -> None:
@@ -204,7 +234,9 @@ def test_damage_is_reported_with_file_and_offset(tmp_path: Path) -> None:
     content = bytearray(segment.read_bytes())
     content[200] ^= 1
     segment.write_bytes(content)
-    with pytest.raises(FatalStorageError, match=rf"{segment}: offset \d+: .*damaged"):
+    with pytest.raises(
+        FatalStorageError, match=rf"{segment}: offset \d+: .*damaged.*not put back a copy"
+    ):
         open_log(tmp_path)
 
 
@@ -242,7 +274,7 @@ def test_a_swapped_segment_is_refused(tmp_path: Path) -> None:
 
 def test_another_key_is_refused(tmp_path: Path) -> None:
     write_three_batches(tmp_path)
-    with pytest.raises(FatalStorageError, match="restore the matching key file"):
+    with pytest.raises(FatalStorageError, match="but this node's key is"):
         WriteAheadLog(tmp_path, DataKeys([DataKey(bytes(32))]), segment_bytes=SMALL)
 
 
