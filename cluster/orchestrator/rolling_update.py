@@ -10,6 +10,9 @@ leader continues an update.
 A slot whose new task fails and is restarted stays in flight, so the update does not continue with
 the next one, unless the policy ignores the failure; `update_failures` applies the failure action. A
 slot does not block the update if its new task finds no node and no other task runs there.
+
+The last old task waits until a new one has run for `TRIAL_NS`. Without a delay, a version that ends
+right after its start would otherwise replace all tasks before its first failure is known.
 """
 
 from __future__ import annotations
@@ -21,7 +24,7 @@ from msgspec.structs import replace
 from cluster.model.service import Service, UpdateStatus
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
-from cluster.model.units import Timestamp, after
+from cluster.model.units import SECOND_NS, Timestamp, after
 from cluster.orchestrator.slot_reconciler import SlotReconciler
 from cluster.orchestrator.slots import TASK_WRITES, Slot, plan_of
 from cluster.orchestrator.update_failures import (
@@ -34,6 +37,9 @@ from cluster.orchestrator.update_failures import (
     policy_in_force,
 )
 from cluster.store.change import Plan
+
+TRIAL_NS = 2 * SECOND_NS
+"""How long a new task must have run before the last old one goes; at most the monitor period."""
 
 SERVICE_WRITES = TASK_WRITES | {
     "Service.previous_registry_auth",
@@ -126,9 +132,21 @@ class RollingUpdate:
         starting = [slot for slot in kept if self._reconciler.current_task(slot) is not None]
         allowed = self._config.parallelism or len(slots) + len(starting)
         in_flight = sum(self._is_in_flight(slot, failed_at) for slot in (*slots, *starting))
-        for slot in waiting[: max(0, allowed - in_flight)]:
+        due = waiting[: max(0, allowed - in_flight)]
+        if len(due) == len(waiting) and self._is_on_trial(slots):
+            due.pop()
+        for slot in due:
             self._reconciler.replace_outdated(slot)
         return status
+
+    def _is_on_trial(self, slots: Sequence[Slot]) -> bool:
+        """Whether new tasks run, but none for long enough to give up the last old one."""
+        since = [task.running_since for task in map(self._settled_task, slots) if task is not None]
+        if not since or self._config.failure_action == "continue":
+            return False
+        until = after(min(since), min(TRIAL_NS, monitor_ns(self._config)))
+        self.wake_times.append(until)
+        return until > self._now
 
     def _finished(
         self, status: UpdateStatus, slots: Sequence[Slot], failed_at: dict[str, Timestamp]

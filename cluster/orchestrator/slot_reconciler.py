@@ -15,7 +15,8 @@ drain or an update:
 Services that are bound to volumes are always updated stop-first.
 
 So an image that cannot be pulled never costs a running task. A task on a drained node is shut down
-even if its replacement failed or finds no node, as the node is to be emptied.
+even if its replacement failed or finds no node, as the node is to be emptied. While an update is
+paused an outdated task that runs stays, and a replacement that was under way is removed.
 
 A task that is lost with its node is shut down and replaced at once; `node_return` takes that back
 if the node returns first. `rolling_update` decides when an outdated task that runs is replaced.
@@ -43,7 +44,7 @@ from cluster.orchestrator.restart_policy import (
     restart_after_loss,
 )
 from cluster.orchestrator.slots import Slot, SlotKey
-from cluster.orchestrator.update_failures import policy_in_force
+from cluster.orchestrator.update_failures import is_paused, policy_in_force
 from cluster.store.state import ClusterState
 from cluster.store.volume_places import VolumePlaces
 
@@ -116,6 +117,12 @@ class SlotReconciler:
         if self._is_settled(slot):
             return
         self._shut_down_unneeded(slot)
+        if is_paused(self._service.update_status) and self._has_outdated_running(slot):
+            # without a trace, so that the slot waits for its turn when the update is resumed
+            for task in slot.active:
+                if not self.is_outdated(task):
+                    slot.set_desired(task, TaskState.REMOVE, self._now)
+            return
         current = self.current_task(slot)
         if current is not None:
             self._hand_over(slot, current)
@@ -140,10 +147,7 @@ class SlotReconciler:
 
     def needs_update(self, slot: Slot) -> bool:
         """Whether an outdated task runs, and its replacement has not been created."""
-        return self.is_all_outdated(slot) and any(
-            t.status.state is TaskState.RUNNING and not self.is_on_drained_node(t)
-            for t in slot.active
-        )
+        return self.is_all_outdated(slot) and self._has_outdated_running(slot)
 
     def is_given_up(self, slot: Slot) -> bool:
         """Whether no task is active, and the restart policy allows no other."""
@@ -194,6 +198,15 @@ class SlotReconciler:
             and wanted[0].status.state is TaskState.RUNNING
             and not self.is_lost(wanted[0])
             and not self.is_stale(wanted[0])
+        )
+
+    def _has_outdated_running(self, slot: Slot) -> bool:
+        """Whether a task runs that only an update would replace."""
+        return any(
+            t.status.state is TaskState.RUNNING
+            and self.is_outdated(t)
+            and not self.is_on_drained_node(t)
+            for t in slot.active
         )
 
     def _shut_down_unneeded(self, slot: Slot) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 from collections import Counter
+from typing import Any
 
 import pytest
 
@@ -176,6 +177,50 @@ def test_a_crashing_update_stops_after_its_parallelism() -> None:
     model.change_image("web", "bad")
     model.run_for(300)
     assert Counter(image_of(t) for t in model.running("web"))["web:1"] == 4
+
+
+@pytest.mark.parametrize("prepare_s", [0.01, 0.5, 20])
+@pytest.mark.parametrize("order", ["stop-first", "start-first"])
+@pytest.mark.parametrize("is_global", [False, True])
+@pytest.mark.parametrize("is_rollback", [False, True])
+def test_a_version_that_ends_at_once_never_costs_the_last_good_task(
+    prepare_s: float, order: Any, is_global: bool, is_rollback: bool
+) -> None:
+    update = UpdateConfig(parallelism=1, order=order)
+    web = make_service("web", replicas=2, is_global=is_global, update=update, rollback=update)
+    model = ClusterModel(make_cluster(), make_node("a"), make_node("b"), web)
+    model.change_image("web", "good")
+    model.run_for(60)
+    good = {task.id for task in model.running("web")}
+    model.behaviours["web:1"] = Behaviour(prepare_s=prepare_s, crash_after_s=0.3)
+    if is_rollback:
+        model.roll_back("web")
+    else:
+        model.change_image("web", "web:1")
+    model.run_for(300)
+    status = model.service("web").update_status
+    assert status is not None
+    assert status.state == ("rollback_paused" if is_rollback else "paused")
+    assert len(good & {task.id for task in model.running("web")}) == 1
+
+
+@pytest.mark.parametrize("order", ["stop-first", "start-first"])
+def test_a_pause_removes_a_prepared_task_and_its_slot_waits_for_its_turn(order: Any) -> None:
+    web = make_service("web", replicas=4, update=UpdateConfig(parallelism=1, order=order))
+    bad = Behaviour(crash_after_s=0.3)
+    model = ClusterModel(make_cluster(), make_node("a"), web, behaviours={"bad": bad})
+    model.run_for(2)
+    good = {task.id for task in model.running("web") if task.slot > 1}
+    model.change_image("web", "bad")
+    model.run_for(300)
+    assert {task.id for task in model.tasks("web") if task.slot > 1} == good
+    assert {task.id for task in model.wanted("web") if task.slot > 1} == good
+    del model.behaviours["bad"]
+    watch = Watch(model, "web")
+    model.change_service("web")  # resumes it
+    model.run_for(120)
+    assert Counter(image_of(t) for t in model.running("web")) == {"bad": 4}
+    assert watch.fewest == 3
 
 
 @pytest.mark.parametrize("parallelism", [1, 2, 0])
