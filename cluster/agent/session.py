@@ -36,6 +36,7 @@ from cluster.rpc.messages import (
     GoodbyeRequest,
     HeartbeatRequest,
     OutageRequest,
+    RestartRequest,
     SessionMessage,
     SessionRequest,
     TaskStatusUpdate,
@@ -261,6 +262,27 @@ class Session:
                 await link.call(methods.GOODBYE, request, timeout_s=self._times.goodbye_timeout_s)
         except ClusterError as error:
             raise Unavailable(f"the manager did not accept the goodbye: {error}") from error
+
+    async def announce_restart(self) -> None:
+        """Ask the manager to wait for the next stackd of this node, before this one ends.
+
+        No session is opened after that. If it fails, the usual time for heartbeats applies.
+        """
+        self._is_leaving = True
+        if self._opened is None:
+            return
+        link, session_id = self._opened
+        timeout_s = self._times.goodbye_timeout_s
+        try:
+            async with self._leaving:
+                try:
+                    request = RestartRequest(session_id=session_id)
+                    await link.call(methods.ANNOUNCE_RESTART, request, timeout_s=timeout_s)
+                except Unimplemented:  # an older manager waits four periods from now on
+                    beat = HeartbeatRequest(session_id=session_id)
+                    await link.call(methods.HEARTBEAT, beat, timeout_s=timeout_s)
+        except ClusterError as error:
+            log.warning("cannot inform the managers that stackd stops", error=str(error))
 
     async def _report_outage(self, addr: str, outage: EngineOutage) -> ClusterError:
         """Report to a manager that this node's engine does not respond, once for each reason.

@@ -41,6 +41,7 @@ from cluster.daemon.worker_role import RoleContext
 from cluster.daemon.wrong_clocks import absent_clocks, hand_over_if_wrong
 from cluster.dispatcher.attachments import Attachments
 from cluster.dispatcher.dispatcher import Dispatcher
+from cluster.dispatcher.host_check import host_responds
 from cluster.dispatcher.log_broker import LogBroker
 from cluster.dispatcher.volume_control import VolumeControl
 from cluster.errors import (
@@ -145,6 +146,7 @@ class ManagerRole:
             new_id=new_id,
             lagging=self.raft.lagging,
             is_shut_out=clock.shuts_out,
+            responds=host_responds,
         )
         self.dispatcher.serve_on(self.server)
         self._heartbeat_server = HeartbeatServer(credentials, self.dispatcher.beat_with_key)

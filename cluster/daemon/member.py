@@ -123,10 +123,12 @@ class Member:
         return self.manager.dispatcher.beat_without_rpc(self.membership.node_id, session_id)
 
     async def take_leave(self) -> None:
-        """Before the process ends: report a shutdown of the machine, so that tasks move at once."""
+        """Before the process ends: say if the machine stops too, as only then tasks move."""
         if await machine_is_stopping():
             log.info("the machine is shutting down; tasks move to other nodes")
             await self.worker.say_goodbye()
+        else:
+            await self.worker.session.announce_restart()
 
     async def wait_ready(self) -> None:
         """Return once a manager knows this node, and a manager has the cluster's state.

@@ -13,8 +13,9 @@ A node (`cluster.agent.session`) must
   configs and networks, then differences;
 * call `Heartbeat` at least once in every period, and register again after `NotFound`;
 * report its tasks with `UpdateTaskStatus` and applied network views with `AcknowledgeView`;
-* call `Goodbye` before it leaves, so that its tasks are replaced at once, and `ReportOutage` when
-  its engine does not respond.
+* call `Goodbye` before it leaves, so that its tasks are replaced at once, `AnnounceRestart` before
+  its stackd alone ends, so that they are not (`restarts`), and `ReportOutage` when its engine does
+  not respond.
 
 The dispatcher guarantees that
 
@@ -33,6 +34,7 @@ may stop.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import AsyncGenerator, Callable, Iterable, Mapping, Sequence
 from random import Random
 from typing import Any, Final
@@ -42,10 +44,10 @@ import msgspec
 from cluster.ca.identity import NodeIdentity
 from cluster.ca.revocation import not_a_member
 from cluster.clock import Clock
-from cluster.dispatcher import diagnosis, network_stats
+from cluster.dispatcher import diagnosis, network_stats, restarts
 from cluster.dispatcher.assignments import Assignments, wanted_by
 from cluster.dispatcher.connection_draining import ConnectionDraining
-from cluster.dispatcher.heartbeats import GRACE_FACTOR, Heartbeats, beat_period_s
+from cluster.dispatcher.heartbeats import GRACE_FACTOR, RETURN_FACTOR, Heartbeats, beat_period_s
 from cluster.dispatcher.host_check import responding_hosts
 from cluster.dispatcher.network_views import NetworkViews
 from cluster.dispatcher.node_queries import NodeQueries, why_missing
@@ -53,8 +55,10 @@ from cluster.dispatcher.node_status import (
     DOWN_MESSAGE,
     GOODBYE_MESSAGE,
     LEFT_MESSAGE,
+    RESTART_MESSAGE,
     UNKNOWN_MESSAGE,
     check_address,
+    is_restarting,
     readable_note,
     update_with_retries,
     with_status,
@@ -70,7 +74,7 @@ from cluster.model.diagnosis import Finding, NodeDiagnosis
 from cluster.model.ids import NetworkId, NewId, NodeId
 from cluster.model.manager_lag import ManagerLag
 from cluster.model.network_counters import CountersOrder, CountersReport, NetworkCount
-from cluster.model.node import Node
+from cluster.model.node import ANNOUNCES_RESTART, Node
 from cluster.model.node_images import ImagesOnNode, ImagesOrder, ImagesReport
 from cluster.model.task import Task
 from cluster.model.units import SECOND_NS
@@ -91,6 +95,7 @@ from cluster.rpc.messages import (
     LineRequest,
     OutageRequest,
     ReportRequest,
+    RestartRequest,
     SessionMessage,
     SessionRequest,
     UpdateTaskStatusRequest,
@@ -138,6 +143,7 @@ class Dispatcher:
         new_id: NewId,
         lagging: Callable[[], Sequence[ManagerLag]] = tuple,
         is_shut_out: Callable[[NodeId], bool] = lambda _: False,
+        responds: restarts.HostResponds = restarts.never_responds,
     ) -> None:
         """Work on `store`.
 
@@ -148,6 +154,7 @@ class Dispatcher:
             new_id: names sessions and queries.
             lagging: returns the managers that lag behind the leader.
             is_shut_out: whether a node may be silent by this manager's fault; it is not down then.
+            responds: asks the host of a node whose stackd may be restarting.
         """
         self._store = store
         self._clock = clock
@@ -155,6 +162,7 @@ class Dispatcher:
         self._new_id = new_id
         self._lagging = lagging
         self._is_shut_out = is_shut_out
+        self._responds = responds
         self._term: _Term | None = None
 
     def serve_on(self, server: RpcServer) -> None:
@@ -165,6 +173,7 @@ class Dispatcher:
         server.handle(methods.UPDATE_TASK_STATUS, self.update_task_status)
         server.handle(methods.ACKNOWLEDGE_VIEW, self.acknowledge_view)
         server.handle(methods.GOODBYE, self.goodbye)
+        server.handle(methods.ANNOUNCE_RESTART, self.announce_restart)
         server.handle(methods.REPORT_OUTAGE, self.report_outage)
         server.handle(methods.REPORT_DIAGNOSIS, self.report_diagnosis)
         server.handle(methods.REPORT_COUNTERS, self.report_answer)
@@ -180,7 +189,9 @@ class Dispatcher:
                 error on a bug.
         """
         async with self._store.subscribe() as feed:
-            term = _Term(self._store, feed.start, self._clock, self._rng.random, self._new_id)
+            term = _Term(
+                self._store, feed.start, self._clock, self._rng.random, self._new_id, self._responds
+            )
             try:
                 await term.begin()
                 self._term = term
@@ -188,6 +199,7 @@ class Dispatcher:
                     group.create_task(term.follow(feed))
                     group.create_task(term.mark_late_nodes(self._is_shut_out))
                     group.create_task(term.update_peers())
+                    group.create_task(term.restarts.run())
                     group.create_task(term.statuses.run())
             finally:
                 self._term = None
@@ -207,15 +219,18 @@ class Dispatcher:
         term = self._leading()
         session = await term.register(caller.node_id, request)
         sent: SessionMessage | None = None
-        while True:
-            session.node_changed.clear()
-            session.check()
-            orders = term.queries.orders_of(caller.node_id)
-            message = session_message(self._store.view(), session, orders)
-            if has_changed(sent, message):
-                sent = message
-                yield message
-            await session.node_changed.wait()
+        try:
+            while True:
+                session.node_changed.clear()
+                session.check()
+                orders = term.queries.orders_of(caller.node_id)
+                message = session_message(self._store.view(), session, orders)
+                if has_changed(sent, message):
+                    sent = message
+                    yield message
+                await session.node_changed.wait()
+        finally:
+            term.note_hangup(session)
 
     async def assignments(
         self, caller: NodeIdentity, request: AssignmentsRequest
@@ -294,6 +309,13 @@ class Dispatcher:
         term.session_of(caller.node_id, request.session_id)
         message = LEFT_MESSAGE if request.is_leaving else GOODBYE_MESSAGE
         await term.mark_down([caller.node_id], message, has_left=request.is_leaving)
+        return Empty()
+
+    async def announce_restart(self, caller: NodeIdentity, request: RestartRequest) -> Empty:
+        """End the caller's session, and keep its tasks while its stackd starts again."""
+        term = self._leading()
+        term.session_of(caller.node_id, request.session_id)
+        await term.await_restart(caller.node_id)
         return Empty()
 
     async def report_outage(self, caller: NodeIdentity, request: OutageRequest) -> Empty:
@@ -414,8 +436,14 @@ class _Term:
         clock: Clock,
         dice: Callable[[], float],
         new_id: NewId,
+        responds: restarts.HostResponds,
     ) -> None:
         self.statuses = StatusWriter(store)
+        self.restarts = restarts.Restarts(
+            responds,
+            begin_grace=self.await_restart,
+            end_grace=lambda node_id: self.mark_down([node_id], DOWN_MESSAGE),
+        )
         self.views = NetworkViews(start)
         self._draining = ConnectionDraining(start)
         self._store = store
@@ -438,11 +466,18 @@ class _Term:
         def work(tx: Transaction) -> list[NodeId]:
             absent = [node for node in tx.state.nodes if node.status.state != "down"]
             for node in absent:
-                tx.update(with_status(node, tx, "unknown", UNKNOWN_MESSAGE))
+                if not is_restarting(node):
+                    tx.update(with_status(node, tx, "unknown", UNKNOWN_MESSAGE))
             return [node.id for node in absent]
 
         for node_id in await update_with_retries(self._store, work):
+            node = self._store.view().node(node_id)
+            if node is not None and is_restarting(node):
+                self._grant_restart(node)
+                continue
             self._await_return(node_id)
+            if node is not None and node.manager_status is not None:  # it may have led
+                self._suspect_restart(node)
 
     def end(self) -> None:
         """End every session; the nodes look for the new leader."""
@@ -468,6 +503,7 @@ class _Term:
                 node_id, session.id, self._clock.monotonic_s(), self._beat_period_s()
             )
             self._deadline_added.set()
+            self.restarts.forget(node_id)
             described = msgspec.structs.replace(
                 node,
                 description=request.description,
@@ -485,6 +521,29 @@ class _Term:
         self._sessions[node_id] = self.by_key[session.heartbeat_key] = session
         log.info("node registered", node=node_id, addr=request.addr)
         return session
+
+    async def await_restart(self, node_id: NodeId) -> None:
+        """Give a node time to restart its stackd; a new leader finds that in its status."""
+
+        def work(tx: Transaction) -> list[NodeId]:
+            node = tx.state.node(node_id)
+            if node is None or not self.restarts.is_watched(node_id):
+                return []  # removed, down, or registered again
+            tx.update(with_status(node, tx, "unknown", RESTART_MESSAGE))
+            return [node_id]
+
+        if (node := self._store.view().node(node_id)) is not None:
+            self._end_session(node_id, NotFound(f"the session ended: {RESTART_MESSAGE}"))
+            self._grant_restart(node)
+            if await update_with_retries(self._store, work):
+                log.info("waiting for a node's stackd to start again", node=node_id)
+
+    def note_hangup(self, session: Session) -> None:
+        """Note that the stream of a session has ended."""
+        node = self._store.view().node(session.node_id)
+        with contextlib.suppress(NotFound):  # this manager has ended it
+            if node is not None and self.session_of(node.id, session.id):
+                self._suspect_restart(node)
 
     def has_session(self, node_id: NodeId) -> bool:
         """Whether a node has a session, as far as this manager knows."""
@@ -538,6 +597,7 @@ class _Term:
         """End the nodes' sessions and mark them down."""
         for node_id in node_ids:
             self._heartbeats.end(node_id)
+            self.restarts.forget(node_id)
             self._end_session(node_id, NotFound(f"the session ended: {message}"))
 
         def work(tx: Transaction) -> list[NodeId]:
@@ -614,6 +674,7 @@ class _Term:
     def _apply_node(self, change: Change, node: Node) -> None:
         if isinstance(change, Deleted):
             self._heartbeats.end(node.id)
+            self.restarts.forget(node.id)
             self._end_session(node.id, not_a_member(node.id))
         else:
             self._watch(node)
@@ -640,6 +701,15 @@ class _Term:
     def _await_return(self, node_id: NodeId) -> None:
         self._heartbeats.expect_return(node_id, self._clock.monotonic_s(), self._beat_period_s())
         self._deadline_added.set()
+
+    def _grant_restart(self, node: Node) -> None:
+        period_s = max(self._beat_period_s(), restarts.GRACE_S / RETURN_FACTOR)
+        self._heartbeats.expect_return(node.id, self._clock.monotonic_s(), period_s)
+        self.restarts.watch(node, has_grace=True)
+
+    def _suspect_restart(self, node: Node) -> None:
+        if not node.supports(ANNOUNCES_RESTART):
+            self.restarts.watch(node, has_grace=False)
 
     def _adopt_period(self) -> None:
         """Extend the deadlines when the period becomes longer, as nodes follow it at once."""

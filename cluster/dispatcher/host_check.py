@@ -1,6 +1,6 @@
 """Finds out whether the hosts of nodes that are down can be reached from the leader.
 
-So the diagnosis can distinguish a stopped ``stackd`` from a host that is off.
+So the diagnosis and `restarts` can distinguish a stopped ``stackd`` from a host that is off.
 """
 
 from __future__ import annotations
@@ -23,11 +23,12 @@ async def responding_hosts(nodes: Iterable[Node]) -> dict[NodeId, bool]:
     """Return for each node that is down whether its host responds."""
     down = [node for node in nodes if node.status.state == "down" and node.address]
     async with TaskGroup() as group:
-        checks = [group.create_task(_responds(node.address)) for node in down]
+        checks = [group.create_task(host_responds(node.address)) for node in down]
     return {node.id: check.result() for node, check in zip(down, checks, strict=True)}
 
 
-async def _responds(address: str) -> bool:
+async def host_responds(address: str) -> bool:
+    """Return whether the host with an IP address accepts or refuses a connection."""
     try:
         async with asyncio.timeout(TIMEOUT_S):
             _, writer = await asyncio.open_connection(address, PORT)

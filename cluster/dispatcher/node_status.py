@@ -18,6 +18,7 @@ from cluster.store.transaction import ClusterStore, Transaction
 DOWN_MESSAGE: Final = "heartbeat failure"
 GOODBYE_MESSAGE: Final = "the node has shut down or left"
 LEFT_MESSAGE: Final = "the node has left the cluster"
+RESTART_MESSAGE: Final = "stackd was stopped: waiting for it to start again"
 UNKNOWN_MESSAGE: Final = "the leader changed: waiting for the node to register"
 
 _WRITE_RETRY_S: Final = 0.5
@@ -55,6 +56,11 @@ def with_status(
         has_outage=has_outage,
     )
     return msgspec.structs.replace(node, status=status)
+
+
+def is_restarting(node: Node) -> bool:
+    """Whether the node's stackd has ended, and has time to start again."""
+    return node.status.state == "unknown" and node.status.message == RESTART_MESSAGE
 
 
 def check_address(addr: str) -> None:

@@ -37,7 +37,7 @@ from cluster.model.hooks import owner_of, step_task
 from cluster.model.ids import ClusterId, TaskId
 from cluster.model.logs import LogLine, LogOptions
 from cluster.model.network_view import NodeView
-from cluster.model.node import NodeDescription
+from cluster.model.node import ANNOUNCES_RESTART, NodeDescription
 from cluster.model.node_images import ImagesOrder, ImagesReport
 from cluster.model.task import Task
 from cluster.model.usage import FEATURE as USAGE
@@ -107,7 +107,7 @@ class DockerExecutor:
         info = await self._engine.info()
         self._files.rules = file_rules(info)
         self._description = replace(
-            node_description(info), features=(HOOKS, USAGE, CONTAINERS, VOLUMES)
+            node_description(info), features=(HOOKS, USAGE, CONTAINERS, VOLUMES, ANNOUNCES_RESTART)
         )
         self.engine_directory = str(info.get("DockerRootDir") or "")
         self._described = running

@@ -39,6 +39,9 @@ class EnginePlugin(SpecStruct, frozen=True, kw_only=True, gc=False):
 NETWORK_PLUGIN: Final = EnginePlugin(type="Network", name=DRIVER_NAME)
 """Listed in the engine's plugins if tasks on the node can join cluster networks."""
 
+ANNOUNCES_RESTART: Final = "restart"
+"""The feature of a stackd that informs the leader when it is told to end."""
+
 
 class EngineDescription(SpecStruct, frozen=True, kw_only=True, gc=False):
     """The node's Docker Engine."""

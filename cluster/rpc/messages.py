@@ -305,6 +305,12 @@ class GoodbyeRequest(ObjectStruct, frozen=True, kw_only=True, gc=False):
     is_leaving: bool = False
 
 
+class RestartRequest(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """The node's stackd ends while its containers keep running, and is expected back soon."""
+
+    session_id: str
+
+
 class OutageRequest(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The node cannot run tasks, as its engine does not respond; `reason` is for users."""
 

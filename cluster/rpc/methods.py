@@ -115,6 +115,13 @@ ACKNOWLEDGE_VIEW = Method(
 GOODBYE = Method(
     "Dispatcher/Goodbye", messages.GoodbyeRequest, messages.Empty, roles=ANY_NODE, is_stored=True
 )
+ANNOUNCE_RESTART = Method(
+    "Dispatcher/AnnounceRestart",
+    messages.RestartRequest,
+    messages.Empty,
+    roles=ANY_NODE,
+    is_stored=True,
+)
 REPORT_OUTAGE = Method(
     "Dispatcher/ReportOutage",
     messages.OutageRequest,

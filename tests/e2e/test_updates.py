@@ -6,6 +6,8 @@ import signal
 import subprocess
 from datetime import datetime, timedelta
 
+import pytest
+
 from tests.e2e.conftest import Measure
 from tests.support.cluster import MANAGER, Cluster, wait_for
 
@@ -77,6 +79,15 @@ def test_a_failed_update_is_paused_and_can_be_rolled_back(cluster: Cluster) -> N
     # the update is resumed and fails again
     update(cluster, code=1)
     assert status(cluster) == ("paused", "update paused due to failure or early termination")
+
+
+@pytest.mark.parametrize("order", ["stop-first", "start-first"])
+def test_a_paused_update_leaves_the_last_good_task(cluster: Cluster, order: str) -> None:
+    old = create(cluster, "--update-order", order, replicas=2)
+    update(cluster, "--args", "'sleep 0.3; exit 3'", "--entrypoint", "sh -c", code=1)
+    assert status(cluster)[0] == "paused"
+    wait_for("more failures", lambda: sum(t.state == "failed" for t in cluster.tasks("web")) >= 3)
+    assert old & cluster.container_ids("web")
 
 
 def test_a_failed_update_is_rolled_back_automatically(cluster: Cluster, measure: Measure) -> None:

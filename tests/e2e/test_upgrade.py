@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import signal
 import tempfile
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -16,6 +17,7 @@ from tests.support.lab_host import ROOT
 from tests.support.tools import tool
 
 NAME, SUBNET = "upgrade", "10.79.0.0/24"
+SLOW_START_S = 5.0  # longer than a node may be silent
 
 
 @contextmanager
@@ -42,9 +44,10 @@ def last_release() -> Iterator[Cluster]:
         yield cluster
 
 
-def upgrade(cluster: Cluster, host: int) -> None:
+def upgrade(cluster: Cluster, host: int, away_s: float = 0.0) -> None:
     for kill in (cluster.lab.kill_stackd, cluster.lab.kill_netd):
         kill(host, signal.SIGTERM)
+    time.sleep(away_s)
     cluster.lab.start_netd(host)
     cluster.lab.start_stackd(host)
     cluster.wait_for_node(host, "ready")
@@ -86,7 +89,7 @@ def test_old_and_new_nodes_work_together_during_an_upgrade(first_release: Cluste
     cluster.wait_running("shop_web", 9)
 
 
-def test_only_work_on_volumes_waits_for_the_end_of_an_upgrade(
+def test_an_upgrade_restarts_no_container_and_only_work_on_volumes_waits_for_its_end(
     last_release: Cluster, tmp_path: Path
 ) -> None:
     cluster = last_release
@@ -97,10 +100,10 @@ def test_only_work_on_volumes_waits_for_the_end_of_an_upgrade(
             assert cluster.stack("exec", task.id, "hostname").stdout == f"h{host}\n"
         assert cluster.stack("service", "logs", "shop_web").stdout.count("began") == len(HOSTS)
 
-    def upgrade_and_wait(host: int) -> None:
+    def upgrade_and_wait(host: int, away_s: float = 0.0) -> None:
         before = cluster.rows("node", "ls")
         old = {row["StackdVersion"] for row in before if row["Hostname"] == f"h{host}"}
-        upgrade(cluster, host)
+        upgrade(cluster, host, away_s)
         wait_for(
             f"h{host} to report its release",
             lambda: any(
@@ -112,10 +115,10 @@ def test_only_work_on_volumes_waits_for_the_end_of_an_upgrade(
     cluster.stack("cluster", "init", "--advertise-addr", cluster.address(1))
     for host in WORKERS:
         cluster.join(host)
-    cluster.docker("swarm", "update", "--dispatcher-heartbeat", "30s")  # daemons start slowly
     stay = "trap exit TERM; while :; do sleep 1; done"
     services = {
         "web": {**lean(mode="global"), "command": ["sh", "-c", f"echo began; {stay}"]},
+        "api": lean(replicas=3),
         "db": {
             **lean(placement={"constraints": ["node.role == worker"]}),
             "command": ["sh", "-c", f"hostname >> /data/hosts; {stay}"],
@@ -129,8 +132,9 @@ def test_only_work_on_volumes_waits_for_the_end_of_an_upgrade(
     save = ("volume", "save", "shop_data", "-o", str(tmp_path / "data.tar"))
     move = ("volume", "move", "shop_data", f"h{target}")
 
-    with cluster.unchanged("shop_web", "shop_db"):
-        upgrade_and_wait(source)  # a new worker under the old leader
+    with cluster.unchanged("shop_web", "shop_api", "shop_db"):
+        with cluster.long_heartbeats():  # against the documented order: that leader does not wait
+            upgrade_and_wait(source)  # a new worker under the old leader
         enter_all_and_read_logs()
         for command in (save, move):
             refusal = cluster.stack(*command, code=1).stderr
@@ -140,7 +144,8 @@ def test_only_work_on_volumes_waits_for_the_end_of_an_upgrade(
         cluster.stack(*save)
         refusal = cluster.stack(*move, code=1).stderr
         assert f"h{target}: it has an older release of stackd: finish the upgrade" in refusal
-        upgrade_and_wait(target)
+        upgrade_and_wait(target, SLOW_START_S)  # it ends without a word
+        upgrade(cluster, source, SLOW_START_S)  # as in the next upgrade
     cluster.stack(*move)
     [database] = cluster.wait_running("shop_db", 1)
     expected = f"h{source}\nh{target}\n"

@@ -72,11 +72,12 @@ class Peer:
             not_after=Timestamp(0),
         )
         self.session_id = ""
+        self.features: tuple[str, ...] = ()
         self.running: frozenset[TaskId] = frozenset()
         self.hostname = hostname or f"host-{name}"
 
     def open(self, addr: str = "10.0.0.5"):
-        description = NodeDescription(hostname=self.hostname)
+        description = NodeDescription(hostname=self.hostname, features=self.features)
         request = SessionRequest(description=description, addr=addr, running=self.running)
         return self.dispatcher.session(self.caller, request)
 

@@ -195,6 +195,7 @@ def test_workers_may_call_only_what_a_node_needs() -> None:
         "Dispatcher/UpdateTaskStatus",
         "Dispatcher/AcknowledgeView",
         "Dispatcher/Goodbye",
+        "Dispatcher/AnnounceRestart",
         "Dispatcher/ReportOutage",
         "Dispatcher/ReportDiagnosis",
         "Dispatcher/ReportCounters",

@@ -1,0 +1,81 @@
+"""Finds out for how long the dispatcher may wait for a node whose ``stackd`` restarts.
+
+Its containers keep running meanwhile, so nothing should replace them. A ``stackd`` that is told to
+end announces that, and gets `GRACE_S` to register again. Earlier releases end without a word: they
+get the same time if their host responds. The time is over when a host that has responded no longer
+does; behind a firewall it may never have. `host_check` asks the hosts.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Final, NoReturn
+
+from cluster.model.ids import NodeId
+from cluster.model.node import Node
+from cluster.task_group import TaskGroup
+
+GRACE_S: Final = 30.0
+
+_PROBE_EVERY_S: Final = 1.0
+
+HostResponds = Callable[[str], Awaitable[bool]]
+"""Whether the host with an IP address responds."""
+
+
+async def never_responds(_address: str) -> bool:
+    """Ask no host."""
+    return False
+
+
+class Restarts:
+    """The nodes without a session whose ``stackd`` may be restarting."""
+
+    def __init__(
+        self,
+        responds: HostResponds,
+        *,
+        begin_grace: Callable[[NodeId], Awaitable[None]],
+        end_grace: Callable[[NodeId], Awaitable[None]],
+    ) -> None:
+        """Watch no node; the callbacks say that its host responds, and that it no longer does."""
+        self._responds = responds
+        self._begin_grace = begin_grace
+        self._end_grace = end_grace
+        self._watched: dict[NodeId, object] = {}  # one token for each absence
+        self._new: asyncio.Queue[tuple[Node, object, bool]] = asyncio.Queue()
+
+    def watch(self, node: Node, *, has_grace: bool) -> None:
+        """Watch a node's host until `forget`."""
+        absence = self._watched[node.id] = object()
+        self._new.put_nowait((node, absence, has_grace))
+
+    def is_watched(self, node_id: NodeId) -> bool:
+        """Whether a node is still expected back."""
+        return node_id in self._watched
+
+    def forget(self, node_id: NodeId) -> None:
+        """Stop watching a node that has registered, is down, or was removed."""
+        self._watched.pop(node_id, None)
+
+    async def run(self) -> NoReturn:
+        """Ask the hosts until cancelled."""
+        async with TaskGroup() as group:
+            while True:
+                node, absence, has_grace = await self._new.get()
+                if node.address:
+                    group.create_task(self._follow(node, absence, has_grace=has_grace))
+
+    async def _follow(self, node: Node, absence: object, *, has_grace: bool) -> None:
+        has_responded = False
+        while self._watched.get(node.id) is absence:
+            responds = await self._responds(node.address)
+            if self._watched.get(node.id) is not absence:
+                break
+            if has_responded and not responds:
+                await self._end_grace(node.id)
+            elif responds and not has_grace:
+                await self._begin_grace(node.id)  # which watches it anew
+            has_responded = responds
+            await asyncio.sleep(_PROBE_EVERY_S)
