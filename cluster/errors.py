@@ -21,6 +21,8 @@
 
 from __future__ import annotations
 
+import errno
+
 
 class ClusterError(Exception):
     """Base class of all errors that are returned to callers."""
@@ -97,3 +99,8 @@ class DamagedState(FatalStorageError):
             " and run 'stack cluster restore'"
         )
         self.problem = problem
+
+
+def lacks_files(error: BaseException) -> bool:
+    """Return whether the cause of an error is the limit of open files."""
+    return isinstance(error, OSError) and error.errno in {errno.EMFILE, errno.ENFILE}

@@ -3,46 +3,73 @@
 When a task of `asyncio.TaskGroup` fails while the group is cancelled from outside, Python before
 3.13 raises the failure and forgets the cancellation.  A loop that tries again after such failures
 then runs for ever.  A test keeps that class out of all other modules.
+
+A group raises a failure only when all its tasks have ended, which may be never.  So it tells the
+`failure_watcher` at once; see `cluster.daemon.ending`.
 """
 
 from __future__ import annotations
 
 import asyncio
 import sys
+from contextvars import ContextVar
 from types import TracebackType
-from typing import Any, Self
+from typing import Any, Protocol
+
+
+class FailureWatcher(Protocol):
+    """Learns of a failure in a group, and whether that group is vital."""
+
+    def __call__(self, error: BaseException, *, is_vital: bool) -> None:
+        """Handle it without waiting; the same failure comes again from each enclosing group."""
+        ...
+
+
+failure_watcher: ContextVar[FailureWatcher | None] = ContextVar("failure_watcher", default=None)
 
 
 class TaskGroup(asyncio.TaskGroup):
     """Raises the failures of its tasks, and a cancellation at the next `await` after them."""
 
-    if sys.version_info < (3, 13):
-        _parent_task: asyncio.Task[Any]
-        _parent_cancel_requested: bool
+    _parent_task: asyncio.Task[Any]
+    _parent_cancel_requested: bool
 
-        async def __aenter__(self) -> Self:
-            await super().__aenter__()
-            self._cancellations_before = self._parent_task.cancelling()
-            return self
+    def __init__(self, *, is_vital: bool = False) -> None:
+        """Make a group; if it `is_vital`, nothing above it catches a bug."""
+        super().__init__()
+        self._is_vital = is_vital
+        self._watcher = failure_watcher.get()
 
-        async def __aexit__(
-            self,
-            et: type[BaseException] | None,
-            exc: BaseException | None,
-            tb: TracebackType | None,
-        ) -> None:
-            task = self._parent_task
-            was_cancelled_by_group = self._parent_cancel_requested
-            try:
-                await super().__aexit__(et, exc, tb)
-            except BaseExceptionGroup:
+    async def __aexit__(
+        self,
+        et: type[BaseException] | None,
+        exc: BaseException | None,
+        tb: TracebackType | None,
+    ) -> None:
+        self._report(exc)
+        task = self._parent_task
+        was_cancelled_by_group = self._parent_cancel_requested
+        try:
+            await super().__aexit__(et, exc, tb)
+        except BaseExceptionGroup:
+            if sys.version_info < (3, 13):
                 if self._parent_cancel_requested and not was_cancelled_by_group:
                     task.uncancel()  # the group's own, which these versions leave counted
-                if task.cancelling() > self._cancellations_before:
+                if task.cancelling():
                     # Not at once: an enclosing group or time limit may yet withdraw it.
-                    task.get_loop().call_soon(self._cancel_again, task)
-                raise
+                    task.get_loop().call_soon(_cancel_again, task)
+            raise
 
-        def _cancel_again(self, task: asyncio.Task[Any]) -> None:
-            if task.cancelling() > self._cancellations_before and task.cancel():
-                task.uncancel()  # it is still one cancellation
+    def _on_task_done(self, task: asyncio.Task[object]) -> None:
+        if not task.cancelled():
+            self._report(task.exception())
+        super()._on_task_done(task)
+
+    def _report(self, error: BaseException | None) -> None:
+        if self._watcher is not None and isinstance(error, Exception):
+            self._watcher(error, is_vital=self._is_vital)
+
+
+def _cancel_again(task: asyncio.Task[Any]) -> None:
+    if task.cancelling() and task.cancel():
+        task.uncancel()  # it is still one cancellation

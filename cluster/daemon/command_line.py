@@ -1,10 +1,8 @@
-"""Holds what the command lines of `stackd` and `stack-netd` share: options, signals and errors."""
+"""Holds what the command lines of `stackd` and `stack-netd` share: options and errors."""
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
-import signal
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -49,15 +47,6 @@ def version_option(program: str) -> Decorator:
         callback=show,
         help="Show the version and exit.",
     )
-
-
-def stop_signal() -> asyncio.Event:
-    """An event that SIGTERM and SIGINT set from now on, in the running loop."""
-    stop = asyncio.Event()
-    loop = asyncio.get_running_loop()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, stop.set)
-    return stop
 
 
 @contextlib.contextmanager

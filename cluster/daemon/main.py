@@ -10,8 +10,9 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from cluster.daemon.command_line import errors_printed, stop_signal, version_option
+from cluster.daemon.command_line import errors_printed, version_option
 from cluster.daemon.config import DaemonConfig
+from cluster.daemon.ending import Ending
 from cluster.daemon.install.commands import install, uninstall
 from cluster.daemon.old_python import mend_timeouts
 from cluster.daemon.options import daemon_config, daemon_options
@@ -74,7 +75,7 @@ async def _run(config: DaemonConfig) -> None:
 
     async with TaskGroup() as group:
         trimming = group.create_task(return_free_memory())
-        await NodeProcess(config).run(stop_signal())
+        await NodeProcess(config).run(Ending().stop)
         trimming.cancel()
 
 

@@ -440,7 +440,7 @@ class ManagerRole:
             HEARTBEAT_SERVER_NAME: self._heartbeat_server.serve_connection,
         }
         async with (
-            TaskGroup() as group,
+            TaskGroup(is_vital=True) as group,
             self.server,
             open_multiplexer(host, port, routes, self.server.serve_connection),
         ):
@@ -453,6 +453,7 @@ class ManagerRole:
             counting = self.counts.follow(self.store, lambda: self.store.is_leader)
             group.create_task(counting, name="counts")
             group.create_task(self.containers.run(), name="containers")
+            group.create_task(self.server.raise_fatal_error(), name="handlers")
             self.listening.set()
             await asyncio.Event().wait()
 

@@ -26,7 +26,7 @@ from cluster.daemon.leave import DEMOTION_TIMEOUT_S, LEADER_TIMEOUT_S, request_d
 from cluster.daemon.state_archive import StateArchiver
 from cluster.daemon.state_dir import Membership
 from cluster.daemon.worker_role import RoleContext, WorkerRole
-from cluster.errors import ClusterError, FatalStorageError, NotLeader, Unavailable
+from cluster.errors import ClusterError, FatalStorageError, NotLeader, Unavailable, lacks_files
 from cluster.log import log
 from cluster.model.generation import FIRST_RAFT_ID, generation_of
 from cluster.model.node import Node
@@ -100,7 +100,7 @@ class Member:
         Raises:
             BaseExceptionGroup: of what made going on impossible.
         """
-        async with TaskGroup() as group:
+        async with TaskGroup(is_vital=True) as group:
             self._group = group
             if self.manager is None and self._lock.exists:
                 await self._save_credentials()  # an interrupted demotion
@@ -478,15 +478,10 @@ async def end_of(member: Member) -> ClusterError:
     except* ClusterError as group:
         errors.append(_first(group))
     except* OSError as group:
-        if group.split(_lacks_files)[1] is not None:
+        if group.split(lacks_files)[1] is not None:
             raise
         errors.append(Unavailable(f"{os.strerror(errno.EMFILE)}: allow more (LimitNOFILE=)"))
     return errors[0]
-
-
-def _lacks_files(error: BaseException) -> bool:
-    """Whether the cause of an error is the limit of open files."""
-    return isinstance(error, OSError) and error.errno in {errno.EMFILE, errno.ENFILE}
 
 
 def _first(group: BaseExceptionGroup[ClusterError]) -> ClusterError:

@@ -14,10 +14,10 @@ from cluster.daemon.command_line import (
     SOCKET,
     errors_printed,
     option_of,
-    stop_signal,
     version_option,
 )
 from cluster.daemon.config import DEFAULT_ENGINE, DEFAULT_NETWORK_SOCKET
+from cluster.daemon.ending import Ending
 from cluster.daemon.old_python import mend_timeouts
 from cluster.daemon.process_settings import quick_imports, raise_file_limit, share_heap
 from cluster.log import configure_logging
@@ -76,7 +76,7 @@ def netd(
         from cluster.network.netd_process import NetworkProcess
 
     async def run() -> None:
-        await process.run(stop_signal())
+        await process.run(Ending().stop)
 
     with errors_printed("stack-netd"):
         process = NetworkProcess(

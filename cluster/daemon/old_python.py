@@ -1,8 +1,7 @@
 """Mends `asyncio.timeout` of Python before 3.11.4, such as that of Debian 12.
 
-Where a `TaskGroup` has ended with an error, its task counts as cancelled from then on. In such a
-task a timeout raised `CancelledError` instead of `TimeoutError`, which ended the task in silence: a
-node whose manager had been busy had no session until ``stackd`` was started again.
+In a task that counts as cancelled, its timeout raises `CancelledError` instead of `TimeoutError`.
+A task that cleans up after a cancellation is such a one, and would skip the rest of its work.
 """
 
 from __future__ import annotations

@@ -57,7 +57,13 @@ from cluster.daemon.state_dir import Membership, StateDir
 from cluster.daemon.worker_role import RoleContext, WorkerRole
 from cluster.engine.engine import Engine
 from cluster.engine.network_process import NetworkProcessClient
-from cluster.errors import ClusterError, FailedPrecondition, NotLeader, Unavailable
+from cluster.errors import (
+    ClusterError,
+    FailedPrecondition,
+    FatalStorageError,
+    NotLeader,
+    Unavailable,
+)
 from cluster.executor.executor import remove_cluster
 from cluster.executor.task_files import TaskFiles
 from cluster.log import log
@@ -106,7 +112,7 @@ class NodeProcess:
         self._member: Member | None = None
         self._news = asyncio.Event()
         self._running: asyncio.Task[ClusterError] | None = None  # runs the member
-        self._is_joining = False
+        self._is_joining = self._is_stopping = False
         self._locked: Membership | None = None  # the membership, until it is unlocked
         self._error = ""  # why the member failed, until it is restarted
 
@@ -123,7 +129,7 @@ class NodeProcess:
                 self._former.resume()
                 self._state_dir.sweep()
             self._lock = NodeLock(self._state_dir.root)
-            async with TaskGroup() as group:
+            async with TaskGroup(is_vital=True) as group:
                 self._group = group
                 if membership is not None and self._lock.is_locked:
                     self._locked = membership
@@ -143,6 +149,7 @@ class NodeProcess:
                 log.info("stackd is stopping; containers keep running")
                 if self._member is not None:
                     await self._member.take_leave()
+                self._is_stopping = True
                 serving.cancel()
                 sweeping.cancel()
                 if self._running is not None:
@@ -381,7 +388,7 @@ class NodeProcess:
             parts = self._state_dir, self._node_lock(), self._clock, membership, request
             try:
                 membership = await asyncio.to_thread(write_alone, *parts)
-            except BaseException:
+            except (ClusterError, FatalStorageError, OSError):
                 await self._start(member.membership)  # as before
                 raise
             await _wait_ready(await self._start(membership))
@@ -455,6 +462,8 @@ class NodeProcess:
         assert self._group is not None
         member = self._member = await asyncio.to_thread(self._new_member, membership)
         self._running = self._group.create_task(self._keep(member, is_new=is_new), name="member")
+        if self._is_stopping:  # a request has started it just now
+            self._running.cancel()
         return member
 
     async def _keep(self, member: Member, *, is_new: bool) -> ClusterError:
@@ -501,8 +510,9 @@ class NodeProcess:
         self._member = self._locked = None
         if running is not None:
             running.cancel()
-            with contextlib.suppress(asyncio.CancelledError):
-                await running
+            await asyncio.wait([running])
+            if not running.cancelled():
+                running.result()
 
     async def _end_membership(self) -> None:
         await self._end_roles()

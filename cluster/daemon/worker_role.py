@@ -198,7 +198,7 @@ class WorkerRole:
             self._engine,
             self._engine_client,
             self._registry.serving(),
-            TaskGroup() as group,
+            TaskGroup(is_vital=True) as group,
         ):
             group.create_task(self._executor.run(), name="engine events")
             group.create_task(self.agent.run(), name="worker")

@@ -19,7 +19,8 @@ What a handler can rely on:
 - The request has the type of the method, and at most the size that the method allows. The caller
   has not reported more than managers can store (`cluster.rpc.write_limit`).
 - It may raise any `ClusterError`: the caller's `cluster.rpc.channel` raises the same kind. Any
-  other exception is logged here, and the caller learns only that the method failed.
+  other exception is logged here, and the caller learns only that the method failed. A
+  `FatalStorageError` is raised again by `raise_fatal_error`, which the owner must run.
 
 Each call is checked once, when it begins. So the owner of the server must call `end_streams_of`
 when a node is removed or demoted. A renewed certificate and newly accepted roots hold for new
@@ -50,6 +51,7 @@ from cluster.ca.revocation import not_a_manager, not_a_member
 from cluster.clock import Clock
 from cluster.errors import (
     ClusterError,
+    FatalStorageError,
     InvalidArgument,
     NotLeader,
     PermissionDenied,
@@ -125,6 +127,7 @@ class RpcServer:
         # by the address that gRPC sees
         self._unauthenticated: dict[str, UnauthenticatedClient] = {}
         self._numbers = itertools.count(1)
+        self._fatal_errors: asyncio.Queue[Exception] = asyncio.Queue()
 
     def handle(
         self, method: Method[Request, Response], handler: Handler[Request, Response]
@@ -137,9 +140,8 @@ class RpcServer:
                 return msgspec.msgpack.encode(await handler(caller, request))
             except ClusterError as error:
                 await self._refuse(context, error)
-            except Exception:
-                log.exception("RPC handler failed", method=method.name)
-                await _fail(context, method)
+            except Exception as error:  # noqa: BLE001 - it must not end other calls
+                await self._fail(context, method, error)
 
         self._methods[method.path] = grpc.unary_unary_rpc_method_handler(respond)
 
@@ -157,9 +159,8 @@ class RpcServer:
                             yield msgspec.msgpack.encode(response)
             except ClusterError as error:
                 await self._refuse(context, error)
-            except Exception:
-                log.exception("RPC handler failed", method=method.name)
-                await _fail(context, method)
+            except Exception as error:  # noqa: BLE001 - it must not end other calls
+                await self._fail(context, method, error)
 
         self._methods[method.path] = grpc.unary_stream_rpc_method_handler(respond)
 
@@ -182,11 +183,14 @@ class RpcServer:
                             yield msgspec.msgpack.encode(response)
             except ClusterError as error:
                 await self._refuse(context, error)
-            except Exception:
-                log.exception("RPC handler failed", method=method.name)
-                await _fail(context, method)
+            except Exception as error:  # noqa: BLE001 - it must not end other calls
+                await self._fail(context, method, error)
 
         self._methods[method.path] = grpc.stream_stream_rpc_method_handler(respond)
+
+    async def raise_fatal_error(self) -> NoReturn:
+        """Wait until a handler has raised `FatalStorageError`, and raise that."""
+        raise await self._fatal_errors.get()
 
     def replace_credentials(self, credentials: NodeCredentials) -> None:
         """Use a renewed certificate for new connections."""
@@ -336,6 +340,15 @@ class RpcServer:
             self._accepted_roots.encode(),
         )
 
+    async def _fail(self, context: Context, method: Method[Any, Any], error: Exception) -> NoReturn:
+        if ExceptionGroup("", [error]).subgroup(FatalStorageError) is None:
+            log.exception("RPC handler failed", method=method.name)  # noqa: LOG004 - called in one
+        else:
+            self._fatal_errors.put_nowait(error)
+        await context.abort(
+            grpc.StatusCode.INTERNAL, f"{method.name} failed: see the log of the manager"
+        )
+
     async def _refuse(self, context: Context, error: ClusterError) -> NoReturn:
         metadata = [(KIND_KEY, kind_of(error))]
         if isinstance(error, NotLeader):
@@ -375,12 +388,6 @@ async def _requests_of(
     with suppress(grpc.aio.BaseError):  # the call has ended
         async for body in bodies:
             yield _decoded(method, body)
-
-
-async def _fail(context: Context, method: Method[Any, Any]) -> NoReturn:
-    await context.abort(
-        grpc.StatusCode.INTERNAL, f"{method.name} failed: see the log of the manager"
-    )
 
 
 @functools.lru_cache(maxsize=16384)  # all nodes; parsing a certificate is slow

@@ -47,6 +47,30 @@ async def test_a_loop_that_tries_again_ends_when_it_is_cancelled(turns, depth, w
     assert task.cancelled()
 
 
+@pytest.mark.parametrize("turns", range(10))
+async def test_a_loop_whose_tasks_fail_at_once_ends_when_it_is_cancelled(turns):
+    failing = asyncio.Event()
+    failing.set()
+    rounds = iter(range(20))
+
+    async def again_and_again():
+        while True:
+            try:
+                async with TaskGroup() as group:
+                    is_failing = next(rounds, None) is not None
+                    group.create_task(fail_at(failing) if is_failing else asyncio.sleep(99))
+            except* OSError:
+                pass
+
+    task = asyncio.ensure_future(again_and_again())
+    for _ in range(turns):
+        await asyncio.sleep(0)
+    task.cancel()
+    for _ in range(200):
+        await asyncio.sleep(0)
+    assert task.cancelled()
+
+
 @pytest.mark.parametrize("waits_inside", [False, True])
 async def test_a_failure_alone_cancels_nothing(waits_inside):
     event = asyncio.Event()

@@ -11,6 +11,7 @@ import pytest
 
 from cluster.clock import SystemClock
 from cluster.errors import (
+    FatalStorageError,
     InvalidArgument,
     NotFound,
     NotLeader,
@@ -65,6 +66,22 @@ async def serving(handlers=(), streams=(), node="m1", leader=""):
             open_multiplexer("127.0.0.1", 0, {}, server.serve_connection)
         )
         yield server, f"{host}:{port}"
+
+
+@pytest.mark.parametrize("is_in_group", [False, True])
+async def test_a_failed_disk_in_a_handler_reaches_the_owner_of_the_server(is_in_group):
+    failure = FatalStorageError("log: cannot write")
+    error = ExceptionGroup("tasks", [failure]) if is_in_group else failure
+
+    async def fail(caller, request):
+        raise error
+
+    async with serving([(methods.HEARTBEAT, fail)]) as (server, addr), asyncio.timeout(60):
+        with pytest.raises(Unavailable, match="see the log"):
+            await call_heartbeat(addr, credentials("w1", "worker"))
+        with pytest.raises(type(error)) as raised:
+            await server.raise_fatal_error()
+    assert raised.value is error
 
 
 async def beat(caller, request):
