@@ -42,7 +42,7 @@ class Volumes(Protocol):
         ...
 
     def changes(self) -> AbstractAsyncContextManager[AsyncIterator[str]]:
-        """Iterate over changes: the name of a volume that was removed, "" for a new one.
+        """Iterate over changes: the name of a volume that was removed, "" for any other.
 
         Raises:
             Unavailable: the engine ended the stream.

@@ -24,7 +24,7 @@ from cluster.model.manager_lag import ManagerLag
 from cluster.model.network_counters import NetworkCount
 from cluster.model.network_view import NodeView
 from cluster.model.node import Availability, Node
-from cluster.model.node_images import ImagesOnNode
+from cluster.model.node_images import ImagesOnNode, UsedImages
 from cluster.model.pushed_image import BlobState, ImageCopies, PushedImage
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.task import Task
@@ -218,7 +218,7 @@ class PushedImages(Protocol):
         """
         ...
 
-    def used(self) -> frozenset[str]:
+    def used(self) -> UsedImages:
         """Return the images that services, their tasks and kept revisions name."""
         ...
 
@@ -267,11 +267,14 @@ class NodeQueries(Protocol):
         """
         ...
 
-    async def node_images(self, used: Iterable[str], *, prune: bool) -> tuple[ImagesOnNode, ...]:
+    async def node_images(
+        self, used: Iterable[str], spare: Iterable[str] = (), *, prune: bool
+    ) -> tuple[ImagesOnNode, ...]:
         """Have all nodes count their images, and with `prune` remove unused ones.
 
         Args:
-            used: images that services and kept revisions name; they stay.
+            used: images that stay.
+            spare: those of them about which nodes say whether they have them for nothing else.
             prune: remove what can be pulled again.
         """
         ...

@@ -18,6 +18,7 @@ from cluster.model.container import Mount
 from cluster.model.engine_version import HAS_START_INTERVAL, release
 from cluster.model.service import ServiceSpec
 from cluster.model.stack import stack_of
+from cluster.store.mount_conflicts import other_writers
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import NetworkExtensions
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
@@ -31,6 +32,7 @@ def service_warnings(state: ClusterState, spec: ServiceSpec) -> tuple[str, ...]:
         *_ignored_network_settings(spec),
         *_unsupported_by_engines(state, spec),
         *_missing_volumes(state, spec),
+        *(f"{text}: {remedy}" for _, text, remedy in other_writers(state, spec)),
     )
 
 

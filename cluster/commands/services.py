@@ -31,8 +31,10 @@ from cluster.orchestrator.update_failures import (
     monitor_ns,
     policy_in_force,
 )
+from cluster.store.mount_conflicts import asked_by, other_options
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.volume_options import way_out
 
 
 class Credentials(msgspec.Struct, frozen=True, kw_only=True):
@@ -72,13 +74,14 @@ def create_service(
         InvalidArgument: an invalid member.
         NotFound: a network that does not exist.
         AlreadyExists: the name is taken.
-        FailedPrecondition: no free port is left to assign.
+        FailedPrecondition: no free port is left to assign, or a volume has other options.
         Unimplemented: a setting that is not supported.
     """
     service_id = ServiceId(new_id())
     if not spec.name:
         spec = replace(spec, name=_free_name(tx.state, new_id))
     spec = validate_service_spec(tx.state, spec)
+    _check_volumes(tx.state, spec, None)
     service = Service(
         id=service_id,
         meta=Meta(),
@@ -107,7 +110,8 @@ def update_service(
 
     Raises:
         InvalidArgument: an invalid member.
-        FailedPrecondition: credentials of a previous spec, and there is none.
+        FailedPrecondition: credentials of a previous spec that is none, or a volume that has other
+            options.
         NotFound: the service or a network does not exist.
         OutOfSequence: the service has changed since.
         Unimplemented: another name or mode, or a setting that is not supported.
@@ -118,6 +122,7 @@ def update_service(
     spec = validate_service_spec(tx.state, spec, service.spec)
     if spec.mode_name != service.spec.mode_name:
         raise Unimplemented("service mode change is not allowed")
+    _check_volumes(tx.state, spec, service.spec)
     auth = _auth_for(service, credentials)
     # An unchanged spec changes only the version: deploying a file twice keeps the previous spec.
     if spec != service.spec:
@@ -235,6 +240,29 @@ def _is_intermediate(tx: Transaction, service: Service) -> bool:
         )
         for task in tasks
     )
+
+
+def _check_volumes(state: ClusterState, spec: ServiceSpec, before: ServiceSpec | None) -> None:
+    """Refuse a mount that would lead to other data on some nodes than on the rest.
+
+    What the service has asked for `before` passes: it must remain possible to update it. Nodes that
+    get no tasks now refuse them later.
+
+    Raises:
+        FailedPrecondition: a node has the volume with other options.
+    """
+    container = before.task_template.container_spec if before is not None else None
+    known = [(one.source, asked_by(one)[:2]) for one in container.mounts] if container else []
+    nodes: dict[tuple[str, str], list[str]] = {}
+    for one in other_options(state, spec):
+        is_new = (one.mount.source, asked_by(one.mount)[:2]) not in known
+        if is_new and one.is_other_data and one.node.accepts_tasks:
+            # the values are not for a deploy token that names the volume of another stack
+            text = one.text if one.stack == stack_of(spec.labels) else "other options"
+            nodes.setdefault((one.mount.source, text), []).append(one.node.shown_name)
+    if nodes:
+        found = [f"volume {name} on {', '.join(on)} has {how}" for (name, how), on in nodes.items()]
+        raise FailedPrecondition(f"{'; '.join(found)}: {way_out(next(iter(nodes))[0])}")
 
 
 def _auth_for(service: Service, credentials: Credentials) -> RegistryAuth | None:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -18,6 +18,7 @@ from cluster.clock import Clock
 from cluster.engine.engine import Engine
 from cluster.engine.network_process import NetworkProcessClient
 from cluster.errors import ClusterError
+from cluster.executor.disks import engine_directories, measure, nearly_full
 from cluster.log import log
 from cluster.model.diagnosis import DiagnosisOrder, NetworkDiagnosis, NodeDiagnosis
 from cluster.model.network_counters import CountersOrder, CountersReport
@@ -41,10 +42,6 @@ COUNTERS_TIMEOUT_S: Final = 8.0
 ENGINE_TIMEOUT_S: Final = 5.0
 NETWORKS_TIMEOUT_S: Final = 15.0
 """Less than the leader waits: stack-netd hangs with the engine, and the report says why."""
-
-FULL_DISK_BYTES: Final = 1 << 30
-FULL_DISK_SHARE: Final = 0.05
-"""A disk is nearly full with less than both of these free."""
 
 REPORT_TIMEOUT_S: Final = 8.0
 REPORT_TRIES: Final = 10
@@ -176,50 +173,11 @@ async def check_engine(engine: Engine, state_dir: Path) -> tuple[str, dict[str, 
     """Return why the engine does not respond, "" if it does, and disks that are nearly full."""
     directories, problem = [str(state_dir)], ""
     try:
-        info = await engine.info(ENGINE_TIMEOUT_S)
-        directories.append(str(info.get("DockerRootDir") or state_dir))
+        directories[:0] = engine_directories(await engine.info(ENGINE_TIMEOUT_S))
     except ClusterError as error:
         problem = str(error)
-    return problem, await asyncio.to_thread(full_disks, directories)
-
-
-def full_disks(
-    directories: Iterable[str],
-    *,
-    least_bytes: int = FULL_DISK_BYTES,
-    least_share: float = FULL_DISK_SHARE,
-) -> dict[str, int]:
-    """Return the free bytes of each disk that is nearly full, by the first directory on it.
-
-    With more than `least_bytes` or `least_share` free, a disk is not nearly full.
-    """
-    found: dict[int, tuple[str, int]] = {}
-    for directory in directories:
-        try:
-            disk, device = os.statvfs(directory), Path(directory).stat().st_dev
-        except OSError:  # it is not on this host, as in a container
-            continue
-        free, total = disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize
-        if free < min(least_bytes, total * least_share):
-            found.setdefault(device, (directory, free))
-    return dict(found.values())
-
-
-def disks_to_report(
-    directories: Sequence[str],
-    reported: Collection[str],
-    *,
-    least_bytes: int = FULL_DISK_BYTES,
-    least_share: float = FULL_DISK_SHARE,
-) -> tuple[str, ...]:
-    """Return which disks a node reports as nearly full.
-
-    One that was reported stays so until twice as much is free, because each change of a node's
-    description opens a new session.
-    """
-    full = full_disks(directories, least_bytes=least_bytes, least_share=least_share)
-    fuller = full_disks(directories, least_bytes=2 * least_bytes, least_share=2 * least_share)
-    return tuple(directory for directory in fuller if directory in full or directory in reported)
+    full = nearly_full(await asyncio.to_thread(measure, directories))
+    return problem, {disk.directory: disk.free_bytes for disk in full}
 
 
 async def _diagnose_networks(

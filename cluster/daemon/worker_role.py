@@ -29,13 +29,14 @@ from cluster.ca.node_lock import NodeLock
 from cluster.clock import Clock
 from cluster.daemon.addresses import seeds_of, way_to
 from cluster.daemon.config import DaemonConfig
-from cluster.daemon.query_responder import QueryResponder, disks_to_report
+from cluster.daemon.query_responder import QueryResponder
 from cluster.daemon.state_dir import Membership, StateDir
 from cluster.engine.client import EngineClient
 from cluster.engine.engine import Engine
 from cluster.engine.network_process import NetworkProcessClient
 from cluster.errors import Unavailable
 from cluster.executor.container_access import ContainerAccess
+from cluster.executor.disks import measure, nearly_full
 from cluster.executor.engine_networks import EngineNetworks
 from cluster.executor.executor import DockerExecutor, follow_settings
 from cluster.executor.node_volumes import NodeVolumes
@@ -60,6 +61,7 @@ LEAVE_TIMEOUT_S = 35.0
 """Limit for stopping and removing all containers."""
 
 NETWORK_CHECK_INTERVAL_S = 2.0
+DISK_CHECK_INTERVAL_S = 5.0
 
 
 class RoleContext(msgspec.Struct, frozen=True, kw_only=True):
@@ -204,6 +206,7 @@ class WorkerRole:
             group.create_task(self.agent.run(), name="worker")
             group.create_task(self.session.run(), name="session")
             group.create_task(self._watch_networks(), name="network process")
+            group.create_task(self._watch_disks(), name="disks")
             group.create_task(
                 follow_settings(self._engine, self._description_changed.set), name="engine settings"
             )
@@ -285,9 +288,7 @@ class WorkerRole:
         if self._had_networks:
             plugins.add(NETWORK_PLUGIN)
         generic = (*resources.generic_resources, *self._generic_resources)
-        self._full_disks = await asyncio.to_thread(
-            disks_to_report, self._directories(), self._full_disks
-        )
+        await self._check_disks()
         return msgspec.structs.replace(
             description,
             hostname=self._hostname,
@@ -300,10 +301,26 @@ class WorkerRole:
             full_disks=self._full_disks,
         )
 
-    def _directories(self) -> list[str]:
-        """Return the directories whose disks this node needs."""
-        engine = self._executor.engine_directory
-        return [str(self._tasks_dir), *([engine] if engine else [])]
+    async def _watch_disks(self) -> None:
+        """Report when a disk becomes nearly full, or has room again."""
+        while True:
+            await asyncio.sleep(DISK_CHECK_INTERVAL_S)
+            if await self._check_disks():
+                self._description_changed.set()
+
+    async def _check_disks(self) -> bool:
+        """Measure the disks that this node needs; return whether others are nearly full now."""
+        directories = (*self._executor.directories, str(self._tasks_dir))
+        disks = await asyncio.to_thread(measure, directories)
+        before = self._full_disks
+        full = nearly_full(disks, before)
+        self._full_disks = tuple(disk.directory for disk in full)
+        for disk in disks:
+            if disk in full and disk.directory not in before:
+                log.error("a disk is nearly full, this node gets no new tasks", disk=str(disk))
+            elif disk not in full and disk.directory in before:
+                log.info("a disk has room again", directory=disk.directory)
+        return self._full_disks != before
 
     def _on_message(self, message: SessionMessage) -> None:
         if not self.registered.is_set():

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from cluster.dispatcher import node_status
 from cluster.dispatcher.node_queries import Response
-from cluster.dispatcher.service_findings import service_findings, volume_findings
+from cluster.dispatcher.service_findings import mount_findings, service_findings, volume_findings
 from cluster.model.diagnosis import (
     FIREWALL_CLOSED,
     FIREWALL_MISSING,
@@ -37,6 +37,7 @@ from cluster.model.node import Node
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.raft.quorum import majority
 from cluster.store.state import ClusterState
+from stack.engine_api.well_known import FREE_SPACE
 
 TIMEOUT_S: Final = 20.0
 """Nodes take about five seconds; busy ones more."""
@@ -134,6 +135,7 @@ def findings(
     found += _versions(state)
     found += service_findings(state, now)
     found += volume_findings(state)
+    found += mount_findings(state)
     found += _between(state, responses)
     return tuple(sorted(found, key=lambda f: (CHECKS.index(f.check), f.node, f.text)))
 
@@ -262,10 +264,11 @@ def _engine(node: Node, diagnosis: NodeDiagnosis) -> Iterator[Finding]:
     if diagnosis.engine_error:
         remedy = "see 'journalctl -u docker' there, and restart the Docker Engine"
         yield _finding("error", "engine", node, diagnosis.engine_error, remedy)
-    for directory, free in sorted(diagnosis.full_disks.items()):
-        text = f"the disk of {directory} is nearly full: {free // 1_000_000} MB are free"
-        remedy = "free space there: 'stack image prune', or see 'docker system df'"
-        yield _finding("error", "disk", node, text, remedy)
+    for directory in sorted({*diagnosis.full_disks, *node.full_disks}):
+        free = diagnosis.full_disks.get(directory)
+        amount = "" if free is None else f": {free // 1_000_000} MB are free"
+        text = f"the disk of {directory} is nearly full{amount}; it gets no new tasks or images"
+        yield _finding("error", "disk", node, text, FREE_SPACE)
 
 
 def _versions(state: ClusterState) -> Iterator[Finding]:

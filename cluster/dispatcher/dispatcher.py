@@ -109,8 +109,9 @@ from cluster.task_group import TaskGroup
 LINE_TIMEOUT_S: Final = 10.0
 """For how long a node gets the order to open a line."""
 
-IMAGES_TIMEOUT_S: Final = 45.0
-"""Removing many images takes long. Clients wait a minute for a response."""
+IMAGES_TIMEOUT_S: Final = 15.0
+PRUNE_TIMEOUT_S: Final = 35.0
+"""Removing many images takes long. A prune counts first, and clients wait a minute for both."""
 
 _POLL_INTERVAL_S: Final = 1.0
 _SHORTEST_STALL_S: Final = 0.1
@@ -393,11 +394,16 @@ class Dispatcher:
         )
         return network_stats.summary(network, members, responses)
 
-    async def node_images(self, used: Iterable[str], *, prune: bool) -> tuple[ImagesOnNode, ...]:
+    async def node_images(
+        self, used: Iterable[str], spare: Iterable[str] = (), *, prune: bool
+    ) -> tuple[ImagesOnNode, ...]:
         term, nodes = self._leading(), tuple(self._store.view().nodes)
-        order = ImagesOrder(id=self._new_id(), used=tuple(sorted(used)), prune=prune)
+        order = ImagesOrder(
+            id=self._new_id(), used=tuple(sorted(used)), spare=tuple(sorted(spare)), prune=prune
+        )
+        timeout_s = PRUNE_TIMEOUT_S if prune else IMAGES_TIMEOUT_S
         responses = await term.queries.run(
-            {node.id: order for node in nodes}, ImagesReport, timeout_s=IMAGES_TIMEOUT_S
+            {node.id: order for node in nodes}, ImagesReport, timeout_s=timeout_s
         )
         return tuple(
             ImagesOnNode(
@@ -405,7 +411,7 @@ class Dispatcher:
                 node=node.shown_name,
                 answer=responses[node.id].content
                 if node.id in responses
-                else ImagesReport(error=why_missing(node, IMAGES_TIMEOUT_S)),
+                else ImagesReport(error=why_missing(node, timeout_s)),
             )
             for node in sorted(nodes, key=lambda node: (node.hostname, node.id))
         )

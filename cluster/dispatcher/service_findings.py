@@ -12,21 +12,28 @@ from typing import Final
 from cluster.model.diagnosis import Finding, Severity
 from cluster.model.hooks import IS_RUNNING
 from cluster.model.ids import NodeId, TaskId
+from cluster.model.node import Node
 from cluster.model.stack import Rollout
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume_mounts import volumes_of_service
 from cluster.orchestrator.rollout_outcome import service_facts
+from cluster.store.mount_conflicts import other_options, other_writers
 from cluster.store.state import ClusterState
 from cluster.store.volume_homes import homes_of
 from stack.engine_api.rollout_rules import MOST_CRASHES, ServiceFacts, TaskFacts
+from stack.engine_api.volume_options import way_out
+from stack.engine_api.well_known import FREE_SPACE
 
 MINUTES: Final = 10
 """Failures of tasks that run again count for so long."""
 
 _PAUSED: Final = ("paused", "rollback_paused")
 _REMEDIES: Final = (
+    ("no room for image", ""),  # the error has the remedy
+    ("keeps the options", ""),
+    ("disk nearly full", FREE_SPACE),
     ("no suitable node", "bring nodes back, add some, or change its placement and reservations"),
-    ("no space left on device", "free space on that node: 'docker system prune' there"),
+    ("no space left on device", FREE_SPACE),
     ("pull access denied", "check the image's name, and deploy with --with-registry-auth"),
     ("No such image", "check the image's name, and deploy with --with-registry-auth"),
     ("manifest", "check the image's name and tag"),
@@ -81,6 +88,30 @@ def volume_findings(state: ClusterState) -> Iterator[Finding]:
             text=text,
             remedy=f"stack volume load {name}, or begin empty: stack volume use {name} NODE",
         )
+
+
+def mount_findings(state: ClusterState) -> Iterator[Finding]:
+    """Yield volumes that have other options than a service asks for, or a second writer."""
+    for service in state.services:
+        for one in other_options(state, service.spec):
+            name = one.mount.source
+            text = f"volume {name} has {one.text}, which service {service.spec.name} asks for"
+            severity: Severity = "error" if one.is_other_data else "warning"
+            yield _of_volume(one.node, severity, text, way_out(name))
+        if service.spec.is_global or service.spec.replicas:
+            for node, text, remedy in other_writers(state, service.spec):
+                yield _of_volume(node, "warning", text, remedy)
+
+
+def _of_volume(node: Node, severity: Severity, text: str, remedy: str) -> Finding:
+    return Finding(
+        severity=severity,
+        check="volumes",
+        node_id=node.id,
+        node=node.shown_name,
+        text=text,
+        remedy=remedy,
+    )
 
 
 def _not_running(state: ClusterState, facts: ServiceFacts) -> Iterator[Finding]:

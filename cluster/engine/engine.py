@@ -166,6 +166,10 @@ class Engine:
         """Remove a container, running or not, and its anonymous volumes."""
         await self._sdk.call(lambda sdk: sdk.remove_container(container, v=True, force=True))
 
+    async def remove_ended(self, container: str) -> None:
+        """Remove a container unless it runs; all its volumes stay."""
+        await self._sdk.call(lambda sdk: sdk.remove_container(container))
+
     async def list_containers(self, filters: Mapping[str, Sequence[str]]) -> list[Json]:
         """Return all matching containers, stopped ones too."""
         found: list[Json] = await self._sdk.call(
@@ -285,6 +289,14 @@ class Engine:
             FailedPrecondition: a container has it.
         """
         await self._sdk.call(lambda sdk: sdk.remove_image(name))
+
+    async def remove_unfinished_pulls(self) -> None:
+        """Remove the layers that containerd's store keeps for hours after a pull was broken off.
+
+        Every prune does that; this one matches no image.
+        """
+        none = {"label": "com.stackyard.no-image"}
+        await self._sdk.call(lambda sdk: sdk.prune_images(none))  # type: ignore[no-untyped-call]
 
     async def pull(self, image: str, encoded_auth: str | None = None) -> None:
         """Pull an image; if the caller is cancelled, the engine stops pulling.

@@ -18,8 +18,8 @@ The contract:
 
 `prepare` does most of the work, in this order: the task's networks exist on the engine
 (`engine_networks`), the request is built (`create_payload`, `network_payload`) and checked against
-what this node forbids (`node_policy`), secrets and configs are written to memory (`task_files`),
-and the image is pulled if necessary (`images`).
+what this node forbids (`node_policy`) and the volumes that it has (`node_volumes`), secrets and
+configs are written to memory (`task_files`), and the image is pulled if necessary (`images`).
 """
 
 from __future__ import annotations
@@ -48,6 +48,7 @@ from cluster.executor.images import Images, has_same_registry, image_user
 from cluster.executor.mounted_files import TaskSource, mounted_files
 from cluster.executor.network_payload import JoinedNetwork, further_endpoints, join_first
 from cluster.executor.node_policy import check_policy
+from cluster.executor.node_volumes import check_volumes
 from cluster.executor.task_files import TaskFiles
 from cluster.log import log
 from cluster.model.hooks import HookResult, extensions_of, step_task
@@ -133,6 +134,7 @@ class ContainerController:
         names = [network.engine_name for network in joined]
         check_policy(payload, self._node.forbidden, networks=names, further=endpoints)
         check_hooks(self._task, self._node.forbidden)
+        await check_volumes(self._engine, payload)
         try:
             payload["HostConfig"].setdefault("Mounts", []).extend(self._write_files(node))
             await self._create_with_image(payload, api_version)

@@ -23,6 +23,7 @@ from cluster.errors import ClusterError
 from cluster.executor.container import ContainerController, NodeParts, remove_container
 from cluster.executor.container_monitor import ContainerMonitor
 from cluster.executor.create_payload import CLUSTER_LABEL
+from cluster.executor.disks import engine_directories
 from cluster.executor.engine_networks import EngineNetworks, NetworkSource
 from cluster.executor.image_cleanup import clean_up
 from cluster.executor.images import ClusterImages, Images, PulledImages
@@ -82,7 +83,7 @@ class DockerExecutor:
             cluster_id=cluster_id,
             engine=engine,
             monitor=self._monitor,
-            images=Images(engine, self._pulled, pushed_images),
+            images=Images(engine, self._pulled, pushed_images, lambda: self.directories),
             source=source,
             files=self._files,
             forbidden=forbidden,
@@ -90,7 +91,8 @@ class DockerExecutor:
             engine_networks=engine_networks,
             describe=self._known_description,
         )
-        self.engine_directory = ""  # where the engine keeps images, once it was described
+        self.engine_directory = ""  # the engine's own directory, once it was described
+        self.directories: tuple[str, ...] = ()  # that one, and others with its data
         self._description: NodeDescription | None = None
         self._described: RunningEngine | None = None  # the engine that was described
         self._describing = asyncio.Lock()
@@ -110,6 +112,7 @@ class DockerExecutor:
             node_description(info), features=(HOOKS, USAGE, CONTAINERS, VOLUMES, ANNOUNCES_RESTART)
         )
         self.engine_directory = str(info.get("DockerRootDir") or "")
+        self.directories = engine_directories(info)
         self._described = running
         return self._description
 
@@ -122,7 +125,9 @@ class DockerExecutor:
 
     async def clean_images(self, order: ImagesOrder) -> ImagesReport:
         """Count the engine's images, and remove unused ones if the order says so."""
-        return await clean_up(self._engine, order, self._pulled.has)
+        if order.prune:
+            await self._parts.images.pulls.remove_leftovers()
+        return await clean_up(self._engine, order, self._pulled.has, self._parts.cluster_id)
 
     async def wait_synced(self) -> None:
         await self._monitor.wait_synced()

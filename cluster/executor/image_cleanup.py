@@ -1,26 +1,32 @@
 """Removes images from the local engine that nothing uses and that can be pulled again.
 
-An image stays if a container has it, running or not, or if a service or a kept revision names it.
-So do images that were built, imported or loaded on this node: no other place may have them.
+An image stays if the leader names it, or if a container has it, running or not. Containers of tasks
+that have ended do not count: they go with their image. Images that were built, imported or loaded
+on this node stay too: no other place may have them.
 """
 
 from __future__ import annotations
 
 import asyncio
-import os
+import re
 from collections.abc import Callable, Collection, Iterable
+from functools import partial
 from typing import Any, Final
 
 import msgspec
 
 from cluster.engine.engine import Engine
 from cluster.errors import ClusterError
+from cluster.executor.create_payload import CLUSTER_LABEL
+from cluster.executor.disks import engine_directories, measure
+from cluster.model.ids import ClusterId
 from cluster.model.image_origin import CONTAINERD_STORE, tagged_name
 from cluster.model.node_images import ImagesOrder, ImagesReport
 
 Json = dict[str, Any]
 
 _NO_NAME: Final = "<none>"
+_ID: Final = re.compile(r"(sha256:)?[0-9a-f]{64}")
 
 
 class LocalImage(msgspec.Struct, frozen=True):
@@ -34,6 +40,11 @@ class LocalImage(msgspec.Struct, frozen=True):
     def names(self) -> tuple[str, ...]:
         """All names by which it has to be removed."""
         return self.tags or self.digests or (self.id,)
+
+    @property
+    def keys(self) -> set[str]:
+        """What services may name it by, as `_key` returns it."""
+        return {self.id, *map(_key, (*self.tags, *self.digests))}
 
 
 def unused_images(
@@ -50,70 +61,76 @@ def unused_images(
     the engine gives digests to all images, wherever they are from.
     """
     in_containers = {one.get("ImageID") for one in containers}
-    digests = {name.partition("@")[2] for name in used if "@" in name}
-    tags = {tagged_name(name) for name in used if "@" not in name}
+    keys = set(map(_key, used))
     found = []
     for image in map(_local_image, listed):
-        is_used = (
-            image.id in in_containers
-            or image.id in used
-            or image.id.removeprefix("sha256:") in used
-            or any(name.partition("@")[2] in digests for name in image.digests)
-            or any(tagged_name(name) in tags for name in image.tags)
-        )
         is_elsewhere = (
             not image.tags
             or (bool(image.digests) and not has_containerd_store)
-            or all(was_pulled(name, image.id) for name in image.tags)
+            or all("@" in name or was_pulled(name, image.id) for name in image.tags)
         )
-        if not is_used and is_elsewhere:
+        if is_elsewhere and image.id not in in_containers and keys.isdisjoint(image.keys):
             found.append(image)
     return found
 
 
 async def clean_up(
-    engine: Engine, order: ImagesOrder, was_pulled: Callable[[str, str], bool]
+    engine: Engine,
+    order: ImagesOrder,
+    was_pulled: Callable[[str, str], bool],
+    cluster_id: ClusterId,
 ) -> ImagesReport:
     """Count the images of the engine, and remove unused ones if the order says so."""
     try:
         info = await engine.info()
         listed = await engine.list_images()
         containers = await engine.list_containers({})
-        store = {value for _, value in info.get("DriverStatus") or ()}
-        unused = unused_images(
-            listed,
-            containers,
-            order.used,
-            was_pulled,
-            has_containerd_store=CONTAINERD_STORE in store,
-        )
     except ClusterError as error:
         return ImagesReport(error=str(error))
-    directory = str(info.get("DockerRootDir") or "")
-    before = await asyncio.to_thread(free_bytes, directory)
-    removed = [one for one in unused if await _remove(engine, one)] if order.prune else []
-    after = await asyncio.to_thread(free_bytes, directory)
+    store = {value for _, value in info.get("DriverStatus") or ()}
+    ended = [one for one in containers if _is_of_ended_task(one, cluster_id)]
+    unused_but = partial(
+        unused_images,
+        listed,
+        [one for one in containers if not _is_of_ended_task(one, cluster_id)],
+        was_pulled=was_pulled,
+        has_containerd_store=CONTAINERD_STORE in store,
+    )
+    unused = unused_but(order.used)
+    spare = {key for one in unused_but({*order.used} - {*order.spare}) for key in one.keys}
+    directories = engine_directories(info)
+    before = await asyncio.to_thread(measure, directories)
+    removed = [one for one in unused if await _remove(engine, one, ended)] if order.prune else []
+    after = await asyncio.to_thread(measure, directories)
+    freed = sum(disk.free_bytes for disk in after) - sum(disk.free_bytes for disk in before)
     return ImagesReport(
         images=len(listed) - len(removed),
         unused=len(unused) - len(removed),
         removed=tuple(one.names[0] for one in removed),
-        free_bytes=after,
-        freed_bytes=max(0, after - before) if removed else 0,
+        free_bytes=min((disk.free_bytes for disk in after), default=0),
+        freed_bytes=max(0, freed) if removed else 0,
+        spare=tuple(name for name in order.spare if _key(name) in spare),
     )
 
 
-def free_bytes(directory: str) -> int:
-    """Return the free space on the disk of a directory, 0 if it is not on this host."""
-    try:
-        disk = os.statvfs(directory)
-    except OSError:
-        return 0
-    return disk.f_bavail * disk.f_frsize
+def _key(name: str) -> str:
+    """Return what all names of an image have in common: the digest, the ID, or the tag."""
+    if "@" in name:
+        return name.partition("@")[2]
+    return f"sha256:{name[-64:]}" if _ID.fullmatch(name) else tagged_name(name)
 
 
-async def _remove(engine: Engine, image: LocalImage) -> bool:
-    """Remove an image unless a container has just been made from it."""
+def _is_of_ended_task(container: Json, cluster_id: ClusterId) -> bool:
+    is_ours = (container.get("Labels") or {}).get(CLUSTER_LABEL) == cluster_id
+    return is_ours and container.get("State") in {"exited", "dead"}
+
+
+async def _remove(engine: Engine, image: LocalImage, ended: Iterable[Json]) -> bool:
+    """Remove an image and its `ended` containers, unless another one has just been made from it."""
     try:
+        for container in ended:
+            if container.get("ImageID") == image.id:
+                await engine.remove_ended(container["Id"])
         for name in image.names:
             await engine.remove_image(name)
     except ClusterError:

@@ -16,6 +16,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import re
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -24,6 +25,7 @@ import msgspec
 from cluster.durable_files import replace_file
 from cluster.engine.engine import Engine
 from cluster.errors import ClusterError, NotFound, Unavailable
+from cluster.executor.image_pulls import ImagePulls, NoRoom
 from cluster.log import log
 from cluster.model.hooks import is_step
 from cluster.model.ids import ServiceId
@@ -65,10 +67,18 @@ class Images:
     """The images of this node's tasks."""
 
     def __init__(
-        self, engine: Engine, pulled: PulledImages, pushed: ClusterImages | None = None
+        self,
+        engine: Engine,
+        pulled: PulledImages,
+        pushed: ClusterImages | None = None,
+        directories: Callable[[], Sequence[str]] = tuple,
     ) -> None:
-        """Pull through `engine`, and record the pulls in `pulled`; `pushed` has those of users."""
+        """Pull through `engine`, and record the pulls in `pulled`; `pushed` has those of users.
+
+        `directories` returns where the engine keeps its data.
+        """
         self._engine = engine
+        self.pulls = ImagePulls(engine, directories)
         self._pushed = pushed
         self._records = pulled
         self._pulling: dict[_Pull, asyncio.Lock] = {}
@@ -86,6 +96,7 @@ class Images:
         been refreshed before.
 
         Raises:
+            NoRoom: a newer image does not fit. That fails an update; later tasks use the old one.
             Unavailable: the engine cannot be reached.
         """
         if "@" in image or _IS_ID.fullmatch(image):
@@ -102,10 +113,16 @@ class Images:
                         image=image,
                         error=str(error),
                     )
-            if len(self._refreshed) >= _MAX_SERVICES:
-                self._refreshed.clear()
-                self._refreshing.clear()
-            self._refreshed[service_id] = spec_version
+                except NoRoom:
+                    self._note_refreshed(service_id, spec_version)
+                    raise
+            self._note_refreshed(service_id, spec_version)
+
+    def _note_refreshed(self, service_id: ServiceId, spec_version: int) -> None:
+        if len(self._refreshed) >= _MAX_SERVICES:
+            self._refreshed.clear()
+            self._refreshing.clear()
+        self._refreshed[service_id] = spec_version
 
     async def _came_from_its_registry(self, image: str) -> bool:
         origin = await self._engine.image_origin(image)
@@ -125,6 +142,7 @@ class Images:
 
         Raises:
             NotFound: ``No such image: X``, with the registry's message.
+            NoRoom: it does not fit.
             Unavailable: the engine cannot be reached.
         """
         if pushed := await self._pull_pushed(image):
@@ -137,8 +155,8 @@ class Images:
                 return image
             log.info("pulling image", image=image)
             try:
-                await self._engine.pull(image, None if auth is None else auth.encoded)
-            except Unavailable:
+                await self.pulls.pull(image, None if auth is None else auth.encoded, image=image)
+            except (Unavailable, NoRoom):
                 raise
             except ClusterError as error:
                 raise NotFound(f"No such image: {image} (pull failed: {error})") from error
@@ -167,8 +185,8 @@ class Images:
                 return ""
             log.info("pulling image from the managers", image=image)
             try:
-                await self._engine.pull(name, self._pushed.login)
-            except Unavailable:
+                await self.pulls.pull(name, self._pushed.login, image=image)
+            except (Unavailable, NoRoom):
                 raise
             except ClusterError as error:
                 reason = f"cannot get it from the managers: {error}"

@@ -1,20 +1,38 @@
-"""Describes the named volumes of the local engine for the managers, and notices their changes."""
+"""Describes the named volumes of the local engine for the managers, and notices their changes.
+
+It also checks the volumes of a task before its container is made.
+"""
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import datetime
 import re
+from collections import deque
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from cluster.engine.engine import Engine
+from cluster.errors import FailedPrecondition, NotFound
+from cluster.executor.create_payload import CLUSTER_LABEL
+from cluster.log import log
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import NodeVolume
 from stack.engine_api.redaction import redacted_option
+from stack.engine_api.volume_options import VolumeSettings, difference, is_other_data, way_out
+from stack.engine_api.well_known import SERVICE_ID_LABEL
 
 MAX_VOLUMES: Final = 5000
 """Managers store them; those of services come first."""
+
+MAX_WRITERS: Final = 3
+WRITER_CHANGES: Final = 10
+WRITER_PERIOD_S: Final = 600.0
+"""So many changes of writers count in this time: each is a write to the managers' log."""
 
 _ANONYMOUS: Final = re.compile("[0-9a-f]{64}")
 _STACK_LABEL: Final = "com.docker.stack.namespace"
@@ -26,6 +44,8 @@ class NodeVolumes:
     def __init__(self, engine: Engine) -> None:
         """Read them from `engine`, which the caller opens."""
         self._engine = engine
+        self._writers: dict[str, tuple[str, ...]] = {}  # as they were listed last
+        self._changed_s: deque[float] = deque(maxlen=WRITER_CHANGES)
 
     async def list(self) -> tuple[NodeVolume, ...]:
         """Return all named volumes, sorted by name.
@@ -35,26 +55,104 @@ class NodeVolumes:
         """
         listed = await self._engine.list_volumes()
         named = [described(one) for one in listed if not _ANONYMOUS.fullmatch(one["Name"])]
+        self._writers = await self._find_writers()
+        named = [replace(one, writers=self._writers.get(one.name, ())) for one in named]
         named.sort(key=lambda one: (_STACK_LABEL not in one.labels, one.name))
         return tuple(sorted(named[:MAX_VOLUMES], key=lambda one: one.name))
 
     @asynccontextmanager
     async def changes(self) -> AsyncIterator[AsyncIterator[str]]:
-        """Iterate over changes: the name of a volume that was removed, "" for a new one.
+        """Iterate over changes: the name of a volume that was removed, "" for any other.
 
         Raises:
             Unavailable: the engine ended the stream.
         """
-        filters = {"type": ["volume"], "event": ["create", "destroy"]}
+        filters = {"type": ["volume", "container"], "event": ["create", "destroy", "start", "die"]}
         async with self._engine.events(filters) as events:
-            yield _changes(events)
+            yield self._changes(events)
+
+    async def _changes(self, events: AsyncIterator[dict[str, Any]]) -> AsyncIterator[str]:
+        async for event in events:
+            actor, action = event.get("Actor") or {}, event.get("Action")
+            name = str(actor.get("ID", ""))
+            if event.get("Type") == "container":
+                is_plain = CLUSTER_LABEL not in (actor.get("Attributes") or {})
+                if is_plain and action in {"start", "die"} and await self._has_other_writers(name):
+                    yield ""
+            elif not _ANONYMOUS.fullmatch(name):
+                yield name if action == "destroy" else ""
+
+    async def _has_other_writers(self, container: str) -> bool:
+        """Whether a container has changed the writers, unless they change all the time."""
+        now_s = asyncio.get_running_loop().time()
+        is_often = len(self._changed_s) == WRITER_CHANGES
+        if is_often and now_s - self._changed_s[0] < WRITER_PERIOD_S:
+            return False
+        with contextlib.suppress(NotFound):
+            await self._engine.inspect(container)  # it waits until lists have the new state
+        if await self._find_writers() == self._writers:
+            return False
+        self._changed_s.append(now_s)
+        return True
+
+    async def _find_writers(self) -> dict[str, tuple[str, ...]]:
+        """Return by volume the plain containers that run with it and may write."""
+        found: dict[str, set[str]] = {}
+        for container in await self._engine.list_containers({"status": ["running", "paused"]}):
+            if CLUSTER_LABEL in (container.get("Labels") or {}):
+                continue
+            name = min(container.get("Names") or [container["Id"]], key=len).removeprefix("/")
+            for mount in container.get("Mounts") or ():
+                volume = mount.get("Name") or ""
+                if volume and mount.get("RW") and not _ANONYMOUS.fullmatch(volume):
+                    found.setdefault(volume, set()).add(name)
+        return {volume: tuple(sorted(names)[:MAX_WRITERS]) for volume, names in found.items()}
 
 
-async def _changes(events: AsyncIterator[dict[str, Any]]) -> AsyncIterator[str]:
-    async for event in events:
-        name = str((event.get("Actor") or {}).get("ID", ""))
-        if not _ANONYMOUS.fullmatch(name):
-            yield name if event.get("Action") == "destroy" else ""
+async def check_volumes(engine: Engine, payload: Mapping[str, Any]) -> None:
+    """Refuse to create a container if a volume here would lead it to other data than it asks for.
+
+    A service that has run here with the same request goes on, as earlier releases did not compare.
+    The diagnosis names it.
+
+    Raises:
+        FailedPrecondition: a volume has other options.
+    """
+    for mount in payload["HostConfig"].get("Mounts") or ():
+        name, asks = mount.get("Source"), _asked_by(mount)
+        if mount["Type"] != "volume" or not name or not any(asks):
+            continue
+        try:
+            volume = await engine.volume(name)
+        except NotFound:
+            continue
+        has = VolumeSettings(volume["Driver"], volume["Options"] or {}, volume["Labels"] or {})
+        if not (text := difference(has, asks)):
+            continue
+        service_id = payload["Labels"][SERVICE_ID_LABEL]
+        if is_other_data(has, asks) and not await _has_had(engine, service_id, mount):
+            raise FailedPrecondition(f"volume {name} on this node has {text}: {way_out(name)}")
+        log.warning("a volume has other options than a task asks for", volume=name, has=text)
+
+
+async def _has_had(engine: Engine, service_id: str, mount: Mapping[str, Any]) -> bool:
+    """Whether a container of a service has asked for a volume with the same driver and options."""
+    filters = {"volume": [mount["Source"]], "label": [f"{SERVICE_ID_LABEL}={service_id}"]}
+    wanted = mount["Source"], _asked_by(mount)[:2]
+    for container in await engine.list_containers(filters):
+        with contextlib.suppress(NotFound):
+            mounts = (await engine.inspect(container["Id"]))["HostConfig"].get("Mounts") or ()
+            if any((one.get("Source"), _asked_by(one)[:2]) == wanted for one in mounts):
+                return True
+    return False
+
+
+def _asked_by(mount: Mapping[str, Any]) -> VolumeSettings:
+    options = mount.get("VolumeOptions") or {}
+    driver = options.get("DriverConfig") or {}
+    return VolumeSettings(
+        driver.get("Name") or "", driver.get("Options") or {}, options.get("Labels") or {}
+    )
 
 
 def described(volume: Mapping[str, Any]) -> NodeVolume:

@@ -16,8 +16,13 @@ from typing import Final
 
 from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
 from cluster.model.pushed_image import BlobState, check_digest
+from cluster.model.room import room_bytes
 
 _PART: Final = ".part"
+
+
+class NoSpace(FailedPrecondition):
+    """The disk of this manager does not take an image."""
 
 
 class BlobFiles:
@@ -44,7 +49,7 @@ class BlobFiles:
         Raises:
             InvalidArgument: the blob is larger than `size`, or does not have this digest; it is
                 removed then.
-            FailedPrecondition: the disk has no space for it.
+            NoSpace: the disk does not take it; it is removed too.
         """
         state = self.state(digest, token)
         if state.is_complete or offset != state.received_bytes:
@@ -54,8 +59,8 @@ class BlobFiles:
         if offset + len(data) > size:
             part.unlink(missing_ok=True)
             raise InvalidArgument(f"blob {digest}: more than the announced {size} bytes")
-        self._check_space(size - offset)
         try:
+            self.check_space(size - offset)
             self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
             with os.fdopen(
                 os.open(part, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600), "wb"
@@ -64,10 +69,12 @@ class BlobFiles:
                 if offset + len(data) == size:
                     file.flush()
                     os.fsync(file.fileno())
-        except OSError as error:
-            raise FailedPrecondition(
-                f"cannot store an image in {part}: {error.strerror}"
-            ) from error
+        except (NoSpace, OSError) as error:
+            with contextlib.suppress(OSError):
+                part.unlink()
+            if isinstance(error, NoSpace):
+                raise
+            raise NoSpace(f"cannot store an image in {part}: {error.strerror}") from error
         if offset + len(data) < size:
             return BlobState(received_bytes=offset + len(data))
         with part.open("rb") as file:
@@ -115,22 +122,32 @@ class BlobFiles:
         return frozenset(_digest(path) for path, _ in self._files())
 
     def limit_bytes(self, used_bytes: int | None = None) -> int:
-        """Return how much all blobs may take: half of the space that other files leave."""
+        """Return how much all blobs may take.
+
+        That is half of the space that other files leave, and never the disk's reserve.
+        """
         place = self._directory
         while not place.exists():
             place = place.parent
         disk = os.statvfs(place)
         used = self.used_bytes() if used_bytes is None else used_bytes
-        return (disk.f_bavail * disk.f_frsize + used) // 2
+        free, total = disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize
+        return min((free + used) // 2, used + room_bytes(free_bytes=free, total_bytes=total))
 
-    def _check_space(self, more_bytes: int) -> None:
+    def check_space(self, more_bytes: int) -> None:
+        """Check that further blobs fit.
+
+        Raises:
+            NoSpace: they do not.
+        """
         used = self.used_bytes()
         limit = self.limit_bytes(used)
         if used + more_bytes > limit:
-            raise FailedPrecondition(
-                f"no space for {more_bytes >> 20} MiB of an image in {self._directory}: pushed "
+            raise NoSpace(
+                f"no space for {-(-more_bytes >> 20)} MiB of an image in {self._directory}: pushed "
                 f"images take {used >> 20} MiB there, and may take {limit >> 20} MiB, half of the "
-                "space that other files leave: run `stack image prune`, or free disk space"
+                "space that other files leave and none of the disk's reserve: run `stack image "
+                "prune`, or free disk space"
             )
 
     def _files(self) -> Iterator[tuple[Path, os.stat_result]]:

@@ -18,7 +18,7 @@ import msgspec
 from cluster.clock import Clock
 from cluster.durable_files import replace_file
 from cluster.errors import FailedPrecondition, InvalidArgument
-from cluster.images.blob_files import BlobFiles
+from cluster.images.blob_files import BlobFiles, NoSpace
 from cluster.images.image_blobs import Blobs, blobs_of, platforms_of, survey
 from cluster.images.push_quota import PushQuota, check_images
 from cluster.log import log
@@ -30,12 +30,14 @@ RECORDS_FILE: Final = "images.json"
 UNUSED_FOR_NS: Final = 7 * 24 * 3600 * SECOND_NS
 """An image that no service uses is removed this long after its last push."""
 
+UNFINISHED_FOR_NS: Final = 24 * 3600 * SECOND_NS
+"""A push that broke off can go on this long, unless a user prunes."""
+
 _DAY_NS: Final = 24 * 3600 * SECOND_NS
 _FORGOTTEN_AFTER_NS: Final = 30 * _DAY_NS  # the record of a removal
 _MOST_REMOVED: Final = 2000  # records that are older than a day
 _SWEEP_INTERVAL_NS: Final = 3600 * SECOND_NS  # unless something was removed
 _THREADS: Final = 4
-_UNFINISHED_FOR_S: Final = 24 * 3600.0  # a push that broke off can go on this long
 
 T = TypeVar("T")
 
@@ -57,6 +59,7 @@ class ImageStore:
         # a disk that hangs must not take the threads of the rest of the manager
         self._threads = ThreadPoolExecutor(_THREADS, thread_name_prefix="images")
         self._writing: dict[tuple[str, str], asyncio.Lock] = {}  # by digest and token
+        self._sent: defaultdict[str, set[str]] = defaultdict(set)  # by token: blobs without image
         self._saving = asyncio.Lock()
         self._sweeping = asyncio.Lock()  # nothing is named while unnamed blobs are removed
         self._images, self._record_bytes = _read(self._path)
@@ -98,21 +101,47 @@ class ImageStore:
         """Take a chunk of a blob; see `BlobFiles.write`.
 
         Raises:
+            NoSpace: the disk does not take it. The sender's blobs that no image has are removed.
             PermissionDenied: the deploy token that sends it has no room left.
         """
+        try:
+            return await self._write(digest, offset, size, data, token)
+        except NoSpace:
+            await self._remove_sent(token)
+            raise
+
+    async def _write(
+        self, digest: str, offset: int, size: int, data: bytes, token: str
+    ) -> BlobState:
         if token and not self._quota.knows(token, digest, size):
             limit_bytes = await self._in_thread(self._files.limit_bytes)
             self._quota.reserve(token, digest, size, limit_bytes)
         lock = self._writing.setdefault((digest, token), asyncio.Lock())
         async with lock:
+            if token and (state := await self.blob(digest, token)).is_complete:
+                return state  # another one has sent it: it is not this token's to lose
             try:
                 state = await self._in_thread(self._files.write, digest, offset, size, data, token)
-            except InvalidArgument:  # it was removed
+            except (InvalidArgument, NoSpace):  # it was removed
                 self._quota.release((digest,))
                 raise
+            if state.received_bytes > offset:
+                self._sent[token].add(digest)
         if state.is_complete:
             self._writing.pop((digest, token), None)
         return state
+
+    async def _remove_sent(self, token: str) -> None:
+        """Remove the layers of a push that cannot end."""
+        async with self._sweeping:
+            if sent := self._sent.pop(token, set()):
+                kept = (await self._in_thread(survey, self._files, self.images)).kept
+                await self._in_thread(self._files.sweep, kept, sent - kept, 0.0)
+                self._quota.release(sent)
+
+    async def check_space(self, more_bytes: int) -> None:
+        """Check that further blobs fit; see `BlobFiles.check_space`."""
+        await self._in_thread(self._files.check_space, more_bytes)
 
     async def read(self, digest: str, offset: int, limit: int) -> tuple[bytes, int]:
         """Return a part of a blob, and the blob's size; see `BlobFiles.read`."""
@@ -151,6 +180,7 @@ class ImageStore:
             check_images(pushed.token, self._images.values(), self._record_bytes)
         await self.merge((pushed,))
         self._quota.name(pushed.token, blobs)
+        self._sent[pushed.token].difference_update(blobs)
         return pushed
 
     async def merge(self, images: Iterable[PushedImage]) -> None:
@@ -212,10 +242,11 @@ class ImageStore:
             log.info("removing unused images", images=[one.name for one in removed])
         return removed
 
-    async def sweep(self) -> int:
+    async def sweep(self, unfinished_for_ns: int = UNFINISHED_FOR_NS) -> int:
         """Remove the blobs of removed images, and what is left of pushes that never ended.
 
         To look at all images takes a while, so this does it once an hour if none was removed.
+        A push that broke off can go on for `unfinished_for_ns`; with less than a day it looks now.
 
         Returns:
             How many bytes that has freed.
@@ -223,18 +254,20 @@ class ImageStore:
         async with self._sweeping:
             now = self._clock.now()
             removed = {one for one in self._images.values() if not one.is_kept}
-            if removed == self._swept and now < self._next_sweep:
+            is_due = now >= self._next_sweep or unfinished_for_ns < UNFINISHED_FOR_NS
+            if removed == self._swept and not is_due:
                 return 0
-            freed = await self._remove_unnamed(now)
+            freed = await self._remove_unnamed((now - unfinished_for_ns) / SECOND_NS)
             self._swept, self._next_sweep = removed, Timestamp(now + _SWEEP_INTERVAL_NS)
             return freed
 
-    async def _remove_unnamed(self, now: Timestamp) -> int:
+    async def _remove_unnamed(self, before_s: float) -> int:
         found = await self._in_thread(survey, self._files, self.images)
-        before_s = now / SECOND_NS - _UNFINISHED_FOR_S
         freed = await self._in_thread(self._files.sweep, found.kept, found.removed, before_s)
         present = await self._in_thread(self._files.digests)
         self._quota.count(found.bytes_by_token, present - found.kept)
+        for sent in self._sent.values():
+            sent.intersection_update(present - found.kept)
         self._complete.clear()
         self._writing = {key: lock for key, lock in self._writing.items() if lock.locked()}
         return freed

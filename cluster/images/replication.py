@@ -16,12 +16,17 @@ from msgspec.structs import replace
 
 from cluster.ca.identity import NodeIdentity
 from cluster.errors import ClusterError
+from cluster.images.blob_files import NoSpace
 from cluster.images.blob_source import BlobSource
-from cluster.images.image_store import UNUSED_FOR_NS, ImageStore
+from cluster.images.image_store import UNFINISHED_FOR_NS, UNUSED_FOR_NS, ImageStore
+from cluster.images.manifest import MAX_MANIFEST_BYTES
 from cluster.log import log
 from cluster.model.hooks import images_of
+from cluster.model.image_origin import registry_host
+from cluster.model.node_images import UsedImages
 from cluster.model.pushed_image import BlobState, ImageCopies, PushedImage
-from cluster.model.service import ServiceSpec
+from cluster.model.registry_login import RegistryAuth
+from cluster.model.service import TaskSpec
 from cluster.model.token import DeployToken
 from cluster.rpc import methods
 from cluster.rpc.channel import NodeChannel
@@ -65,6 +70,7 @@ class ImageReplication:
         self._connect = connect
         self._source = BlobSource(others, connect, asks_all=True)
         self._fetching = asyncio.Lock()
+        self._refused: dict[str, str] = {}  # by digest: why an image does not fit here
         self._streams = asyncio.Semaphore(STREAMS)
 
     def serve_on(self, server: RpcServer) -> None:
@@ -122,15 +128,29 @@ class ImageReplication:
         pushed = await self._images.add(image, digest, author, stacks)
         others = self._others()
         responses = await self._exchange_with_all()
-        complete = sum(digest not in one.incomplete for one in responses)
+        complete = sum(digest not in one.incomplete for one in responses.values())
+        state = self._store.view()
+        names = {node.manager_addr: node.shown_name for node in state.nodes}
+        refusals = tuple(
+            f"manager {names.get(addr, addr)} does not take it: {one.refused[digest]}"
+            for addr, one in responses.items()
+            if digest in one.refused
+        )
+        if len(refusals) * 2 > len(others) and digest not in used_digests(state):
+            # nodes look for an image on a majority, so its name must not lead to it
+            await self._images.merge((replace(pushed, removed_at=pushed.pushed_at),))
+            await self._exchange_with_all()
+            await self._images.sweep()
+            raise NoSpace(f"image {image}: a majority must have it; {'; '.join(refusals)}")
         return ImageCopies(
             image=pushed,
             managers=1 + len(others),
             copies=1 + complete,
-            pending=len(responses) - complete,
+            pending=len(responses) - complete - len(refusals),
+            refusals=refusals,
         )
 
-    def used(self) -> frozenset[str]:
+    def used(self) -> UsedImages:
         return used_images(self._store.view())
 
     async def remove_unused(self, unused_for_ns: int) -> tuple[tuple[PushedImage, ...], int]:
@@ -138,7 +158,7 @@ class ImageReplication:
         removed = await self._images.remove_unused(used, unused_for_ns=unused_for_ns)
         if removed:
             await self._exchange_with_all()
-        return tuple(removed), await self._images.sweep()
+        return tuple(removed), await self._images.sweep(min(unused_for_ns, UNFINISHED_FOR_NS))
 
     # -- between managers --------------------------------------------------------------------
 
@@ -164,20 +184,25 @@ class ImageReplication:
         """Merge the records of another manager, and fetch what that one has more."""
         del caller
         await self._images.merge(request.images)
+        await self._images.sweep()
         try:
             async with asyncio.timeout(FETCH_WAIT_S):
                 await self._fetch_missing()
         except TimeoutError:
             pass
+        incomplete = await self._images.incomplete()
         return ImagesResponse(
-            images=self._images.images, incomplete=await self._images.incomplete()
+            images=self._images.images,
+            incomplete=incomplete,
+            refused={one: self._refused[one] for one in incomplete if one in self._refused},
         )
 
-    async def _exchange_with_all(self) -> list[ImagesResponse]:
+    async def _exchange_with_all(self) -> dict[str, ImagesResponse]:
+        """Return the responses by address."""
         async with TaskGroup() as group:
-            calls = [group.create_task(self._exchange_with(addr)) for addr in self._others()]
-        responses = [found for call in calls if (found := call.result()) is not None]
-        await self._images.merge(image for one in responses for image in one.images)
+            calls = {addr: group.create_task(self._exchange_with(addr)) for addr in self._others()}
+        responses = {addr: found for addr, call in calls.items() if (found := call.result())}
+        await self._images.merge(image for one in responses.values() for image in one.images)
         return responses
 
     async def _exchange_with(self, addr: str) -> ImagesResponse | None:
@@ -194,25 +219,39 @@ class ImageReplication:
     async def _fetch_missing(self) -> None:
         """Fetch the blobs that this manager lacks, as far as others have them."""
         async with self._fetching:
+            known, self._refused = self._refused, {}
             for digest in await self._images.incomplete():
                 try:
                     await self._fetch_image(digest)
+                except NoSpace as error:
+                    self._refused[digest] = str(error)
+                    if digest not in known:
+                        log.warning("no space for an image", image=digest, error=str(error))
                 except ClusterError as error:
                     log.info("cannot fetch an image, retrying", image=digest, error=str(error))
 
     async def _fetch_image(self, digest: str) -> None:
-        while missing := (await self._images.blobs_of(digest))[1]:  # a manifest names further ones
-            for blob in missing:
-                await self._fetch_blob(blob)
+        sizes = (one.size_bytes for one in self._images.images if one.digest == digest)
+        size = max(sizes, default=0)
+        while (blobs := await self._images.blobs_of(digest)).missing:  # manifests name further ones
+            lacking = size - sum(blobs.found.values())
+            for blob in blobs.missing:
+                lacking -= (await self._images.blob(blob)).received_bytes
+            for blob in blobs.missing:
+                lacking -= await self._fetch_blob(blob, lacking)
 
-    async def _fetch_blob(self, digest: str) -> None:
-        offset = (await self._images.blob(digest)).received_bytes
+    async def _fetch_blob(self, digest: str, lacking_bytes: int) -> int:
+        """Fetch a blob, a large one only if all fits that its image lacks; return the bytes."""
+        first = offset = (await self._images.blob(digest)).received_bytes
         async with aclosing(self._source.chunks(digest, offset)) as chunks:
             async for chunk in chunks:
+                if offset == first and chunk.size > MAX_MANIFEST_BYTES:
+                    await self._images.check_space(lacking_bytes)
                 state = await self._images.write(digest, offset, chunk.size, chunk.data)
                 offset += len(chunk.data)
                 if state.received_bytes != offset:
-                    return  # a client sends the same blob; the caller continues from there
+                    break  # a client sends the same blob; the caller continues from there
+        return offset - first
 
 
 def _with_stacks(image: PushedImage, tokens: Table[DeployToken]) -> PushedImage:
@@ -224,23 +263,31 @@ def _with_stacks(image: PushedImage, tokens: Table[DeployToken]) -> PushedImage:
 
 
 def used_digests(state: ClusterState) -> frozenset[str]:
-    """Return the digests of images that must stay."""
-    return frozenset(image.partition("@")[2] for image in used_images(state) if "@" in image)
+    """Return the digests of images that must stay on the managers."""
+    return frozenset(image.partition("@")[2] for image in used_images(state).all if "@" in image)
 
 
-def used_images(state: ClusterState) -> frozenset[str]:
+def used_images(state: ClusterState) -> UsedImages:
     """Return the images of services, of their tasks, and of revisions to which one can return."""
-    templates = (
-        *(spec.task_template for spec in _specs(state)),
-        *(task.spec for task in state.tasks),
-    )
-    return frozenset(image for template in templates for image in images_of(template) if image)
+    live = (task for task in state.tasks if task.is_wanted or not task.status.state.is_terminal)
+    templates = (*(one.spec.task_template for one in state.services), *(t.spec for t in live))
+    needed = frozenset(image for template in templates for image in images_of(template) if image)
+    spare: dict[str, str] = {}
+    for template, auth in _former_templates(state):
+        own = registry_host(template.container_spec.image) if template.container_spec else ""
+        for image in images_of(template):
+            if image and image not in needed and not spare.get(image):
+                spare[image] = auth.encoded if auth and registry_host(image) == own else ""
+    return UsedImages(needed, spare)
 
 
-def _specs(state: ClusterState) -> Iterator[ServiceSpec]:
+def _former_templates(state: ClusterState) -> Iterator[tuple[TaskSpec, RegistryAuth | None]]:
+    """Yield what has run before, with the login that a rollback would have."""
     for service in state.services:
-        yield service.spec
         if service.previous_spec is not None:
-            yield service.previous_spec
+            yield service.previous_spec.task_template, service.previous_registry_auth
     for revision in state.revisions:
-        yield from revision.services
+        for spec in revision.services:
+            yield spec.task_template, revision.login_of(spec.name)
+    for task in state.tasks:
+        yield task.spec, None

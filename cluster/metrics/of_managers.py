@@ -19,6 +19,9 @@ CONFIGS: Final = gauge("swarm_manager_configs_total", "Configs.")
 NODE_READY: Final = gauge(
     "stackyard_node_ready", "Whether a node is ready, as managers see it.", *_NODE
 )
+NODE_DISK_FULL: Final = gauge(
+    "stackyard_node_disk_full", "Whether a node gets no new tasks for lack of disk space.", *_NODE
+)
 NODE_VOLUMES: Final = gauge("stackyard_node_volumes", "Named volumes of a node.", *_NODE)
 VOLUME_AVAILABLE: Final = gauge(
     "stackyard_volume_available",

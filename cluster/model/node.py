@@ -148,6 +148,11 @@ class Node(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="node", tag_fi
         return self.description is not None and feature in self.description.features
 
     @property
+    def full_disks(self) -> tuple[str, ...]:
+        """A directory on each of its disks that is down to the reserve."""
+        return self.description.full_disks if self.description else ()
+
+    @property
     def is_reporting(self) -> bool:
         """Whether its stackd has a session or reports an outage of the engine."""
         return self.status.state == "ready" or self.status.has_outage

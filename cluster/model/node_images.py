@@ -2,26 +2,46 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from typing import NamedTuple
+
 from cluster.model.ids import NodeId
 from cluster.model.spec_struct import ObjectStruct
+
+
+class UsedImages(NamedTuple):
+    """The images that services need now, and those that only a rollback would.
+
+    Each `spare` one has the encoded login at its registry, "" for none.
+    """
+
+    needed: frozenset[str]
+    spare: Mapping[str, str]
+
+    @property
+    def all(self) -> frozenset[str]:
+        """Both."""
+        return self.needed.union(self.spare)
 
 
 class ImagesOrder(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """A request to a node to count its images; with `prune` also to remove unused ones.
 
-    `used` are the images that services and kept revisions name; they stay.
+    `used` are the images that stay. `spare` are those of them that only a rollback needs.
     """
 
     id: str
     used: tuple[str, ...] = ()
     prune: bool = False
+    spare: tuple[str, ...] = ()
 
 
 class ImagesReport(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The images on a node after the order.
 
     `unused` are those that a prune would remove, `free_bytes` is the space on the engine's disk.
-    Images share layers, so that the sum of their sizes is more than what they take.
+    Images share layers, so that the sum of their sizes is more than what they take. `spare` are
+    those of the order that the node has, and would remove if they were not `used`.
     """
 
     images: int = 0
@@ -30,6 +50,7 @@ class ImagesReport(ObjectStruct, frozen=True, kw_only=True, gc=False):
     free_bytes: int = 0
     freed_bytes: int = 0
     error: str = ""
+    spare: tuple[str, ...] = ()
 
 
 class ImagesOnNode(ObjectStruct, frozen=True, kw_only=True, gc=False):

@@ -70,12 +70,16 @@ class PushedImage(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
 
 class ImageCopies(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """How many managers have a pushed image; `pending` are reachable and still fetch it."""
+    """How many managers have a pushed image; `pending` are reachable and still fetch it.
+
+    `refusals` has a sentence for each manager that has no space for it.
+    """
 
     image: PushedImage
     managers: int
     copies: int
     pending: int
+    refusals: tuple[str, ...] = ()
 
 
 class BlobState(ObjectStruct, frozen=True, kw_only=True, gc=False):

@@ -20,13 +20,17 @@ FEATURE: Final = "volumes"
 
 
 class NodeVolume(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """A named volume of a node's engine. `options` contain no passwords."""
+    """A named volume of a node's engine. `options` contain no passwords.
+
+    `writers` are the names of some plain containers that run with it and may write.
+    """
 
     name: str
     driver: str = "local"
     labels: Labels = {}
     options: Mapping[str, str] = {}
     created_at: Timestamp = Timestamp(0)
+    writers: tuple[str, ...] = ()
 
     @property
     def has_own_data(self) -> bool:

@@ -437,10 +437,14 @@ class ImagesRequest(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
 
 class ImagesResponse(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """What the other manager knows, and the digests of the images that it has not completely."""
+    """What the other manager knows, and the digests of the images that it has not completely.
+
+    `refused` says by digest why it cannot store some of them.
+    """
 
     images: tuple[PushedImage, ...] = ()
     incomplete: tuple[str, ...] = ()
+    refused: dict[str, str] = {}
 
 
 class Empty(ObjectStruct, frozen=True, kw_only=True, gc=False):

@@ -9,7 +9,10 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable
+from functools import cached_property
 from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from cluster.model.generic_resources import NO_GENERIC, GenericPool, amounts_of
 from cluster.model.hooks import FEATURE
@@ -136,6 +139,11 @@ def _has_platform(load: NodeLoad, requirements: Requirements, _: Allowance) -> b
     )
 
 
+def _has_disk(load: NodeLoad, _: Requirements, __: Allowance) -> bool:
+    """No disk of the node is nearly full, or the task belongs there."""
+    return not load.node.full_disks
+
+
 def _has_host_ports(load: NodeLoad, requirements: Requirements, allowance: Allowance) -> bool:
     """The host-mode ports are free."""
     return all(
@@ -199,6 +207,7 @@ FILTERS = (
         "max replicas per node limit exceed",  # the typo is Docker Swarm's
         is_static=False,
     ),
+    Filter("disk", lambda r: r.node.needs_disk, _has_disk, "disk nearly full on {}"),
 )
 """In this order: the first filter that refuses a node gives the reason."""
 
@@ -211,6 +220,15 @@ class Pipeline:
         self.requirements = requirements
         self._filters = [f for f in FILTERS if f.applies(requirements)]
         self._dynamic = [f.accepts for f in self._filters if not f.is_static]
+
+    @cached_property
+    def at_home(self) -> Pipeline:
+        """The filters for a task that belongs on a node, even if its disk is nearly full.
+
+        The node itself refuses an image that does not fit.
+        """
+        node = replace(self.requirements.node, needs_disk=False)
+        return Pipeline(replace(self.requirements, node=node))
 
     def accepts(self, load: NodeLoad, allowance: Allowance = NO_ALLOWANCE) -> bool:
         """Whether one more task of the group may run on the node."""

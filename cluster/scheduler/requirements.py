@@ -44,6 +44,7 @@ class NodeRequirements(ObjectStruct, frozen=True, kw_only=True, gc=False):
     plugins: tuple[Plugin, ...] = ()
     needs_networks: bool = False  # cluster networks
     needs_hooks: bool = False
+    needs_disk: bool = True  # False for a task that is no new data there
 
 
 class Requirements(ObjectStruct, frozen=True, kw_only=True, gc=False):

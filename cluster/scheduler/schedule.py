@@ -21,6 +21,9 @@ the tasks over labels, and `ranking` picks the node with the fewest tasks of the
 keeps count of what every node has left. A task that replaces another one of its slot may use the
 resources and host-mode ports of that task, as it starts only when that has ended.
 
+A node whose disk is nearly full gets only tasks that belong there: those of global services, those
+with a volume on it, and, if no other node suits them, those whose slot has run their image there.
+
 Equal states give equal plans: ties are broken by node ID, and `now` only dates the assignments and
 decides which failures are recent. The cache of node loads does not influence the result.
 
@@ -109,7 +112,7 @@ class Scheduler:
             [t for t in preassigned if t.desired_state is TaskState.READY],  # these replace others
         ):
             for group, pipeline in scheduling.groups(tasks):
-                scheduling.confirm(group, pipeline)
+                scheduling.confirm(group, pipeline.at_home)
         for group, pipeline in scheduling.groups(t for t in pending if not t.node_id):
             if has_volumes(group[0]):
                 scheduling.assign_to_data(group, pipeline, places)
@@ -199,8 +202,20 @@ class _Pass:
                     continue
                 allowance = allowance_on(load.id, task, replaced) if replaced else NO_ALLOWANCE
                 self._place(task, load, requirements, allowance, self._assigned)
+        if refused and any(node.full_disks for node in self._state.nodes):
+            ran = self._nodes_that_ran(group[0])
+            refused = [t for t in refused if not self._assign_among(t, ran[t.slot], pipeline)]
         if refused:
             self._refused.append((refused, pipeline, None))
+
+    def _nodes_that_ran(self, task: Task) -> defaultdict[int, set[NodeId]]:
+        """Return by slot the nodes where the task's service has had a container with its image."""
+        found: defaultdict[int, set[NodeId]] = defaultdict(set)
+        for other in self._state.tasks_of_service(task.service_id):
+            has_run = other.running_since or other.status.container is not None
+            if has_run and _image(other) == _image(task):
+                found[other.slot].add(other.node_id)
+        return found
 
     def assign_to_data(self, group: list[Task], pipeline: Pipeline, places: VolumePlaces) -> None:
         """Assign tasks with named volumes to the nodes that have their data."""
@@ -232,7 +247,7 @@ class _Pass:
     def _assign_among(
         self, task: Task, nodes: Iterable[NodeId], pipeline: Pipeline, *, is_alone: bool = False
     ) -> bool:
-        """Assign a task to the least loaded of some nodes; return whether one accepts it.
+        """Assign a task to the least loaded node where it belongs; return whether one accepts it.
 
         With `is_alone`, nodes with another task of the service are skipped.
         """
@@ -245,14 +260,14 @@ class _Pass:
             found.sort(key=lambda n: (n.tasks_of_service.get(service_id, 0), n.tasks, n.id))
         for load in found:
             allowance = allowance_on(load.id, task, replaced)
-            if pipeline.accepts(load, allowance):
+            if pipeline.at_home.accepts(load, allowance):
                 self._place(task, load, pipeline.requirements, allowance, self._assigned)
                 return True
         return False
 
     def _explain_place(self, task: Task, place: Place, pipeline: Pipeline) -> None:
         loads = [self._nodes.nodes[node_id] for node_id in sorted(place.nodes)]
-        self._refuse([task], f"{pipeline.explain(loads)[:-1]}; {place.reason})")
+        self._refuse([task], f"{pipeline.at_home.explain(loads)[:-1]}; {place.reason})")
 
     def explain_refusals(self) -> None:
         """Write why tasks got no node, with all assignments of the pass counted."""
@@ -292,6 +307,10 @@ class _Pass:
             for task in tasks
             if task.status.error != reason
         )
+
+
+def _image(task: Task) -> str:
+    return task.spec.container_spec.image if task.spec.container_spec is not None else ""
 
 
 def _with_allowance(pipeline: Pipeline, task: Task, replaced: list[Task]) -> Accepts:

@@ -86,14 +86,15 @@ def show_differences(
     observed = read_stack(client, wanted)
     pinned = images.pinning(client).pinned(wanted, observed)
     changes = _changes(client, pinned, observed, prune=prune)
-    print_warnings(observed.unchangeable)
+    unchangeable = (*observed.unchangeable, *observed.other_volumes)
+    print_warnings(unchangeable)
     if form == "json":
         click.echo(json.dumps([msgspec.to_builtins(change) for change in changes], indent=2))
     else:
         for change in changes:
             for line in text_lines(change):
                 click.echo(line)
-        if not observed.unchangeable and not any(change.is_carried_out for change in changes):
+        if not unchangeable and not any(change.is_carried_out for change in changes):
             click.echo(f"stack {wanted.name}: no changes")
     if out:
         plan = plan_file(pinned, observed, changes, prune=prune, salt=os.urandom(16).hex())

@@ -56,7 +56,8 @@ def push(client: EngineClient, *, images: tuple[str, ...]) -> None:
 def ls(client: EngineClient, *, by_node: bool, listing: Listing) -> None:
     """List the images that were pushed to the cluster.
 
-    With --nodes, UNUSED counts the images that 'stack image prune' would remove from the node.
+    With --nodes, UNUSED counts the images that 'stack image prune' would remove from the node,
+    if registries still have those of earlier revisions.
     """
     if by_node:
         found = client.node_images()
@@ -77,8 +78,9 @@ def ls(client: EngineClient, *, by_node: bool, listing: Listing) -> None:
 def prune(client: EngineClient, *, yes: bool) -> None:
     """Remove unused images from the managers and from the engines of all nodes.
 
-    Images stay if a service, a kept revision of a stack or a container uses them, and if they were
-    built or loaded on the node itself. Nodes pull the others again when they need them.
+    Images stay if a service or a container uses them, and if they were built or loaded on the node
+    itself. Those of earlier revisions stay on a node only if it could not pull them again for a
+    rollback. Containers of tasks that have ended go with their images, and so do their logs.
     """
     confirm("Remove unused images from all nodes?", yes=yes)
     found = client.prune_images()
@@ -87,6 +89,8 @@ def prune(client: EngineClient, *, yes: bool) -> None:
     for node in found["Nodes"]:
         for name in node["Removed"]:
             say(f"{node['Node']}: {name}")
+        for name in node.get("Spare") or ():
+            say(f"{node['Node']}: kept for a rollback, as its registry does not offer it: {name}")
     freed = found["FreedBytes"] + sum(node["FreedBytes"] for node in found["Nodes"])
     say(f"{_size(freed)} freed")
     print_warnings(_problems(found["Nodes"]))

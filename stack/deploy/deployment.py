@@ -191,6 +191,8 @@ class Deployment:
         applied = apply(
             self._client, found.steps, found.observed, self._notify, logins=self._logins()
         )
+        for warning in found.observed.other_volumes:
+            self._notify(WarningEvent(message=warning))
         if self._waiting is None:
             return
         from stack.deploy.rollout_status import pending_rollout  # for those who wait
@@ -235,7 +237,7 @@ class Deployment:
                     raise
                 found = self._compare()  # the files override the change of another client
                 applied = self._apply_at_once(lease, found)
-        for warning in applied.warnings:
+        for warning in (*found.observed.other_volumes, *applied.warnings):
             self._notify(WarningEvent(message=warning))
         return applied, found
 

@@ -20,7 +20,7 @@ from stack.deploy.push_registry import PushRegistry
 from stack.engine.client import EngineClient
 from stack.engine.local_engine import LocalEngine
 from stack.engine.payloads import Json
-from stack.errors import EngineUnreachable, StackError, Unavailable, UsageError
+from stack.errors import EngineError, EngineUnreachable, StackError, Unavailable, UsageError
 
 CHUNK_BYTES: Final = 4 * 1024 * 1024
 CONNECTIONS: Final = 3
@@ -45,6 +45,7 @@ class BlobSender:
         self._clients: LifoQueue[EngineClient] = LifoQueue()
         for _ in range(CONNECTIONS):
             self._clients.put(client.another())
+        self._refusal: EngineError | None = None  # the server has then removed what was sent
         self.sent_bytes = 0
 
     def close(self) -> None:
@@ -64,11 +65,21 @@ class BlobSender:
         Raises:
             StackError: the server refuses it, or cannot be reached for a minute.
         """
+        try:
+            self._send(digest, size, content)
+        except EngineError as error:
+            if not isinstance(error, Unavailable):
+                self._refusal = self._refusal or error
+            raise
+
+    def _send(self, digest: str, size: int, content: BinaryIO) -> None:
         with self._client_for(size) as client:
             state = _patiently(lambda: client.pushed_blob(digest))
             if state["Received"] and not state["Complete"]:
                 self._notify(f"{digest[7:19]}: continuing at {_amount(state['Received'])}")
             while not state["Complete"]:
+                if self._refusal is not None:
+                    raise self._refusal
                 offset = state["Received"]
                 content.seek(offset)
                 chunk = content.read(CHUNK_BYTES)
@@ -157,6 +168,8 @@ def _copied(client: EngineClient, image: str, digest: str, notify: Callable[[str
     while True:
         found = _patiently(lambda: client.push_image(image, digest))
         if found["Copies"] * 2 > found["Managers"]:
+            for warning in found.get("Warnings") or ():
+                notify(f"warning: {image}: {warning}")
             return found
         if not found["Pending"] or time.monotonic() > deadline_s:
             notify(

@@ -30,7 +30,8 @@ class ObservedStack(msgspec.Struct, frozen=True):
     configs: Mapping[str, Named] = {}
     own_networks: frozenset[str] = frozenset()  # names of those that are labelled as the stack's
     given_up: frozenset[str] = frozenset()  # IDs of services whose last attempt failed
-    unchangeable: tuple[str, ...] = ()  # a sentence for each network that the file wants otherwise
+    unchangeable: tuple[str, ...] = ()  # a sentence for each setting that cannot follow the file
+    other_volumes: tuple[str, ...] = ()  # the same for volumes; the server may refuse those
 
     @property
     def names(self) -> dict[str, str]:

@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import BinaryIO, Final, Protocol, Self
 from urllib.parse import SplitResult, parse_qs, urlsplit
 
-from stack.errors import StackError
+from stack.errors import EngineError, StackError, Unavailable
 
 HOST: Final = "127.0.0.1"
 PORT: Final = 2373
@@ -206,7 +206,8 @@ class _Handler(BaseHTTPRequestHandler):
                 self.server.target.send(digest, path.stat().st_size, content)
         except StackError as error:
             self.server.error = error
-            self._respond(500)
+            is_refusal = isinstance(error, EngineError) and not isinstance(error, Unavailable)
+            self._respond(403 if is_refusal else 500)  # engines try again after the latter
         else:
             place = f"/v2/blobs/{digest}"
             self._respond(201, {"Location": place, "Docker-Content-Digest": digest})

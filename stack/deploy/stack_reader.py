@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 
 import msgspec
 
@@ -14,10 +14,11 @@ from stack.deploy.file_versions import (
     used_files,
     with_versions,
 )
+from stack.deploy.fixed_settings import other_modes, other_networks, other_volumes, volume_mounts
 from stack.deploy.plan import ObservedStack, Step
 from stack.deploy.progress import is_given_up
 from stack.engine.client import EngineClient
-from stack.engine.payloads import FileKind, Json, Named, Network, Service, Task
+from stack.engine.payloads import FileKind, Json, Named, Service, Task
 from stack.engine_api.well_known import CONTENT_LABEL
 from stack.errors import EngineError, NotConverged, NotFound, StackError
 from stack.translate.object_names import stack_label
@@ -59,22 +60,20 @@ def read_stack(client: EngineClient, wanted: StackSpec) -> ObservedStack:
         configs=_files("config", client, wanted.name, wanted.configs, wanted.external_configs),
         given_up=_given_up(client, label, services),
         own_networks=frozenset(network["Name"] for network in networks),
-        unchangeable=tuple(_other_networks(wanted.networks, networks)),
+        unchangeable=(
+            *other_networks(wanted.networks, networks),
+            *other_modes(wanted.services, services),
+        ),
+        other_volumes=tuple(other_volumes(wanted.services, _volumes(client, wanted))),
     )
 
 
-def _other_networks(wanted: Iterable[Json], networks: Iterable[Network]) -> Iterator[str]:
-    """Yield a sentence for each network that differs from the file and cannot be updated."""
-    present: dict[str, Json] = {network["Name"]: dict(network) for network in networks}
-    for request in wanted:
-        current = present.get(request["Name"], request)
-        for member in ("Internal", "Attachable"):
-            is_so = bool(current.get(member))
-            if is_so != request[member]:
-                yield (
-                    f"network {request['Name']} stays {'' if is_so else 'not '}{member.lower()}: "
-                    "networks cannot be changed; give it another name, or remove the stack first"
-                )
+def _volumes(client: EngineClient, wanted: StackSpec) -> list[Json]:
+    """Return the volumes of all nodes, if the stack has any and the server knows them."""
+    if any(volume_mounts(wanted.services)):
+        with contextlib.suppress(EngineError):
+            return list(client.volumes()["Volumes"])
+    return []
 
 
 def _given_up(client: EngineClient, label: str, services: Iterable[Service]) -> frozenset[str]:

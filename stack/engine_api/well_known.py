@@ -58,3 +58,9 @@ CSRF_HEADER: Final = "X-Csrf-Token"
 
 PREDEFINED_NETWORKS: Final[Mapping[str, str]] = {"bridge": "bridge", "host": "host", "none": "null"}
 """The networks that every engine has by itself, with their drivers.  Services may name them."""
+
+FREE_SPACE: Final = (
+    "free space with 'stack image prune' and 'stack volume prune'; 'docker system df' on the node"
+    " shows what else takes it"
+)
+"""The advice for a node whose disk is nearly full."""

@@ -290,7 +290,9 @@ class MemoryNode:
             self._images = ImageReplication(images, store, tuple, no_other_manager)
         return self._images
 
-    async def node_images(self, used: Iterable[str], *, prune: bool) -> tuple[ImagesOnNode, ...]:
+    async def node_images(
+        self, used: Iterable[str], spare: Iterable[str] = (), *, prune: bool
+    ) -> tuple[ImagesOnNode, ...]:
         answer = ImagesReport(images=len(tuple(used)), removed=("old:1",) if prune else ())
         return (ImagesOnNode(node_id=MANAGER_ID, node="vm", answer=answer),)
 

@@ -66,6 +66,7 @@ tests:
       - {series: 'stackyard_certificate_expiry_timestamp_seconds{certificate="api", instance="h1"}', values: 86400x60}
       - {series: 'container_fs_usage_bytes{id="/", instance="h1"}', values: 95x60}
       - {series: 'container_fs_limit_bytes{id="/", instance="h1"}', values: 100x60}
+      - {series: 'stackyard_node_disk_full{node_name="h3"}', values: 1x60}
       - {series: 'stackyard_raft_lag_entries{node_name="h3"}', values: 5000x60}
       - {series: 'stackyard_raft_disk_sync_seconds_bucket{instance="h1", le="0.5"}', values: 0x60}
       - {series: 'stackyard_raft_disk_sync_seconds_bucket{instance="h1", le="1.0"}', values: 0+9x60}
@@ -84,5 +85,6 @@ tests:
           - {labels: '{alertname="VolumeUnavailable"}', value: 1}
           - {labels: '{alertname="CertificateExpires"}', value: 1}
           - {labels: '{alertname="DiskNearlyFull"}', value: 1}
+          - {labels: '{alertname="NodeWithoutRoom"}', value: 1}
           - {labels: '{alertname="ManagerLags"}', value: 1}
           - {labels: '{alertname="SlowDisk"}', value: 1}

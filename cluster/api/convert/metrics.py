@@ -77,6 +77,7 @@ def _add_nodes(page: MetricsPage, state: ClusterState) -> None:
     for node in state.nodes:
         labels = (node.id, node.hostname)
         page.add(of_managers.NODE_READY, node.status.state == "ready", *labels)
+        page.add(of_managers.NODE_DISK_FULL, bool(node.full_disks), *labels)
         if node.volumes is not None:
             page.add(of_managers.NODE_VOLUMES, len(node.volumes), *labels)
     for name, home in sorted(homes_of(state).items()):

@@ -53,11 +53,11 @@ async def digest(api: RequestContext, request: ApiRequest) -> web.StreamResponse
     login = request.http.headers.get(REGISTRY_AUTH_HEADER, "")
     if token is not None:
         _check_registry(token, api.state, image)
-        return await _ask_registry(api, image, login)
+        return await ask_registry(api, image, login)
     tokens = sorted({one.token for one in _named(api, image) if one.token})
     if not tokens:
         return await pass_through(api.engine, request)
-    answer = await _ask_registry(api, image, login)
+    answer = await ask_registry(api, image, login)
     if answer.status == 200 or not isinstance(answer.body, bytes):
         return answer
     reason = msgspec.json.decode(answer.body).get("message", "")
@@ -93,7 +93,7 @@ async def newest_image(
         return NewestImage(pushed.digest, tuple(p for p in pushed.platforms if p.architecture))
     if token is not None:
         _check_registry(token, api.state, image)
-    answer = await _ask_registry(api, image, login)
+    answer = await ask_registry(api, image, login)
     if answer.status != 200 or not isinstance(answer.body, bytes):
         return None
     content = msgspec.json.decode(answer.body)
@@ -106,7 +106,8 @@ async def newest_image(
     )
 
 
-async def _ask_registry(api: RequestContext, image: str, login: str) -> web.Response:
+async def ask_registry(api: RequestContext, image: str, login: str) -> web.Response:
+    """Let the local engine ask the registry of an image for its digest."""
     path = await api.engine.path_for(f"/distribution/{image}/json")
     headers = {REGISTRY_AUTH_HEADER: login} if login else {}
     async with api.engine.stream("GET", path, headers=headers) as answer:

@@ -7,6 +7,9 @@ forwarded to the leader. Pruning and the images of nodes need the leader, which 
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
+from collections.abc import Mapping
 from typing import Any, Final
 
 from aiohttp import web
@@ -16,6 +19,7 @@ from cluster.api.convert.objects import all_members, rfc3339
 from cluster.api.error_response import json_response
 from cluster.api.payloads.decoding import decode_body
 from cluster.api.request import ApiRequest
+from cluster.api.routes.images import ask_registry
 from cluster.api.routing import NOT_AUDITED, Routes
 from cluster.commands.image_scope import check_push, owner_of_image, stacks_of_image
 from cluster.errors import ClusterError, InvalidArgument
@@ -26,10 +30,13 @@ from cluster.model.pushed_image import BlobState, PushedImage, check_digest, che
 from cluster.model.spec_struct import SpecStruct
 from cluster.model.units import SECOND_NS
 from cluster.store.audit_log import record_removed_images
+from cluster.task_group import TaskGroup
 
 ROUTES = Routes()
 
 _MAX_DIGITS: Final = 15
+_PARALLEL_LOOKUPS: Final = 8
+_REGISTRIES_TIMEOUT_S: Final = 8.0
 _JUST_PUSHED_NS: Final = 600 * SECOND_NS
 """A prune leaves images that were pushed so recently: they may be about to be deployed."""
 
@@ -107,19 +114,28 @@ async def push(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     if newest is None or newest.digest != wanted.digest:  # clients ask again until all have it
         await _record(api, pushed, is_new=newest is None)
     counts = {"Managers": copies.managers, "Copies": copies.copies, "Pending": copies.pending}
-    return json_response({**_image_json(copies.image), **counts})
+    return json_response({**_image_json(copies.image), **counts, "Warnings": copies.refusals})
 
 
 @ROUTES.add("POST", "/stackyard/images/prune", audit="image prune")
 async def prune(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Remove the images that no service and no kept revision uses, from managers and engines."""
+    """Remove unused images from managers and engines.
+
+    Managers keep those of revisions. Nodes keep them only if they could not pull them again.
+    """
     _ = api.store  # only the leader reaches all nodes
     images = api.node.images()
     removed, freed = await api.run_to_completion(images.remove_unused(_JUST_PUSHED_NS))
     if removed:
         names, author, action = [one.name for one in removed], api.author, api.action
         await api.store.update(lambda tx: record_removed_images(tx, author, action, names))
-    nodes = await api.run_to_completion(api.node.queries().node_images(images.used(), prune=True))
+    queries, used = api.node.queries(), images.used()
+    counted = await queries.node_images(used.all, used.spare, prune=False) if used.spare else ()
+    present = {image for node in counted for image in node.answer.spare}
+    elsewhere = await _can_be_pulled(api, {i: used.spare[i] for i in present & used.spare.keys()})
+    used = images.used()  # a rollback may have begun meanwhile
+    kept = used.spare.keys() - elsewhere
+    nodes = await api.run_to_completion(queries.node_images(used.needed | kept, kept, prune=True))
     return json_response(
         {
             "Removed": [_image_json(one) for one in removed],
@@ -133,8 +149,27 @@ async def prune(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
 async def list_nodes(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Show how many images each node's engine has, and how many a prune would remove."""
     _ = api.store
-    nodes = await api.node.queries().node_images(api.node.images().used(), prune=False)
+    nodes = await api.node.queries().node_images(api.node.images().used().needed, prune=False)
     return json_response([_node_json(one) for one in nodes])
+
+
+async def _can_be_pulled(api: RequestContext, logins: Mapping[str, str]) -> set[str]:
+    """Return those images that the managers have, or their registry; some delete old ones."""
+    pushed = {one.digest for one in api.node.images().images}
+    found = {image for image in logins if image.partition("@")[2] in pushed}
+    waiting = iter(sorted(logins.keys() - found))
+
+    async def ask() -> None:
+        for image in waiting:
+            with contextlib.suppress(ClusterError):
+                if (await ask_registry(api, image, logins[image])).status == 200:
+                    found.add(image)
+
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(_REGISTRIES_TIMEOUT_S), TaskGroup() as group:
+            for _ in range(_PARALLEL_LOOKUPS):
+                group.create_task(ask())
+    return found
 
 
 async def _record(api: RequestContext, image: PushedImage, *, is_new: bool) -> None:

@@ -73,6 +73,14 @@ groups:
         annotations:
           summary: "The data of volume {{ $labels.volume }} is on {{ $labels.node_name }}, which is not ready"
 
+      - alert: NodeWithoutRoom
+        expr: max by (node_name) (stackyard_node_disk_full and on (instance) stackyard_raft_has_leader == 1) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "A disk of {{ $labels.node_name }} is down to its reserve: the node gets no new tasks or images"
+          description: "`stack cluster doctor` names the disk, and says how to free space."
+
       - alert: DiskNearlyFull
         expr: container_fs_usage_bytes{id="/"} / container_fs_limit_bytes{id="/"} > 0.9
         for: 10m

@@ -64,7 +64,7 @@ function problemsOf(node, nodes) {
   if (node.state !== "ready") found.push(`The node is ${node.state}${node.message ? `: ${node.message}` : "."}`);
   else if (node.message) found.push(node.message);
   for (const folder of node.fullDisks) {
-    found.push(`The disk of ${folder} is nearly full. 'stack image prune' removes images that no service uses.`);
+    found.push(`The disk of ${folder} is nearly full: no new tasks. 'stack image prune' removes unused images.`);
   }
   const newest = [...new Set(nodes.filter((one) => one.state === "ready").map((one) => one.release))]
     .sort(compareNames)

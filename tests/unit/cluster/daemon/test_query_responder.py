@@ -15,8 +15,6 @@ from cluster.clock import SystemClock
 from cluster.daemon.query_responder import (
     QueryResponder,
     diagnose,
-    disks_to_report,
-    full_disks,
     read_counters,
 )
 from cluster.engine.engine import Engine
@@ -101,16 +99,6 @@ async def test_a_diagnosis_names_unreachable_managers(tmp_path: Path) -> None:
     assert (found.network, found.error) == (None, "stack-netd does not run")
 
 
-def test_a_nearly_full_disk_is_reported_once(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    directories = [str(tmp_path), str(tmp_path.parent), str(tmp_path / "missing")]
-    assert not full_disks(directories, least_bytes=0)
-    [(directory, free)] = full_disks(directories, least_bytes=1 << 60, least_share=1.0).items()
-    assert directory == str(tmp_path)
-    assert free > 0
-
-
 class Leader:
     """The part of `Session` that reports use; the first report finds no session."""
 
@@ -191,15 +179,3 @@ async def test_each_order_runs_once_and_is_reported_in_the_next_session(
     assert (used.order_id, used.answer.error) == ("u1", "asked by u1")
     assert answers[CountersReport].answer.counters == counted("front")
     assert requests == {"/diagnosis": 2, "/counters": 1}
-
-
-def test_a_reported_disk_stays_reported_until_twice_the_limit_is_free(tmp_path: Path) -> None:
-    directory = str(tmp_path)
-    [free] = full_disks([directory], least_bytes=1 << 60, least_share=1.0).values()
-    limit = {"least_bytes": int(free / 1.5), "least_share": 1.0}
-    assert disks_to_report([directory], (), **limit) == ()
-    assert disks_to_report([directory], (directory,), **limit) == (directory,)
-    limit["least_bytes"] = free // 4
-    assert disks_to_report([directory], (directory,), **limit) == ()
-    limit["least_bytes"] = free * 2
-    assert disks_to_report([directory], (), **limit) == (directory,)

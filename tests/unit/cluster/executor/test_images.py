@@ -7,6 +7,7 @@ import pytest
 
 from cluster.engine.errors import EngineFailure
 from cluster.errors import NotFound, Unavailable
+from cluster.executor.image_pulls import NoRoom
 from cluster.executor.images import FILE_NAME, MAX_RECORDS, Images, PulledImages
 from cluster.model.ids import ServiceId
 from cluster.model.image_origin import ImageOrigin
@@ -17,7 +18,7 @@ class Puller:
     """The part of the engine that images need."""
 
     def __init__(self, error: Exception | None = None) -> None:
-        self.pulls = 0
+        self.pulls = self.cleanups = 0
         self.auths: list[str | None] = []
         self.error = error
         self.origin: ImageOrigin | None = None
@@ -26,6 +27,9 @@ class Puller:
     async def image_origin(self, image: str) -> ImageOrigin | None:
         del image
         return self.origin
+
+    async def remove_unfinished_pulls(self) -> None:
+        self.cleanups += 1
 
     async def pull(self, image: str, encoded_auth: str | None) -> None:
         self.pulls += 1
@@ -147,3 +151,15 @@ async def test_the_oldest_records_are_dropped(pulled: PulledImages) -> None:
         await pulled.add(f"app:{number}", "sha256:1")
     assert not pulled.has("app:0", "sha256:1")
     assert pulled.has("app:1", "sha256:1")
+
+
+async def test_a_newer_image_that_does_not_fit_fails_one_task(
+    pulled: PulledImages, tmp_path: Path
+) -> None:
+    puller = Puller(EngineFailure("write /x: no space left on device"))
+    puller.origin = FROM_ITS_REGISTRY
+    images = Images(puller, pulled, None, lambda: [str(tmp_path)])  # type: ignore[arg-type]
+    with pytest.raises(NoRoom, match=f"no room for image app:1: the disk of {tmp_path}"):
+        await images.refresh("app:1", None, WEB, 1)
+    await images.refresh("app:1", None, WEB, 1)  # a restart takes the image that is here
+    assert (puller.pulls, puller.cleanups) == (1, 1)

@@ -65,14 +65,14 @@ async def test_a_chunk_is_written_once_although_its_sender_disconnects(
     store: ImageStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     begun, may_go_on = threading.Event(), threading.Event()
-    check_space = BlobFiles._check_space
+    check_space = BlobFiles.check_space
 
     def slow(files: BlobFiles, more_bytes: int) -> None:
         begun.set()
         may_go_on.wait()
         check_space(files, more_bytes)
 
-    monkeypatch.setattr(BlobFiles, "_check_space", slow)
+    monkeypatch.setattr(BlobFiles, "check_space", slow)
     async with asyncio.TaskGroup() as group:
         first = group.create_task(store.write(DIGEST, 0, 10, DATA[:5]))
         await asyncio.to_thread(begun.wait)
@@ -334,3 +334,37 @@ async def test_a_token_cannot_damage_uploads_of_others(
 async def test_damaged_records_are_ignored(tmp_path: Path, clock: ManualClock) -> None:
     (tmp_path / RECORDS_FILE).write_text("{")
     assert ImageStore(tmp_path, clock).images == ()
+
+
+def test_blobs_leave_the_reserve_of_the_disk(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    disk = os.statvfs_result((1 << 20, 1 << 20, 1000, 70, 70, 0, 0, 0, 0, 255))  # in MiB
+    monkeypatch.setattr(os, "statvfs", lambda _: disk)
+    assert BlobFiles(tmp_path).limit_bytes() == 6 << 20
+
+
+async def test_a_push_without_space_leaves_nothing(store: ImageStore) -> None:
+    digest, blobs = image(b"base")
+    await fill(store, blobs.values())
+    await store.add("base", digest, "ann")
+    await store.write(digest_of(b"of a token"), 0, 10, b"of a token", "ci")
+    await store.write(digest_of(b"first"), 0, 5, b"first")
+    await store.write(DIGEST, 0, 10, DATA[:4])
+    with pytest.raises(FailedPrecondition, match="no space"):
+        await store.write(digest_of(b"large"), 0, 1 << 60, DATA)
+    assert not (await store.blob(digest_of(b"first"))).received_bytes
+    assert not (await store.blob(DIGEST)).received_bytes
+    assert (await store.blob(digest_of(b"of a token"))).is_complete
+    assert not (await store.blobs_of(digest)).missing
+
+
+async def test_a_prune_removes_pushes_that_broke_off(
+    tmp_path: Path, store: ImageStore, clock: ManualClock
+) -> None:
+    await store.write(DIGEST, 0, 10, DATA[:4])
+    [part] = (tmp_path / "images/blobs").iterdir()
+    os.utime(part, ns=(clock.now(), clock.now()))
+    clock.advance(601)
+    assert await store.sweep() == 0
+    assert await store.sweep(600 * 10**9) == 4

@@ -13,13 +13,14 @@ import aiohttp
 import pytest
 
 from cluster.clock import SystemClock
-from cluster.errors import NotFound, NotLeader, Unavailable
+from cluster.errors import FailedPrecondition, NotFound, NotLeader, Unavailable
 from cluster.images.blob_source import BlobSource
 from cluster.images.image_store import UNUSED_FOR_NS, ImageStore
 from cluster.images.pull_registry import PullRegistry
 from cluster.images.replication import CHUNK_BYTES, ImageReplication
 from cluster.model.ids import TokenId
 from cluster.model.meta import Meta
+from cluster.model.pushed_image import ImageCopies
 from cluster.model.token import DeployToken
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import BlobChunk
@@ -243,3 +244,24 @@ async def test_only_the_engine_can_pull_from_the_registry(managers: list[Manager
 def _basic(user: str, password: str) -> dict[str, str]:
     pair = base64.b64encode(f"{user}:{password}".encode()).decode()
     return {"Authorization": f"Basic {pair}"}
+
+
+async def test_an_image_goes_only_to_managers_where_all_of_it_fits(
+    managers: list[Manager], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    first, second, third = managers
+
+    async def push(name: str, small: Manager) -> ImageCopies:
+        monkeypatch.setattr(small.images._files, "limit_bytes", lambda _: 8 << 20)
+        digest, blobs = image(*(f"{name}{number}".encode() * (1 << 20) for number in range(2)))
+        await fill(first.images, blobs.values())
+        return await first.replication.push(name, digest, "ann")
+
+    copies = await push("left", third)
+    assert (copies.copies, copies.pending, len(copies.refusals)) == (2, 0, 1)
+    assert third.images._files.used_bytes() < 10_000
+    used = first.images._files.used_bytes()
+    with pytest.raises(FailedPrecondition, match=r"a majority must have it; manager .* no space"):
+        await push("down", second)
+    assert [one.name for one in second.replication.images] == ["left:latest"]
+    assert first.images._files.used_bytes() == used

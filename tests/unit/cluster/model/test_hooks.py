@@ -84,4 +84,4 @@ def test_images_of_steps_count_as_used() -> None:
         PreStartStep(template={"ContainerSpec": {"Image": "tools:1@sha256:a"}}),
     ]
     state = make_state(make_service("web", steps=steps))
-    assert used_images(state) == {"web:1", "tools:1@sha256:a"}
+    assert used_images(state).all == {"web:1", "tools:1@sha256:a"}

@@ -1,0 +1,88 @@
+"""Measures the disks of this node, and finds those that are down to their reserve.
+
+`cluster.model.room` says how large the reserve is. A node reports disks without it as nearly full,
+and `images` pulls only while it is left.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from cluster.model.image_origin import CONTAINERD_STORE
+from cluster.model.room import reserve_bytes
+
+RELIEF: Final = 1.25
+"""A disk that was nearly full stays so until this many reserves are free."""
+
+WATCH_INTERVAL_S: Final = 0.05
+_HOSTS_CONTAINERD: Final = "/run/containerd/containerd.sock"
+_CONTAINERD_ROOT: Final = "/var/lib/containerd"
+
+
+class Disk(NamedTuple):
+    """The disk of a directory at one moment."""
+
+    directory: str
+    free_bytes: int
+    reserve_bytes: int
+
+    def __str__(self) -> str:
+        return (
+            f"the disk of {self.directory} has {self.free_bytes // 1_000_000} MB free, of which "
+            f"{self.reserve_bytes // 1_000_000} MB must stay"
+        )
+
+
+def engine_directories(info: Mapping[str, Any]) -> tuple[str, ...]:
+    """Return where an engine keeps its data, from its ``/info``.
+
+    With containerd's image store and the host's containerd, images are not in the engine's own.
+    """
+    found = [str(info["DockerRootDir"])] if info.get("DockerRootDir") else []
+    has_store = any(value == CONTAINERD_STORE for _, value in info.get("DriverStatus") or ())
+    if has_store and (info.get("Containerd") or {}).get("Address") == _HOSTS_CONTAINERD:
+        found.append(_CONTAINERD_ROOT)
+    return tuple(found)
+
+
+def measure(directories: Iterable[str]) -> list[Disk]:
+    """Return each disk once, by the first directory on it; blocks."""
+    found: dict[int, Disk] = {}
+    for directory in directories:
+        try:
+            disk, device = os.statvfs(directory), Path(directory).stat().st_dev
+        except OSError:  # it is not on this host, as in a container
+            continue
+        free, total = disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize
+        if total:  # some file systems do not say
+            found.setdefault(device, Disk(directory, free, reserve_bytes(total)))
+    return list(found.values())
+
+
+def nearly_full(disks: Iterable[Disk], reported: Collection[str] = ()) -> list[Disk]:
+    """Return the disks without their reserve.
+
+    Those that were `reported` need more: each change is a write to the managers' log.
+    """
+    return [
+        disk
+        for disk in disks
+        if disk.free_bytes < disk.reserve_bytes * (RELIEF if disk.directory in reported else 1)
+    ]
+
+
+async def wait_full(before: Sequence[Disk], *, slack_bytes: int) -> Disk:
+    """Wait until a disk is down to its reserve, and return it as it was `before`.
+
+    `slack_bytes` may be taken in any case.
+    """
+    known = {disk.directory: disk for disk in before}
+    while True:
+        await asyncio.sleep(WATCH_INTERVAL_S)
+        for disk in nearly_full(await asyncio.to_thread(measure, known)):
+            if known[disk.directory].free_bytes - disk.free_bytes > slack_bytes:
+                return known[disk.directory]

@@ -1,0 +1,112 @@
+"""Lets the engine pull an image only while its disk keeps the reserve.
+
+Nobody knows before how much a pull takes: layers are compressed, and some are here already. So the
+disk is watched (`disks`), and the pull is broken off. `images` decides what is pulled.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from cluster.engine.engine import Engine
+from cluster.errors import ClusterError, FailedPrecondition
+from cluster.executor.disks import Disk, measure, nearly_full, wait_full
+from cluster.log import log
+from cluster.task_group import TaskGroup
+from stack.engine_api.well_known import FREE_SPACE
+
+SLACK_BYTES: Final = 16 << 20
+"""What tasks may write meanwhile, and what a pull may take that only confirms an image."""
+
+REMEMBERED_S: Final = 600.0
+"""An image that did not fit is not tried again for so long, unless more is free."""
+
+_FULL: Final = "no space left on device"
+_SETTLE_S: Final = 1.0  # until the engine has noticed that nobody waits for a pull
+
+
+class NoRoom(FailedPrecondition):
+    """An image does not fit on this node."""
+
+    def __init__(self, image: str, disk: Disk) -> None:
+        super().__init__(f"no room for image {image}: {disk}; {FREE_SPACE}")
+
+
+class ImagePulls:
+    """The pulls of this node's engine."""
+
+    def __init__(self, engine: Engine, directories: Callable[[], Sequence[str]]) -> None:
+        """Pull through `engine`; `directories` returns where that keeps its data."""
+        self._engine = engine
+        self._directories = directories
+        self._too_large: dict[str, tuple[Disk, float]] = {}  # by name: for which disk, until when
+        self._running = 0
+        self._has_leftovers = False
+
+    async def pull(self, name: str, encoded_auth: str | None, *, image: str) -> None:
+        """Pull what the engine calls `name`, and users `image`.
+
+        Raises:
+            NoRoom: it does not fit; nothing of it is left.
+            ClusterError: as for `Engine.pull`.
+        """
+        disks = await asyncio.to_thread(measure, self._directories())
+        full = nearly_full(disks)
+        if full and await self._engine.image_origin(name) is None:
+            raise NoRoom(image, full[0])
+        now_s = asyncio.get_running_loop().time()
+        self._too_large = {key: one for key, one in self._too_large.items() if one[1] > now_s}
+        if name in self._too_large:
+            former = self._too_large[name][0]
+            for disk in disks:
+                is_same = disk.directory == former.directory
+                if is_same and disk.free_bytes < former.free_bytes + SLACK_BYTES:
+                    raise NoRoom(image, disk)
+        is_alone = not self._running
+        self._running += 1
+        try:
+            filled = await self._watched(name, encoded_auth, disks)
+            if filled is not None:
+                log.warning("an image does not fit", image=image, disk=str(filled))
+                if is_alone and self._running == 1:  # else another one may have taken the room
+                    self._too_large[name] = filled, now_s + REMEMBERED_S
+                self._has_leftovers = True
+                await asyncio.sleep(_SETTLE_S)
+                raise NoRoom(image, filled)
+        finally:
+            self._running -= 1
+            if self._has_leftovers:
+                await self.remove_leftovers()
+
+    async def _watched(self, name: str, auth: str | None, disks: Sequence[Disk]) -> Disk | None:
+        """Pull; return the disk that was too small, if one was."""
+        async with TaskGroup() as group:
+            pulling = group.create_task(self._try(name, auth))
+            watching = group.create_task(wait_full(disks, slack_bytes=SLACK_BYTES))
+            await asyncio.wait((pulling, watching), return_when=asyncio.FIRST_COMPLETED)
+            pulling.cancel()
+            watching.cancel()
+        if pulling.cancelled():
+            return watching.result()
+        if (error := pulling.result()) is None:
+            return None
+        if disks and _FULL in str(error):
+            return min(disks, key=lambda disk: disk.free_bytes)
+        raise error
+
+    async def _try(self, name: str, auth: str | None) -> ClusterError | None:
+        try:
+            await self._engine.pull(name, auth)
+        except ClusterError as error:
+            return error
+        return None
+
+    async def remove_leftovers(self) -> None:
+        """Remove the layers of pulls that were broken off, once no other pull needs its own."""
+        if not self._running:
+            self._has_leftovers = False
+            with contextlib.suppress(ClusterError):
+                await self._engine.remove_unfinished_pulls()

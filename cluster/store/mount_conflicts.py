@@ -1,0 +1,79 @@
+"""Finds volumes on nodes that are not what a service asks for, or that others write to.
+
+Commands refuse or warn with this, and the diagnosis names it. Nodes report their volumes without
+passwords, and names or options with templates are known there only: so a node compares once more
+(`cluster.executor.node_volumes`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from cluster.model.constraint import node_fits
+from cluster.model.container import Mount
+from cluster.model.node import Node
+from cluster.model.service import ServiceSpec
+from cluster.model.stack import stack_of
+from cluster.model.volume import NodeVolume
+from cluster.store.state import ClusterState
+from stack.engine_api.volume_options import VolumeSettings, difference, is_other_data
+
+_MOST_WRITERS = 3
+_LONGEST_NAME = 100
+
+
+class OtherOptions(NamedTuple):
+    """A volume on a node that differs from a mount; `text` says how."""
+
+    mount: Mount
+    node: Node
+    text: str
+    is_other_data: bool
+    stack: str  # that has made the volume
+
+
+def other_options(state: ClusterState, spec: ServiceSpec) -> Iterator[OtherOptions]:
+    """Yield the volumes with other options on the nodes that suit a service's constraints."""
+    for mount, node, volume in _volumes_of(state, spec):
+        has, asks = VolumeSettings(volume.driver, volume.options, volume.labels), asked_by(mount)
+        if any("{{" in value for value in asks.options.values()):
+            continue
+        if text := difference(has, asks.redacted()):
+            yield OtherOptions(mount, node, text, is_other_data(has, asks), stack_of(has.labels))
+
+
+def other_writers(state: ClusterState, spec: ServiceSpec) -> Iterator[tuple[Node, str, str]]:
+    """Yield where plain containers write to a volume that a service writes to as well.
+
+    Each is a node, what is the matter there, and the remedy.
+    """
+    for mount, node, volume in _volumes_of(state, spec):
+        if volume.writers and not mount.read_only and node.status.state == "ready":
+            names = [name[:_LONGEST_NAME] for name in volume.writers if name.isprintable()]
+            text = (
+                f"container {', '.join(names[:_MOST_WRITERS])} on {node.shown_name} uses volume "
+                f"{volume.name} for writing, and so does service {spec.name}"
+            )
+            yield node, text, "two writers can destroy a database: stop the container there"
+
+
+def asked_by(mount: Mount) -> VolumeSettings:
+    """Return the settings with which a mount would make its volume."""
+    options = mount.volume_options
+    driver = options.driver_config if options is not None else None
+    labels = (options.labels if options is not None else None) or {}
+    if driver is None:
+        return VolumeSettings("", {}, labels)
+    return VolumeSettings(driver.name, driver.options or {}, labels)
+
+
+def _volumes_of(state: ClusterState, spec: ServiceSpec) -> Iterator[tuple[Mount, Node, NodeVolume]]:
+    template = spec.task_template
+    mounts = template.container_spec.mounts if template.container_spec is not None else ()
+    by_name = {one.source: one for one in mounts if one.type == "volume" and one.source}
+    constraints = template.placement.constraints if template.placement is not None else ()
+    for node in sorted(state.nodes, key=lambda node: node.shown_name) if by_name else ():
+        found = [volume for volume in node.volumes or () if volume.name in by_name]
+        if found and node_fits(constraints, node):
+            yield from ((by_name[volume.name], node, volume) for volume in found)
