@@ -3,7 +3,8 @@
     ClusterError
     ├── InvalidArgument      the request is invalid: change it               (HTTP 400)
     ├── FailedPrecondition   the state does not allow the request now        (HTTP 400)
-    │   └── Superseded       a newer generation of the cluster exists
+    │   ├── Superseded       a newer generation of the cluster exists
+    │   └── Contested        two generations run, and a person has to choose
     ├── NotFound             the object does not exist                       (HTTP 404)
     ├── AlreadyExists        the name is taken                               (HTTP 409)
     ├── PermissionDenied     the caller is not allowed to do this            (HTTP 403)
@@ -38,6 +39,10 @@ class FailedPrecondition(ClusterError):
 
 class Superseded(FailedPrecondition):
     """The caller is a manager of an older generation of the cluster."""
+
+
+class Contested(FailedPrecondition):
+    """The caller is a manager of an older generation that has gone on; it must not step down."""
 
 
 class NotFound(ClusterError):

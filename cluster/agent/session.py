@@ -148,6 +148,7 @@ class Session:
         """
         self.generation = generation
         self.note = ""  # shown to users with the node; `wait_unreachable` returns if it changes
+        self.is_bound: Callable[[], bool] = lambda: False  # to its generation, as a manager of it
         self._is_outdated = False  # the known managers are of an older generation
         self._worker = worker
         self._connect = connect
@@ -431,6 +432,11 @@ class Session:
         status = message.node.manager_status
         raft_id = status.raft_id if status is not None else 0
         generation = max(message.generation, generation_of(raft_id))
+        if generation > self.generation and self.is_bound():
+            raise Unavailable(
+                "this manager has begun the cluster anew, while this node still manages the former"
+                " one: see 'stack cluster doctor' here"
+            )
         if generation >= self.generation:
             self.generation, self._is_outdated = generation, False
             return

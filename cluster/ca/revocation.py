@@ -24,6 +24,9 @@ GRACE_NS: Final = 24 * 3600 * SECOND_NS
 
 _OLDER_GENERATION: Final = " of an older generation"
 
+_FORK: Final = "fork of generation"
+_FOR_EVER: Final = Timestamp(1 << 62)
+
 _CERTIFICATES_OF_WORKER: Final = 2
 _CERTIFICATES_OF_MANAGER: Final = 32
 
@@ -145,3 +148,23 @@ def revoke_manager_certificates(
     )
     remembered = tuple(removed for removed in cluster.removed_nodes if removed.until > now)
     return msgspec.structs.replace(cluster, removed_nodes=(*remembered, *revoked))
+
+
+def with_fork(cluster: Cluster, fork: tuple[int, int]) -> Cluster:
+    """Return the cluster with term and index of the last entry that its generation took over.
+
+    That stands among the revocations, which managers of earlier releases keep as they are.
+    """
+    term, index = fork
+    mark = RemovedNode(id=NodeId(f"{_FORK} {cluster.generation}: {term} {index}"), until=_FOR_EVER)
+    others = (removed for removed in cluster.removed_nodes if not removed.id.startswith(_FORK))
+    return msgspec.structs.replace(cluster, removed_nodes=(*others, mark))
+
+
+def fork_of(cluster: Cluster) -> tuple[int, int] | None:
+    """Return what `with_fork` has noted in this generation; None if it deposes all managers."""
+    for removed in cluster.removed_nodes:
+        if removed.id.startswith(f"{_FORK} {cluster.generation}: "):
+            term, index = removed.id.split()[-2:]
+            return int(term), int(index)
+    return None

@@ -36,6 +36,7 @@ from cluster.daemon.leave import (
     LeaveHandler,
 )
 from cluster.daemon.remote_containers import RemoteContainers
+from cluster.daemon.rivals import Rivals
 from cluster.daemon.state_dir import Membership
 from cluster.daemon.worker_role import RoleContext
 from cluster.daemon.wrong_clocks import absent_clocks, hand_over_if_wrong
@@ -118,7 +119,10 @@ class ManagerRole:
         self.clock = clock = ClusterClock(context.clock, credentials.identity)
         self._own_addr = membership.manager_addr
         raft_id = membership.raft_id or FIRST_RAFT_ID
-        self._peers = RaftPeers(raft_id, self._own_addr, self, self.connect, on_superseded)
+        self.rivals = Rivals(membership.node_id, lambda: self.store.view(), clock)  # noqa: PLW0108 - made below
+        self._peers = RaftPeers(
+            raft_id, self._own_addr, self, self.connect, on_superseded, self.rivals.contested_by
+        )
         self.store: ReplicatedStore = open_store(
             state_dir.raft, clock, raft_id=raft_id, peers=self._peers, lock=context.lock
         )
@@ -137,6 +141,7 @@ class ManagerRole:
             leader_addr=self.leader_addr,
             check_member=self._check_member,
             on_clock=clock.hear,
+            judge_former=self.rivals.judge,
         )
         self._peers.serve_on(self.server)
         self.dispatcher = Dispatcher(
@@ -230,7 +235,8 @@ class ManagerRole:
 
     async def diagnose(self) -> tuple[Finding, ...]:
         """Return the problems of the cluster; errors as `Dispatcher.diagnose`."""
-        return (*await self.dispatcher.diagnose(), *absent_clocks(self.clock, self.store.view()))
+        found = await self.dispatcher.diagnose()
+        return (*self.rivals.findings(), *found, *absent_clocks(self.clock, self.store.view()))
 
     async def wait_leader(self) -> bool:
         try:
@@ -475,6 +481,8 @@ class ManagerRole:
     def _check_member(self, caller: NodeIdentity, chain_pem: str, method: Method[Any, Any]) -> None:
         state, is_leader = self.store.view(), self.store.is_leader
         check_membership(caller, chain_pem, method, state, is_leader=is_leader)
+        if method is methods.SESSION:
+            self.rivals.check_session(caller.node_id)
 
     def _accept_roots(self, state: ClusterState) -> None:
         if state.cluster is not None:

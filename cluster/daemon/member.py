@@ -87,6 +87,7 @@ class Member:
         self.worker = WorkerRole(
             context, membership, credentials, self._file_key, self._beat_without_rpc
         )
+        self.worker.session.is_bound = self._votes
         self._former = StateArchiver(state_dir, self._clock)
         # last, as it locks the log on disk
         self.manager: ManagerRole | None = None
@@ -200,7 +201,15 @@ class Member:
     @property
     def note(self) -> str:
         """What users should know about this node; it is shown after its name."""
-        return self.worker.session.note or self.worker.session.problem
+        split = self.manager.rivals.note if self.manager is not None else ""
+        return split or self.worker.session.note or self.worker.session.problem
+
+    def _votes(self) -> bool:
+        """Whether this node is a manager that will hear from Raft if it has to step down."""
+        if self.manager is None:
+            return False
+        voters = self.manager.raft.conf.voters
+        return len(voters) > 1 and self.manager.raft.raft_id in voters
 
     async def _give_way(self) -> None:
         """Stop a manager after the cluster was re-created without it; its state stays on disk.

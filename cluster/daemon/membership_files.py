@@ -11,6 +11,7 @@ from cluster.api.local_node import InitRequest
 from cluster.ca.credentials import NodeCredentials
 from cluster.ca.credentials_file import CredentialsFile
 from cluster.ca.node_lock import NodeLock, new_unlock_key
+from cluster.ca.revocation import fork_of, with_fork
 from cluster.clock import Clock
 from cluster.commands.cluster import the_cluster, update_cluster
 from cluster.daemon.cluster_init import make_only_manager
@@ -78,9 +79,13 @@ def write_alone(
     generation = next_generation(generation_of(membership.raft_id), clock.now())
     new_raft_id = first_id(generation)
 
-    def work(tx: Transaction) -> None:
+    def work(tx: Transaction, fork: tuple[int, int]) -> None:
         before = tx.state
+        if sum(node.manager_status is not None for node in before.nodes) == 1:
+            fork = fork_of(the_cluster(before)) or fork  # the command was only repeated
         make_only_manager(tx, membership.node_id, membership.manager_addr, generation)
+        if not request.depose_managers:
+            tx.update(with_fork(the_cluster(tx.state), fork))
         if request.spec.encryption_config.auto_lock_managers:
             _lock_managers(tx)
         record(tx, before, request.author, "cluster init --force-new-cluster")

@@ -255,7 +255,8 @@ class NodeProcess:
             await manager.wait_leader()
         except NotLeader:
             if not manager.store.leader:
-                return await diagnose_managers(manager.store, manager.connect)
+                found = await diagnose_managers(manager.store, manager.connect)
+                return (*manager.rivals.findings(), *found)
         raise LeaderRequired
 
     def queries(self) -> NodeQueries:

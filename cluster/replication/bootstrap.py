@@ -66,7 +66,7 @@ def restart_alone(
     directory: Path,
     clock: Clock,
     new_raft_id: int,
-    work: Callable[[Transaction], None],
+    work: Callable[[Transaction, tuple[int, int]], None],
     lock: NodeLock | None = None,
 ) -> None:
     """Make this member the only voter, after a majority was lost permanently.
@@ -79,7 +79,7 @@ def restart_alone(
         directory: of the member, which must not be running.
         clock: gives changes their timestamps.
         new_raft_id: the new Raft ID of this member.
-        work: changes the state at the same time.
+        work: changes the state at the same time; it gets term and index of the log's last entry.
         lock: wraps the data keys.
 
     Raises:
@@ -95,7 +95,7 @@ def restart_alone(
                 state = state.apply(decode_entry(entry.data))
             last_index, last_term = entry.index, entry.term
         tx = Transaction(state, clock.now())
-        work(tx)
+        work(tx, (last_term, last_index))
         # Above all earlier terms, so that no other member has led it.
         term = max(recovered.hard.term, last_term) + 1
         alone = encode_conf(ConfState((new_raft_id,)))

@@ -15,7 +15,7 @@ from typing import Final
 
 import msgspec
 
-from cluster.errors import ClusterError, Superseded, Unavailable, Unimplemented
+from cluster.errors import ClusterError, Contested, Superseded, Unavailable, Unimplemented
 from cluster.log import log
 from cluster.raft.messages import (
     AppendEntries,
@@ -114,6 +114,7 @@ class MemberLink:
         address: Callable[[], str],
         connect: Callable[[str], NodeChannel],
         on_superseded: Callable[[], None],
+        on_contested: Callable[[], None],
     ) -> None:
         """Create a link; it delivers messages while `run` is running.
 
@@ -124,8 +125,10 @@ class MemberLink:
             address: returns the other member's address, "" while unknown.
             connect: opens a connection with this manager's certificate.
             on_superseded: called when the other member belongs to a newer generation of the group.
+            on_contested: called instead if this member is to stay.
         """
         self._on_superseded = on_superseded
+        self._on_contested = on_contested
         self.chunk_sizer = ChunkSizer()
         self._own_id, self._raft_id = ids
         self._own_addr = own_addr
@@ -235,6 +238,8 @@ class MemberLink:
         except ClusterError as error:
             if isinstance(error, Superseded):
                 self._on_superseded()
+            elif isinstance(error, Contested):
+                self._on_contested()
             has_later_reply = self._last_reply_s > began_s  # so only this call has failed
             if not has_later_reply and (channel is None or await self._connection.drop(channel)):
                 self._record_failure(str(error))

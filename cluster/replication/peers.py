@@ -80,6 +80,7 @@ class RaftPeers:
         book: AddressBook,
         connect: Callable[[str], NodeChannel],
         on_superseded: Callable[[], None] = lambda: None,
+        on_contested: Callable[[NodeId | None], None] = lambda _: None,
     ) -> None:
         """Create the transport; call `attach` before `run`.
 
@@ -89,8 +90,10 @@ class RaftPeers:
             book: has the addresses of the others.
             connect: opens a connection with this manager's certificate.
             on_superseded: called when a newer generation of the group exists, without this member.
+            on_contested: called instead, with a node of that generation, if this member is to stay.
         """
         self._on_superseded = on_superseded
+        self._on_contested = on_contested
         self._raft_id = raft_id
         self._own_addr = own_addr
         self._book = book
@@ -173,6 +176,7 @@ class RaftPeers:
                 lambda: self.address_of(raft_id),
                 self._connect,
                 self._on_superseded,
+                lambda: self._on_contested(self._book.owner_of(raft_id)),
             )
             group.create_task(link.run(), name=f"raft to {raft_id}")
         return link

@@ -14,6 +14,7 @@ import grpc
 from cluster.errors import (
     AlreadyExists,
     ClusterError,
+    Contested,
     FailedPrecondition,
     InvalidArgument,
     NotFound,
@@ -34,6 +35,7 @@ _CODES: Final[dict[type[ClusterError], grpc.StatusCode]] = {
     InvalidArgument: grpc.StatusCode.INVALID_ARGUMENT,
     FailedPrecondition: grpc.StatusCode.FAILED_PRECONDITION,
     Superseded: grpc.StatusCode.FAILED_PRECONDITION,
+    Contested: grpc.StatusCode.FAILED_PRECONDITION,
     NotFound: grpc.StatusCode.NOT_FOUND,
     AlreadyExists: grpc.StatusCode.ALREADY_EXISTS,
     PermissionDenied: grpc.StatusCode.PERMISSION_DENIED,
@@ -46,7 +48,9 @@ _CODES: Final[dict[type[ClusterError], grpc.StatusCode]] = {
 }
 _KINDS: Final = {kind.__name__: kind for kind in _CODES}
 _BY_CODE: Final = {
-    code: kind for kind, code in _CODES.items() if kind not in {NotManager, NotLeader, Superseded}
+    code: kind
+    for kind, code in _CODES.items()
+    if kind not in {NotManager, NotLeader, Superseded, Contested}
 }
 _NO_CONNECTION: Final = "failed to connect"  # gRPC has no code of its own for it
 

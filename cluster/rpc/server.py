@@ -55,6 +55,7 @@ from cluster.errors import (
     InvalidArgument,
     NotLeader,
     PermissionDenied,
+    Superseded,
     Unauthenticated,
 )
 from cluster.log import log
@@ -64,7 +65,8 @@ from cluster.rpc.authorization import check_caller
 from cluster.rpc.connection_limit import UnauthenticatedClient
 from cluster.rpc.error_status import KIND_KEY, LEADER_KEY, LeaderRedirect, code_of, kind_of
 from cluster.rpc.handshake_observer import HandshakeObserver
-from cluster.rpc.methods import Method
+from cluster.rpc.messages import RaftBatch
+from cluster.rpc.methods import RAFT_MESSAGES, Method
 from cluster.rpc.refusal_log import RefusalLog
 from cluster.rpc.settings import CLOCK_KEY, SERVER_OPTIONS
 from cluster.rpc.unix_relay import relay_to_unix
@@ -95,6 +97,7 @@ class RpcServer:
         leader_addr: Callable[[], str],
         check_member: Callable[[NodeIdentity, str, Method[Any, Any]], None] | None = None,
         on_clock: Callable[[NodeIdentity, Timestamp], None] = lambda _caller, _time: None,
+        judge_former: Callable[[NodeId, RaftBatch, Superseded], ClusterError] | None = None,
     ) -> None:
         """Serve as the node of `credentials`.
 
@@ -106,10 +109,12 @@ class RpcServer:
                 the cluster's state. It gets the caller's identity, its certificate with the chain
                 (PEM), and the method. Without it the certificate alone decides.
             on_clock: gets the wall clock of each caller that is accepted, if it tells it.
+            judge_former: returns the error for Raft messages that are refused as `Superseded`.
         """
         self._cluster_id = credentials.identity.cluster_id
         self._check_member = check_member
         self._on_clock = on_clock
+        self._judge_former = judge_former
         self._credentials = credentials
         self._accepted_roots = credentials.root_ca_pem
         # running streams of each node, and whether it called as a manager
@@ -138,6 +143,8 @@ class RpcServer:
             try:
                 caller, request = await self._admit(method, body, context)
                 return msgspec.msgpack.encode(await handler(caller, request))
+            except Superseded as error:
+                await self._refuse(context, self._judged(method, body, context, error))
             except ClusterError as error:
                 await self._refuse(context, error)
             except Exception as error:  # noqa: BLE001 - it must not end other calls
@@ -339,6 +346,17 @@ class RpcServer:
             [(credentials.key_pem.encode(), credentials.certificate_pem.encode())],
             self._accepted_roots.encode(),
         )
+
+    def _judged(
+        self, method: Method[Any, Any], body: bytes, context: Context, error: Superseded
+    ) -> ClusterError:
+        if self._judge_former is None or method is not RAFT_MESSAGES:
+            return error
+        caller = _cached_identity_of(next(iter(context.auth_context()["x509_pem_cert"])))
+        try:
+            return self._judge_former(caller.node_id, _decoded(RAFT_MESSAGES, body), error)
+        except InvalidArgument as invalid:
+            return invalid
 
     async def _fail(self, context: Context, method: Method[Any, Any], error: Exception) -> NoReturn:
         if ExceptionGroup("", [error]).subgroup(FatalStorageError) is None:

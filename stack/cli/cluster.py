@@ -25,7 +25,8 @@ from stack.errors import StackError, UsageError
 
 _FORCE_QUESTION = (
     "This manager becomes the only one, with the state it has. Other managers become workers if"
-    " they come back, and changes that only they have are lost. Continue?"
+    " they come back. If they have gone on meanwhile, you will have to choose a side, and the"
+    " other one's changes are lost. Continue?"
 )
 
 _FINDING_COLUMNS = {
@@ -58,7 +59,8 @@ for _command in (ca, lock, unlock, unlock_key, backup, restore):
 @click.option(
     "--depose-managers",
     is_flag=True,
-    help="With --force-new-cluster: even if the managers still have a majority.",
+    help="With --force-new-cluster: even if the managers still have a majority, or have gone on"
+    " without this one.",
 )
 @yes_option
 @click.pass_context

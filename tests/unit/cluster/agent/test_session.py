@@ -301,6 +301,17 @@ async def test_managers_of_an_older_generation_are_rejected(tmp_path: Path) -> N
         await until(lambda: bench.session.is_open)
 
 
+async def test_a_node_that_still_manages_does_not_follow_a_newer_generation(tmp_path: Path) -> None:
+    bench = Bench(tmp_path, ("m1:1",))
+    bench.managers.generations = {"m1:1": 5}
+    bench.session.is_bound = lambda: True
+    async with at_work(tmp_path, bench=bench):
+        await until(lambda: len(bench.managers.sessions) > 2)
+        assert (bench.messages, bench.session.generation) == ([], 0)
+        bench.session.is_bound = lambda: False
+        await until(lambda: bench.session.is_open)
+
+
 async def test_a_rejected_heartbeat_opens_a_new_session_with_all_statuses(
     tmp_path: Path,
 ) -> None:

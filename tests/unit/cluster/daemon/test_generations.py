@@ -22,11 +22,14 @@ from cluster.daemon.membership_files import settled, write_alone, write_member
 from cluster.daemon.process import new_id
 from cluster.daemon.state_dir import Membership, StateDir
 from cluster.daemon.worker_role import RoleContext
-from cluster.errors import FailedPrecondition, NotLeader
+from cluster.errors import FailedPrecondition, NotLeader, Unavailable
 from cluster.model.generation import generation_of
 from cluster.model.ids import NetworkId
 from cluster.model.meta import Meta
 from cluster.model.network import Network, NetworkSpec
+from cluster.model.node import NodeDescription
+from cluster.rpc import methods
+from cluster.rpc.messages import SessionRequest
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from tests.support.free_port import free_port
@@ -76,6 +79,12 @@ class Host:
         await self.manager.store.wait_leader()
         network = Network(id=NetworkId(name), meta=Meta(), spec=NetworkSpec(name=name))
         await self.manager.store.update(lambda tx: tx.create(network))
+
+    def continue_alone(self, *, deposes: bool = False) -> None:
+        found = self.state_dir.load()
+        assert found is not None
+        request = InitRequest(force_new_cluster=True, depose_managers=deposes)
+        write_alone(self.state_dir, self.lock, SystemClock(), found, request)
 
     def holds(self, name: str) -> bool:
         return self.manager.store.view().network(NetworkId(name)) is not None
@@ -175,3 +184,44 @@ async def test_managers_of_an_older_generation_neither_depose_nor_join_the_new_o
         assert alone.manager.raft.conf.members == (now_alone.raft_id,)
         assert not any(host.holds("after") for host in lost)
         assert not alone.is_superseded.is_set()
+
+
+async def test_managers_that_went_on_stay_until_a_person_deposes_them(tmp_path: Path) -> None:
+    membership, credentials, state = new_cluster(free_port())
+    assert state.cluster is not None
+    async with asyncio.timeout(120), asyncio.TaskGroup() as group, AsyncExitStack() as stack:
+        first = Host(tmp_path / "first", membership, credentials, state)
+        await first.start(group)
+        hosts = [first]
+        for name in ("second", "third"):
+            hosts.append(await joined(tmp_path / name, membership, state.cluster.manager_token))
+            await hosts[-1].start(group)
+            await until(lambda: len(first.manager.raft.conf.voters) == len(hosts))
+        for host in hosts:
+            stack.push_async_callback(host.end)
+        _, second, alone = hosts
+        await alone.end()
+        await first.write("without it")
+        for _ in range(2):  # a repeated command changes nothing
+            alone.continue_alone()
+        await alone.start(group)
+
+        await until(lambda: first.manager.rivals.note and alone.manager.rivals.note)
+        await first.write("beside it")
+        assert "--depose-managers" in first.manager.rivals.findings()[0].remedy
+        request = SessionRequest(description=NodeDescription(), addr="127.0.0.1")
+        async with first.manager.connect(alone.manager.leader_addr()) as channel:
+            with pytest.raises(Unavailable, match="the cluster is split"):
+                await anext(channel.stream(methods.SESSION, request))
+
+        for host in hosts:
+            await host.end()
+        for host in (alone, second):  # without a majority, but with more entries
+            await host.start(group)
+        await until(lambda: second.manager.rivals.note)
+        assert not any(host.is_superseded.is_set() for host in hosts)
+
+        await alone.end()
+        alone.continue_alone(deposes=True)
+        await alone.start(group)
+        await second.is_superseded.wait()

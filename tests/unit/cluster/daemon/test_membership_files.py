@@ -96,7 +96,7 @@ def test_a_manager_that_continues_alone_can_lock_itself(tmp_path: Path, *, is_lo
         lock = NodeLock(state_dir.root)
         write_member(state_dir, lock, membership, keys, state)
         write_alone(state_dir, lock, clock, membership, InitRequest(spec=spec))
-        restart_alone(state_dir.raft, clock, 1, lambda tx: states.append(tx.state), lock)
+        restart_alone(state_dir.raft, clock, 1, lambda tx, _: states.append(tx.state), lock)
     cluster = states[0].cluster
     assert cluster is not None
     assert cluster.spec.encryption_config.auto_lock_managers is is_locked

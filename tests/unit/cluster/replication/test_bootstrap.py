@@ -57,7 +57,7 @@ async def test_a_member_continues_alone_with_its_whole_log(tmp_path: Path) -> No
         state = state.apply(tx.changes)
     storage.persist(entries, HardState(4, 2, 2))
     storage.close()
-    restart_alone(tmp_path, ManualClock(), 2, lambda tx: tx.create(network("on the occasion")))
+    restart_alone(tmp_path, ManualClock(), 2, lambda tx, _: tx.create(network("on the occasion")))
     store = open_store(tmp_path, ManualClock(), raft_id=2)
     running = asyncio.ensure_future(store.run())
     async with asyncio.timeout(60):

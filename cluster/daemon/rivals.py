@@ -1,0 +1,113 @@
+"""Decides whether a former manager steps down after `--force-new-cluster`, and reports if not.
+
+It does unless it leads, or has entries that the new generation began without: then the others were
+only cut off, and a person has to choose a side. Managers of the new generation decide that from the
+Raft messages that they refuse, so it holds for former managers of earlier releases too.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from cluster.ca.revocation import fork_of
+from cluster.clock import Clock
+from cluster.errors import ClusterError, Contested, Superseded, Unavailable
+from cluster.log import log
+from cluster.model.diagnosis import Finding
+from cluster.model.ids import NodeId
+from cluster.raft.messages import AppendEntries, Heartbeat, VoteRequest
+from cluster.rpc.messages import RaftBatch
+from cluster.store.state import ClusterState
+
+SILENCE_S: Final = 15.0
+"""Managers call each other several times within that, as long as they run."""
+
+_PROBLEM: Final = (
+    "the cluster is split: {new} continued alone with --force-new-cluster, but the former managers"
+    " went on too, {old} among them"
+)
+_REMEDY: Final = (
+    "choose a side, the other one's changes are lost. To keep the former managers: 'stack cluster"
+    " leave --force' on {new} and on the nodes that are ready there, and let them join again. To"
+    " keep {new}: 'stack cluster init --force-new-cluster --depose-managers' there"
+)
+
+
+class Rivals:
+    """The managers of another generation that run beside this one."""
+
+    def __init__(self, own: NodeId, view: Callable[[], ClusterState], clock: Clock) -> None:
+        """Begin without any, on the node `own`; `view` returns its state."""
+        self._own = own
+        self._view = view
+        self._clock = clock
+        self._until_s: dict[NodeId | None, float] = {}  # by node
+        self._leads_until_s = 0.0
+        self._problem = self._remedy = ""
+
+    def judge(self, caller: NodeId, batch: RaftBatch, error: Superseded) -> ClusterError:
+        """Return the response to messages of a former manager; `error` makes it step down."""
+        cluster, now_s = self._view().cluster, self._clock.monotonic_s()
+        fork = None if cluster is None else fork_of(cluster)
+        if fork is None:
+            return error
+        if any(isinstance(message, AppendEntries | Heartbeat) for message in batch.messages):
+            self._leads_until_s = now_s + SILENCE_S
+        logs = [(m.last_term, m.last_index) for m in batch.messages if isinstance(m, VoteRequest)]
+        if now_s >= self._leads_until_s:
+            if not logs:
+                return Unavailable(str(error))  # replies do not say what it knows
+            if max(logs) <= fork:
+                self._until_s.pop(caller, None)
+                return error
+        self._record(caller, new=self._own, old=caller)
+        return Contested(f"{self._problem}; {self._remedy}")
+
+    def contested_by(self, new: NodeId | None) -> None:
+        """Note that a manager of a newer generation, None if unknown, has refused this one."""
+        self._record(new, new=new, old=self._own)
+
+    def check_session(self, caller: NodeId) -> None:
+        """Keep nodes of the other side from following this one: they would never go back.
+
+        Raises:
+            Unavailable: it is such a node.
+        """
+        node, now_s = self._view().node(caller), self._clock.monotonic_s()
+        is_away = node is not None and node.status.state == "down" and caller != self._own
+        if now_s < self._until_s.get(caller, 0.0) or (is_away and now_s < self._leads_until_s):
+            raise Unavailable(f"{self._problem}; {self._remedy}")
+
+    @property
+    def note(self) -> str:
+        """What users should know, as a predicate of this node; "" without rivals."""
+        return f"has found that {self._problem}; {self._remedy}" if self._is_split() else ""
+
+    def findings(self) -> list[Finding]:
+        """Return the same for the doctor."""
+        if not self._is_split():
+            return []
+        finding = Finding(
+            severity="error",
+            check="managers",
+            node_id=self._own,
+            node=self._name(self._own),
+            text=f"has found that {self._problem}",
+            remedy=self._remedy,
+        )
+        return [finding]
+
+    def _record(self, rival: NodeId | None, *, new: NodeId | None, old: NodeId) -> None:
+        self._problem = _PROBLEM.format(new=self._name(new), old=self._name(old))
+        self._remedy = _REMEDY.format(new=self._name(new))
+        if not self._is_split():
+            log.error("the cluster is split", problem=self._problem, remedy=self._remedy)
+        self._until_s[rival] = self._clock.monotonic_s() + SILENCE_S
+
+    def _is_split(self) -> bool:
+        return self._clock.monotonic_s() < max(self._until_s.values(), default=0.0)
+
+    def _name(self, node_id: NodeId | None) -> str:
+        node = None if node_id is None else self._view().node(node_id)
+        return node.shown_name if node is not None else node_id or "another manager"
