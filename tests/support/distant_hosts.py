@@ -33,7 +33,7 @@ _SO_RCVBUFFORCE = 33
 def distant_hosts(
     lab: Lab, hosts: Sequence[int], *, rate: str = "10mbit", delay_s: float = 0.05
 ) -> Iterator[None]:
-    """Slow down what hosts send, and delay it and what they get.
+    """Slow down and delay what hosts send and get.
 
     Args:
         lab: theirs.
@@ -46,16 +46,17 @@ def distant_hosts(
     relay = [sys.executable, "-m", "tests.support.distant_hosts"]
     variables = environment() | {"PYTHONPATH": str(ROOT)}
     names = [lab.host(host).name for host in hosts]
+    bucket = ["root", "tbf", "rate", rate, "burst", "64k", "latency", "200ms"]
+    for sender in lab.hosts():  # also the near ones: their frames are carried too
+        run(*inside, sender.label, *relay, "whole-frames", env=variables)
     for host in hosts:
-        label = lab.host(host).label
-        run(*inside, label, *relay, "whole-frames", env=variables)
-        bucket = ["burst", "64k", "latency", "200ms"]
-        run("tc", "-n", label, "qdisc", "add", "dev", "eth0", "root", "tbf", "rate", rate, *bucket)
+        run("tc", "-n", lab.host(host).label, "qdisc", "add", "dev", "eth0", *bucket)
     for name in names:
         ends = [f"{name}-far", "type", "veth", "peer", "name", f"{name}-near"]
         run("ip", "-n", switch, "link", "add", *ends)
         for end in ("far", "near"):
             run("ip", "-n", switch, "link", "set", f"{name}-{end}", "up")
+        run("tc", "-n", switch, "qdisc", "add", "dev", f"{name}-far", *bucket)
     command = [*inside, switch, *relay, str(delay_s), *names]
     carrying = subprocess.Popen(command, env=variables, stdout=subprocess.PIPE)
     assert carrying.stdout is not None
