@@ -162,6 +162,11 @@ class RaftCore:
         )
 
     @property
+    def transferee(self) -> int:
+        """The member to which this leader hands over, 0 for none; it rejects proposals then."""
+        return self._state.transferee
+
+    @property
     def may_read(self) -> bool:
         """Whether this leader has committed an entry of its term (thesis, 6.4, step 1).
 
@@ -175,7 +180,7 @@ class RaftCore:
     def tick(self) -> None:
         """Advance the logical clock by one tick."""
         if self._outstanding is not None and self._outstanding.must_sync:
-            self._state.write_ticks += 1
+            transfer.tick_write(self._state)
         if self._state.role is Role.LEADER:
             election.tick_leader(self._state)
         else:
@@ -295,19 +300,21 @@ class RaftCore:
         if self._state.role is Role.LEADER:
             snapshot.handle_report(self._state, peer, delivered=delivered)
 
-    def report_round_trip(self, peer: int, ticks: float) -> None:
-        """Report the round-trip time to `peer`; over slow links election timeouts are longer."""
+    def report_silence(self, peer: int, ticks: float) -> None:
+        """Report how long the link to `peer` may be silent; no election timeout is shorter."""
         state = self._state
         progress = state.progress.get(peer)
         if progress is None or state.role is not Role.LEADER:
             return
         config = state.config
-        longer = math.ceil(config.round_trips * ticks) - config.election_ticks
+        longer = math.ceil(ticks) - config.election_ticks
         progress.slack = min(max(0, longer), config.max_slack_ticks)
-        # The leader itself needs replies from the nearest majority only.
+        # The leader itself needs replies from the nearest majority of those that send any.
         voters = [state.progress[voter] for voter in state.conf.voters if voter != state.id]
-        nearest = sorted(voter.slack for voter in voters)
-        state.slack = nearest[majority(len(state.conf.voters)) - 2] if nearest else 0
+        slacks = sorted(voter.slack for voter in voters if voter.recent_active)
+        needed = majority(len(state.conf.voters)) - 1
+        if 0 < needed <= len(slacks):
+            state.slack = slacks[needed - 1]
 
     def report_transit(self, peer: int, *, is_busy: bool) -> None:
         """Report whether the transport still carries entries to `peer`: these are not resent."""
@@ -322,7 +329,11 @@ class RaftCore:
             progress.probe()
 
     def step(self, message: Message) -> None:
-        """Handle a message from another member, or from this one (see `advance`)."""
+        """Handle a message from another member, or from this one (see `advance`).
+
+        Raises:
+            LostEntries: this member must stop, and never vote again.
+        """
         state = self._state
         if message.term > state.term:
             if not self._enter_term(message):
@@ -404,8 +415,9 @@ class RaftCore:
         """Return the work that cannot wait until the last `Ready` is written; do not `advance` it.
 
         It holds heartbeats and replies to them, reads that these have confirmed, and the role, so
-        that a slow disk deposes no leader. After `max_write_ticks` it holds nothing but the role:
-        the others then elect a leader whose disk works.
+        that slow disks depose no leader; and all that a transfer of leadership needs. After
+        `max_write_ticks` it holds nothing but the role: the others then elect a leader whose disk
+        works.
         """
         state = self._state
         soft = state.soft if state.soft != self._last_soft else None
@@ -415,14 +427,14 @@ class RaftCore:
         if state.heartbeat_due:
             append.broadcast_heartbeat(state)
             state.heartbeat_due = False
-        heartbeats: list[Message] = []
+        urgent: list[Message] = []
         others: list[Message] = []
         for message in state.messages:
             is_heartbeat = isinstance(message, Heartbeat | HeartbeatReply)
-            (heartbeats if is_heartbeat else others).append(message)
+            (urgent if is_heartbeat or state.transferee else others).append(message)
         state.messages = others
         reads, state.read_states = tuple(state.read_states), []
-        return Ready(soft=soft, messages=tuple(heartbeats), read_states=reads)
+        return Ready(soft=soft, messages=tuple(urgent), read_states=reads)
 
     def advance(self) -> None:
         """Confirm that the work of the last `Ready` is done.
@@ -441,7 +453,9 @@ class RaftCore:
             state.log.stable_to(last.index, last.term)
         if ready.committed:
             state.log.applied = max(state.log.applied, ready.committed[-1].index)
-        ticks, state.write_ticks = state.write_ticks, 0
+        ticks = state.write_ticks
+        if ready.must_sync:
+            transfer.end_write(state)
         if ready.hard is not None:
             durable = (ready.hard.term, ready.hard.vote)
             if durable != state.durable:
@@ -482,6 +496,8 @@ class RaftCore:
         state = self._state
         match message:
             case VoteRequest() if election.is_in_lease(state, message):
+                if message.pre_vote and state.role is Role.FOLLOWER:
+                    state.deferred = message  # the sender may have missed the leader first
                 return False
             case VoteRequest(pre_vote=True):
                 return True  # the sender has not entered that term yet
@@ -528,6 +544,7 @@ class RaftCore:
         if state.role is not Role.FOLLOWER or state.leader != message.sender:
             election.become_follower(state, state.term, message.sender)
         state.election_elapsed = 0
+        state.deferred = None
         match message:
             case AppendEntries():
                 append.handle_append(state, message)

@@ -60,6 +60,8 @@ def handle_vote_request(state: RaftState, message: VoteRequest) -> None:
             pre_vote=message.pre_vote,
         )
     )
+    if message.pre_vote and message.term > state.term:
+        _leave_it_to_one(state, message, granted=granted)
 
 
 def handle_vote_reply(state: RaftState, message: VoteReply) -> None:
@@ -100,6 +102,10 @@ def tick_election(state: RaftState) -> None:
     Not during a write: the member's own vote would have to wait for it.
     """
     state.election_elapsed += 1
+    request = state.deferred
+    if request is not None and not is_in_lease(state, request):
+        state.deferred = None
+        handle_vote_request(state, request)
     is_due = state.election_elapsed >= state.election_timeout and not state.write_ticks
     if is_due and state.may_campaign:
         state.election_elapsed = 0
@@ -137,6 +143,20 @@ def tick_leader(state: RaftState) -> None:
     if state.heartbeat_elapsed >= state.config.heartbeat_ticks:
         state.heartbeat_elapsed = 0
         append.broadcast_heartbeat(state)
+
+
+def _leave_it_to_one(state: RaftState, message: VoteRequest, *, granted: bool) -> None:
+    """After a pre-vote, let the better of the two members go on, so that no timeout is wasted.
+
+    Two that campaign within one round trip would split the votes: the shorter log gives way, or the
+    higher ID. A follower that has lost its leader too, and has the longer log, does not wait.
+    """
+    if granted and state.role is Role.PRE_CANDIDATE:
+        theirs = (message.last_term, message.last_index, -message.sender)
+        if theirs > (state.log.last_term, state.log.last_index, -state.id):
+            become_follower(state, state.term, 0)
+    elif not granted and state.leader and state.election_elapsed >= state.election_ticks:
+        state.election_timeout = state.election_elapsed
 
 
 def _become_pre_candidate(state: RaftState) -> None:

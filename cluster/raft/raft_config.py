@@ -13,9 +13,7 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
         election_ticks: minimum election timeout; a random part below the same number is added (Raft
             paper, section 5.2).
         heartbeat_ticks: interval of a leader's heartbeats; must be below `election_ticks`.
-        round_trips: the election timeout is at least this many round trips to the leader, so that a
-            lost packet or a busy link between data centers causes no election.
-        max_slack_ticks: limit of what `round_trips` adds to `election_ticks`.
+        max_slack_ticks: limit of what a slow link adds to `election_ticks`.
         max_append_bytes: limit of the entries in one message; one entry is always sent.
         max_inflight_messages: limit of messages to a follower without a reply.
         max_inflight_bytes: limit of the entries in these messages; one message is always sent.
@@ -33,7 +31,6 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
     id: int
     election_ticks: int = 10
     heartbeat_ticks: int = 1
-    round_trips: int = 12
     max_slack_ticks: int = 50
     max_append_bytes: int = 1 << 20
     max_inflight_messages: int = 256

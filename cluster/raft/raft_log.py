@@ -18,6 +18,10 @@ ENTRY_OVERHEAD = 16
 """Approximate size of an entry in a message without its data, in bytes."""
 
 
+class LostEntries(Exception):
+    """The log lacks entries that this member has acknowledged; it must not take part any more."""
+
+
 class RaftLog:
     """The entries after a compacted base.
 
@@ -159,13 +163,18 @@ class RaftLog:
         return index, 0
 
     def commit_to(self, index: int) -> bool:
-        """Advance the commit index to `index`; return whether it has changed."""
+        """Advance the commit index to `index`; return whether it has changed.
+
+        Raises:
+            LostEntries: the log ends before it; a leader names only what was acknowledged.
+        """
         if index <= self.commit:
             return False
-        assert index <= self.last_index, (
-            f"log: commit {index} is beyond the last entry {self.last_index}: "
-            "this member has lost entries that it had acknowledged"
-        )
+        if index > self.last_index:
+            raise LostEntries(
+                f"this manager has lost entries that it had acknowledged: its log ends at entry "
+                f"{self.last_index}, and it had entry {index}"
+            )
         self.commit = index
         return True
 

@@ -18,6 +18,7 @@ from cluster.raft.messages import (
     InstallSnapshot,
     Message,
     TimeoutNow,
+    VoteRequest,
 )
 from cluster.raft.progress import Progress
 from cluster.raft.raft_config import RaftConfig
@@ -46,6 +47,7 @@ class RaftState:
         leader: the leader of `term`, 0 while unknown.
         progress: replication progress of every member, by ID in ascending order.
         votes: replies to this member's (pre-)votes.
+        deferred: a pre-vote that waits for the end of the leader's lease.
         election_elapsed: ticks since the leader's last message; on a leader since the last check of
             the quorum.
         heartbeat_elapsed: ticks since this leader's last heartbeat.
@@ -58,6 +60,9 @@ class RaftState:
         heartbeat_due: reads wait for a round of heartbeats.
         durable: term and vote on disk.
         write_ticks: ticks since the current write began, 0 without one.
+        late_ticks: how many of them a majority has had this leader's entries on disk already.
+        usual_write_ticks: the longest of the recent writes, each until this member or a majority
+            of the others had completed it.
         newest_read: number of the newest read.
         waiting_reads: unconfirmed reads: from their number to the index that they must see.
         read_acks: the newest read that each member has confirmed.
@@ -83,6 +88,7 @@ class RaftState:
         self.leader = 0
         self.progress: dict[int, Progress] = {}
         self.votes: dict[int, bool] = {}
+        self.deferred: VoteRequest | None = None
         self.election_elapsed = 0
         self.heartbeat_elapsed = 0
         self.slack = 0
@@ -94,6 +100,8 @@ class RaftState:
         self.heartbeat_due = False
         self.durable = (hard.term, hard.vote)
         self.write_ticks = 0
+        self.late_ticks = 0
+        self.usual_write_ticks = 0.0
         self.newest_read = 0
         self.waiting_reads: dict[int, int] = {}
         self.read_acks: dict[int, int] = {}
@@ -162,6 +170,7 @@ class RaftState:
             self.vote = 0
         self.leader = 0
         self.votes = {}
+        self.deferred = None
         self.election_elapsed = 0
         self.heartbeat_elapsed = 0
         self.randomize_election_timeout()
@@ -217,5 +226,5 @@ class RaftState:
 
     def randomize_election_timeout(self) -> None:
         """Choose a new election timeout (Raft paper, section 5.2)."""
-        ticks = self.election_ticks
-        self.election_timeout = ticks + self._rng.randrange(ticks)
+        spread = self._rng.randrange(self.config.election_ticks)
+        self.election_timeout = self.election_ticks + spread

@@ -1,4 +1,4 @@
-"""Leadership transfer, on request and when the leader was removed from the voters.
+"""Leadership transfer: on request, when the leader's disk is slow, and when it was removed.
 
 Source: Raft thesis, sections 3.10 (leadership transfer) and 4.2.2 (removing the current leader).
 """
@@ -7,8 +7,12 @@ from __future__ import annotations
 
 from cluster.raft import append, election
 from cluster.raft.messages import TimeoutNow
+from cluster.raft.quorum import committed_index
 from cluster.raft.ready import Role
 from cluster.raft.state import RaftState
+
+_FADING = 0.75
+"""What is left of a long write in `RaftState.usual_write_ticks` after each further one."""
 
 
 def begin(state: RaftState, to: int) -> None:
@@ -20,6 +24,30 @@ def begin(state: RaftState, to: int) -> None:
     state.election_elapsed = 0
     if not _send_timeout_now(state):
         append.send_append(state, to, send_if_empty=True)
+
+
+def tick_write(state: RaftState) -> None:
+    """Hand over if a majority has had the entries for an election timeout, and this disk has not.
+
+    A leader responds only after its own write, so its disk sets the pace of all. It also has to be
+    late by twice the usual time of a write: where all disks are slow, another leader is no better.
+    """
+    state.write_ticks += 1
+    if state.role is not Role.LEADER:
+        return
+    if committed_index(state.conf.voters, state.match_indexes()) <= state.log.stable:
+        return
+    state.late_ticks += 1
+    usual = max(state.usual_write_ticks, state.write_ticks - state.late_ticks)
+    if state.late_ticks > max(state.config.election_ticks, 2 * usual) and not state.transferee:
+        begin(state, _successor(state))
+
+
+def end_write(state: RaftState) -> None:
+    """Record how long a write took."""
+    took = state.write_ticks - state.late_ticks
+    state.usual_write_ticks = max(took, state.usual_write_ticks * _FADING)
+    state.write_ticks = state.late_ticks = 0
 
 
 def follow_up(state: RaftState) -> None:
@@ -50,6 +78,11 @@ def _step_down(state: RaftState) -> None:
     """
     for peer in state.peers():
         append.send_append(state, peer, send_if_empty=True)
-    successor = max(state.conf.voters, key=lambda voter: (state.progress[voter].match, -voter))
-    state.send(TimeoutNow(sender=state.id, to=successor, term=state.term))
+    state.send(TimeoutNow(sender=state.id, to=_successor(state), term=state.term))
     election.become_follower(state, state.term, 0)
+
+
+def _successor(state: RaftState) -> int:
+    """Return the voter with the longest log on disk; of several, the nearest."""
+    known = state.progress
+    return max(state.conf.voters, key=lambda one: (known[one].match, -known[one].slack, -one))

@@ -30,7 +30,8 @@ Guarantees:
 - After `read_barrier` the state holds all changes that were acknowledged before the call. It fails
   with `NotLeader` if leadership is lost first.
 - After a disk error nothing is retried: `run` raises `FatalStorageError`, and the process must
-  stop: what is on the disk is unknown until the log is read again.
+  stop: what is on the disk is unknown until the log is read again. That holds as well if the error
+  meets another caller, such as `receive_snapshot`, and if a message shows that the log is wrong.
 
 When `run` ends, it has closed the storage, and further messages and proposals are dropped.
 """
@@ -42,7 +43,7 @@ import contextlib
 from collections import deque
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import Protocol
+from typing import Protocol, TypeVar
 
 import msgspec
 
@@ -54,11 +55,14 @@ from cluster.raft.core import ProposalDropped, RaftCore
 from cluster.raft.entry import ConfState, Entry, HardState, Snapshot
 from cluster.raft.messages import InstallSnapshot, Message
 from cluster.raft.quorum import LOSS_OF_QUORUM, majority
+from cluster.raft.raft_log import LostEntries
 from cluster.raft.ready import ReadState, Ready, Role, SoftState
 from cluster.replication.member_tracker import MemberTracker
 from cluster.replication.snapshot_policy import SnapshotPolicy
 from cluster.replication.storage import RaftStorage
 from cluster.task_group import TaskGroup
+
+T = TypeVar("T")
 
 REPLY_TIMEOUT_S = 1.0
 """A member that sends nothing for this long does not respond."""
@@ -155,6 +159,8 @@ class Driver:
         self._is_saving = False
         self._is_snapshot_due = False
         self._is_stopped = False
+        self._failure: Exception | None = None  # that a caller has met, and `run` raises
+        self._has_failed = asyncio.Event()
         self._reads: dict[int, asyncio.Future[int]] = {}
         self._waiting_for_apply: deque[tuple[int, asyncio.Future[int]]] = deque()
         self._waiting_for_index: list[tuple[int, asyncio.Future[int]]] = []
@@ -283,6 +289,11 @@ class Driver:
             raise FailedPrecondition(str(error)) from error
         self._wake.set()
 
+    @property
+    def is_handing_over(self) -> bool:
+        """Whether leadership is being transferred; proposals are rejected meanwhile."""
+        return bool(self._core.transferee) and not self._is_stopped
+
     async def wait_applied(self, index: int) -> None:
         """Wait until the state machine has applied the log up to `index`."""
         if self._core.log.applied >= index:
@@ -299,11 +310,12 @@ class Driver:
         """Run the member until cancelled, then close the storage.
 
         Raises:
-            FatalStorageError: the disk failed; the process must stop.
+            FatalStorageError: the disk failed, or has lost entries; the process must stop.
         """
         try:
             async with TaskGroup() as group:
                 group.create_task(self._tick())
+                group.create_task(self._raise_failure())
                 if self._core.conf.voters == (self._core.id,):
                     self._core.campaign()  # a single member need not wait for a timeout
                 self._wake.set()
@@ -384,28 +396,21 @@ class Driver:
         """Save a snapshot from the leader, then handle its message.
 
         Raises:
-            Unavailable: this member has stopped.
-            FatalStorageError: the disk failed.
+            Unavailable: this member has stopped, or stops now because its disk failed.
         """
         if self._is_stopped:
             raise Unavailable(_SHUTTING_DOWN)
-        loop = asyncio.get_running_loop()
         if message.snapshot.index > self._core.hard.commit:
-            await loop.run_in_executor(
-                self._snapshot_thread, self._storage.save_snapshot, message.snapshot, data
-            )
+            await self._use_snapshots(lambda: self._storage.save_snapshot(message.snapshot, data))
         self._step(message)
 
     async def load_snapshot(self, snapshot: Snapshot) -> bytes:
         """Return the state of a snapshot.
 
         Raises:
-            FatalStorageError: it is missing or damaged.
+            Unavailable: this member has stopped, or stops now because the file is damaged.
         """
-        loop = asyncio.get_running_loop()
-        return await loop.run_in_executor(
-            self._snapshot_thread, self._storage.load_snapshot, snapshot
-        )
+        return await self._use_snapshots(lambda: self._storage.load_snapshot(snapshot))
 
     async def wrap_keys(self, *, with_new: bool) -> None:
         """Save the data keys, wrapped if the node is locked.
@@ -431,9 +436,9 @@ class Driver:
         self._core.report_snapshot(peer, delivered=delivered)
         self._wake.set()
 
-    def report_round_trip(self, peer: int, seconds: float) -> None:
-        """Report the round-trip time to a member."""
-        self._core.report_round_trip(peer, seconds / self._options.tick_s)
+    def report_silence(self, peer: int, seconds: float) -> None:
+        """Report how long the link to a member may be silent although it works."""
+        self._core.report_silence(peer, seconds / self._options.tick_s)
 
     def report_transit(self, peer: int, *, is_busy: bool) -> None:
         """Report whether the transport still carries entries to a member."""
@@ -449,10 +454,18 @@ class Driver:
 
     # -- the loop ----------------------------------------------------------------------------
 
+    async def _raise_failure(self) -> None:
+        await self._has_failed.wait()
+        assert self._failure is not None
+        raise self._failure
+
     async def _tick(self) -> None:
         while True:
             await self._tick_due()
+            before = self._core.transferee
             self._core.tick()
+            if self._core.transferee and not before:
+                log.warning("slow disk, handing over leadership", to=self._core.transferee)
             self._tracker.update(asyncio.get_running_loop().time())
             self._handle_while_writing()
             if self._core.has_ready():
@@ -501,7 +514,11 @@ class Driver:
         if writing is not None:
             await writing
         if ready.snapshot is not None:
-            machine.restore(await self.load_snapshot(ready.snapshot))
+            machine.restore(
+                await asyncio.get_running_loop().run_in_executor(
+                    self._snapshot_thread, self._storage.load_snapshot, ready.snapshot
+                )
+            )
         outgoing = [m for m in ready.messages_after_persist if m.to != self._core.id]
         if outgoing:
             self._peers.send(outgoing)
@@ -620,13 +637,42 @@ class Driver:
             log.info("snapshot taken", index=snapshot.index, bytes=size)
         self._is_saving = False
 
+    # -- other callers -----------------------------------------------------------------------
+
     def _step(self, message: Message) -> None:
         if self._is_stopped:
             return
         self._tracker.record_message(message.sender, asyncio.get_running_loop().time())
-        self._core.step(message)
-        self._handle_while_writing()
-        self._wake.set()
+        try:
+            self._core.step(message)
+        except LostEntries as error:
+            self._fail(self._storage.retire(str(error)))
+        except AssertionError as error:
+            self._fail(error)
+        else:
+            self._handle_while_writing()
+            self._wake.set()
+
+    async def _use_snapshots(self, work: Callable[[], T]) -> T:
+        """Run `work` in their thread; a disk error ends `run`, whatever the caller does."""
+        if self._is_stopped:
+            raise Unavailable(_SHUTTING_DOWN)
+        loop = asyncio.get_running_loop()
+
+        def guarded() -> T:
+            try:
+                return work()
+            except FatalStorageError as error:
+                loop.call_soon_threadsafe(self._fail, error)
+                raise Unavailable(f"this manager stops: {error}") from error
+
+        return await loop.run_in_executor(self._snapshot_thread, guarded)
+
+    def _fail(self, error: Exception) -> None:
+        """Take no more messages, and end `run`: the RPC server would only log the error."""
+        self._is_stopped = True
+        self._failure = self._failure or error
+        self._has_failed.set()
 
 
 def _first(group: BaseExceptionGroup[FatalStorageError]) -> FatalStorageError:

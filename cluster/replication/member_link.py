@@ -40,11 +40,12 @@ BATCH_DELAY_S: Final = 0.05
 REPLY_DELAY_S: Final = 0.1
 """A call waits this long for the member's replies; later ones are sent by a call of their own."""
 
-ROUND_TRIP_WEIGHT: Final = 1 / 8
-"""Weight of the last round trip in the average, as in TCP (RFC 6298)."""
+KEPT_ROUND_TRIPS: Final = 50
+"""The link is judged by this many calls: five seconds of heartbeats."""
 
-ROUND_TRIPS: Final = 10
-"""Added to the timeout of a call, since full links lose packets."""
+SILENT_ROUND_TRIPS: Final = 3
+"""A working link may be silent for this many of its fastest round trips, in which TCP repairs a
+loss, and as many of its slowest, which grow when the link fills up."""
 
 MAX_BATCH_BYTES: Final = 4 << 20
 MAX_SMALL_BYTES: Final = 64 << 10
@@ -147,7 +148,8 @@ class MemberLink:
         self._failures = 0
         self._is_failing = False
         self._last_reply_s = 0.0
-        self._round_trip_s = 0.0
+        self._round_trips_s: deque[float] = deque(maxlen=KEPT_ROUND_TRIPS)
+        self._silence_s = 0.0
         self._open_calls = 0  # calls from the other member that wait for replies
         self._replies: list[Message] = []
         self._has_replies = asyncio.Event()
@@ -165,11 +167,10 @@ class MemberLink:
                 while True:
                     await self._small_wake.wait()
                     self._small_wake.clear()
-                    if self._small:
-                        batch = tuple(self._small)
-                        self._small.clear()
-                        call = group.create_task(self._send_small(batch))
-                        await asyncio.wait({call}, timeout=BATCH_DELAY_S)
+                    batch = tuple(self._small)
+                    self._small.clear()
+                    call = group.create_task(self._send_small(batch))
+                    await asyncio.wait({call}, timeout=BATCH_DELAY_S)
         finally:
             await self._connection.close()
             await self._bulk_connection.close()
@@ -177,6 +178,10 @@ class MemberLink:
     def replace_connections(self) -> None:
         """Open new connections before the next call."""
         self._connection.is_stale = self._bulk_connection.is_stale = True
+
+    def keep_open(self) -> None:
+        """Make a call, even without messages, so that a vote need not wait for a connection."""
+        self._small_wake.set()
 
     # -- queues ------------------------------------------------------------------------------
 
@@ -222,10 +227,11 @@ class MemberLink:
     async def _send_small(self, batch: tuple[Message, ...]) -> None:
         timeout_s = SLOW_CALL_TIMEOUT_S if self._failures % 2 else CALL_TIMEOUT_S
         began_s = asyncio.get_running_loop().time()
-        if await self._call(batch, timeout_s + ROUND_TRIPS * self._round_trip_s):
-            took_s = asyncio.get_running_loop().time() - began_s
-            self._round_trip_s += (took_s - self._round_trip_s) * ROUND_TRIP_WEIGHT
-            self._member.report_round_trip(self._raft_id, self._round_trip_s)
+        if await self._call(batch, timeout_s + 2 * self._silence_s):
+            recent = self._round_trips_s
+            recent.append(asyncio.get_running_loop().time() - began_s)
+            self._silence_s = SILENT_ROUND_TRIPS * (min(recent) + max(recent))
+            self._member.report_silence(self._raft_id, self._silence_s)
 
     async def _call(self, batch: tuple[Message, ...], timeout_s: float) -> bool:
         """Deliver a small batch; return whether it has arrived."""

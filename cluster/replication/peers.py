@@ -27,6 +27,7 @@ from cluster.model.ids import NodeId
 from cluster.raft.messages import (
     AppendEntries,
     Heartbeat,
+    HeartbeatReply,
     InstallSnapshot,
     Message,
     VoteReply,
@@ -37,6 +38,7 @@ from cluster.replication.driver import Driver
 from cluster.replication.member_link import MemberLink
 from cluster.rpc import methods
 from cluster.rpc.channel import NodeChannel
+from cluster.rpc.error_status import NotConnected
 from cluster.rpc.messages import (
     BatchChunk,
     BatchProgress,
@@ -52,6 +54,13 @@ from cluster.task_group import TaskGroup
 
 INSTALL_TIMEOUT_S: Final = 30.0
 """Includes the time to write the snapshot to disk after its last chunk."""
+
+SNAPSHOT_PAUSES_S: Final = (0.2, 2.0, 10.0, 30.0)
+"""After the first, second, … snapshot in a row that a member did not take, as with a full disk."""
+
+KEEP_OPEN_S: Final = 3.0
+"""A follower calls the other voters this often. Between distant sites, opening connections would
+take longer than the election that needs them."""
 
 _WITH_REPLY: Final = (AppendEntries, Heartbeat)
 """Messages whose replies return with the call. Votes do not: a manager that others cannot call, as
@@ -103,6 +112,8 @@ class RaftPeers:
         self._links: dict[int, MemberLink] = {}
         self._term = 0
         self._sending: set[int] = set()  # members to which a snapshot is in transit
+        self._failed_snapshots: dict[int, int] = {}  # in a row, by member
+        self._keep_open_at_s = 0.0
         self._buffers: dict[tuple[int, bool], ChunkBuffer] = {}  # by sender, and True for snapshots
         # The address that each member has reported, and the one in this manager's state at that
         # time, which may be missing or outdated. The reported one counts until the state changes.
@@ -147,6 +158,8 @@ class RaftPeers:
                 self._send_snapshot(self._group, message)
             else:
                 self._link_to(self._group, message.to).send(message)
+                if isinstance(message, HeartbeatReply):
+                    self._keep_open(self._group)
 
     def address_of(self, raft_id: int) -> str:
         """Return a member's address (host:port), "" if unknown."""
@@ -165,6 +178,14 @@ class RaftPeers:
             self._term = message.term
             for link in self._links.values():
                 link.drop_older(message.term)
+
+    def _keep_open(self, group: TaskGroup) -> None:
+        now_s = asyncio.get_running_loop().time()
+        if now_s >= self._keep_open_at_s:
+            self._keep_open_at_s = now_s + KEEP_OPEN_S
+            for voter in self._attached_member().conf.voters:
+                if voter != self._raft_id:
+                    self._link_to(group, voter).keep_open()
 
     def _link_to(self, group: TaskGroup, raft_id: int) -> MemberLink:
         link = self._links.get(raft_id)
@@ -197,9 +218,14 @@ class RaftPeers:
                 async with self._connect(addr) as channel:
                     await self._send_chunks(channel, message, data, chunk_sizer)
                 delivered = True
+                self._failed_snapshots.pop(message.to, None)
                 log.info("snapshot sent", member=message.to, index=message.snapshot.index)
         except ClusterError as error:
             log.warning("snapshot not sent", member=message.to, error=str(error))
+            if not isinstance(error, NotConnected):
+                failures = self._failed_snapshots.get(message.to, 0)
+                self._failed_snapshots[message.to] = min(failures + 1, len(SNAPSHOT_PAUSES_S) - 1)
+                await asyncio.sleep(SNAPSHOT_PAUSES_S[failures])  # Raft waits for the report
         finally:
             self._sending.discard(message.to)
             self._attached_member().report_snapshot(message.to, delivered=delivered)

@@ -44,7 +44,7 @@ from cluster.clock import Clock
 from cluster.errors import FatalStorageError, InvalidArgument, NotLeader, Unavailable
 from cluster.metrics.histogram import Histogram
 from cluster.raft.ready import Role, SoftState
-from cluster.replication.driver import Driver
+from cluster.replication.driver import POLL_INTERVAL_S, Driver
 from cluster.rpc.settings import MAX_MESSAGE_BYTES
 from cluster.store.change import Change, Created, Deleted, Updated
 from cluster.store.codec import decode_entry, decode_snapshot, encode_entry, encode_snapshot
@@ -196,8 +196,11 @@ class ReplicatedStore:
             Unavailable: replication has stalled; the changes may still be committed.
             InvalidArgument: the changes are too large for one entry.
         """
-        while self._proposed_bytes > MAX_PENDING_BYTES:
-            await self._settled()
+        while self._proposed_bytes > MAX_PENDING_BYTES or self._driver.is_handing_over:
+            if self._driver.is_handing_over:  # it ends within an election timeout
+                await asyncio.sleep(POLL_INTERVAL_S)
+            else:
+                await self._settled()
         if not self.is_leader:
             raise NotLeader(self._not_leader_message())
         transaction = Transaction(self._head, self._clock.now())

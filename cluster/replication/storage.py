@@ -8,6 +8,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -19,6 +20,7 @@ from cluster.durable_files import (
     make_directory,
     remove_leftovers,
     sync_directory,
+    write_atomically,
 )
 from cluster.errors import DamagedState, FailedPrecondition, FatalStorageError
 from cluster.log import log
@@ -30,6 +32,7 @@ from cluster.replication.snapshot_files import SnapshotFiles
 from cluster.replication.wal import DEFAULT_SEGMENT_BYTES, WriteAheadLog
 
 _KEY_FILE: Final = "data-key"
+_RETIRED: Final = "lost-entries"
 _LOG: Final = "log"
 _SNAPSHOTS: Final = "snapshots"
 
@@ -83,6 +86,9 @@ class RaftStorage:
         """
         if not holds_member(directory):
             raise FailedPrecondition(f"{directory}: holds no cluster state")
+        self._directory = directory
+        if any(directory.glob(f"*{_RETIRED}")):
+            raise self._retired("this manager has lost entries that it had acknowledged")
         self._is_closed = False
         self._key_file = directory / _KEY_FILE
         self._node_lock = lock
@@ -184,6 +190,20 @@ class RaftStorage:
             FatalStorageError: it is missing or damaged.
         """
         return self._snapshots.load(snapshot)
+
+    def retire(self, why: str) -> FatalStorageError:
+        """Refuse to be opened again, as the log lacks acknowledged entries; return the error."""
+        with contextlib.suppress(FatalStorageError):  # the leader's next heartbeat shows it again
+            write_atomically(self._directory / _RETIRED, [why.encode()])
+        return self._retired(why)
+
+    def _retired(self, why: str) -> FatalStorageError:
+        return FatalStorageError(
+            f"{self._directory}: {why}; its vote could undo changes. Remove this manager ('stack "
+            f"node demote' and 'stack node rm --force' on another one), delete "
+            f"{self._directory.parent} and join again. Only if no other manager is left, delete "
+            f"{self._directory / _RETIRED} to go on with what this one has"
+        )
 
     def close(self) -> None:
         """Close the log and release the lock; further calls do nothing."""

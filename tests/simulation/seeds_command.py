@@ -45,7 +45,9 @@ def run(seed: int, family: str, steps: int, hours: float) -> tuple[str, Counter[
     try:
         match family:
             case "store":
-                StoreSimulation(seed).play()
+                stores = StoreSimulation(seed)
+                seen = stores.seen
+                stores.play()
             case "storage":
                 StorageSimulation(seed).play()
             case _:
@@ -53,11 +55,13 @@ def run(seed: int, family: str, steps: int, hours: float) -> tuple[str, Counter[
                 seen = simulation.seen
                 simulation.play(steps, ticks=hours * TICKS_IN_AN_HOUR)
     except Exception as error:
+        while isinstance(error, ExceptionGroup):
+            error = error.exceptions[0]
         place = traceback.extract_tb(error.__traceback__)[-1]
         again = f"scripts/simulate --seeds {seed} --{family}"
         again += f" --hours {hours:g}" if hours else f" --steps {steps}"
         where = f"{Path(place.filename).name}:{place.lineno}"
-        return f"seed {seed}: {str(error)[:300]!r} ({where}); again: {again}", seen
+        return f"seed {seed}: {repr(error)[:300]} ({where}); again: {again}", seen
     return "", seen
 
 
@@ -89,7 +93,7 @@ def main() -> int:
             print(line, flush=True)
         elif options.hours:
             print(f"seed {seed} --{family}: clean", flush=True)
-    if options.hours:
+    if options.hours or options.store:
         print(", ".join(f"{total[name]} {name}" for name in sorted(total)))
     cpu_s = sum(os.times()[:4])
     print(f"{len(work)} runs, {failed} failed, {time.monotonic() - begin:.0f} s, CPU {cpu_s:.0f} s")

@@ -2,6 +2,8 @@
 
 The driver and the store are the real ones, on a faulty network and faulty disks. The history of all
 operations, reads and compare-and-sets, must be linearizable, and no acknowledged write may be lost.
+Disks also fill up and slow down, clocks jump, and managers are told to end at any turn of the event
+loop. A manager that was told to end, or whose disk has failed, must end.
 `raft_simulation` runs the algorithm alone, which is faster, and checks its rules at each step.
 """
 
@@ -13,14 +15,24 @@ import dataclasses
 import functools
 import math
 import random
-from collections.abc import Callable, Sequence
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 import msgspec
 
-from cluster.errors import FailedPrecondition, NotFound, NotLeader, OutOfSequence, Unavailable
+from cluster.daemon.leader_duties import run_duties
+from cluster.errors import (
+    FailedPrecondition,
+    FatalStorageError,
+    NotFound,
+    NotLeader,
+    OutOfSequence,
+    Unavailable,
+)
 from cluster.model.meta import Meta
 from cluster.model.network import Network, NetworkSpec
+from cluster.model.units import Timestamp
 from cluster.raft.core import RaftCore
 from cluster.raft.entry import ConfState, Entry, HardState, Snapshot
 from cluster.raft.messages import InstallSnapshot, Message
@@ -32,14 +44,21 @@ from cluster.replication.storage import RaftStorage
 from cluster.store.codec import decode_snapshot, encode_snapshot
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from cluster.task_group import TaskGroup
 from tests.support.linearizability import Operation, Value, check
 from tests.support.simulated_disk import Died, SimulatedDisk, simulated_disks
-from tests.support.virtual_time import VirtualClock, VirtualLoop
+from tests.support.virtual_time import VirtualClock, VirtualLoop, jump
 
 TICK_S = 0.1
 LABEL = "value"
 CLIENT_TIMEOUT_S = 5.0
+END_TIMEOUT_S = 0.001  # to end takes turns of the loop, and no time
+DUTY_KEY = "duty"
 FIRST = Snapshot(1, 1)
+FAULTS = (
+    *("crash", "crash", "crash all", "cut off", "cut", "hand over"),
+    *("end", "end all", "full disk", "failing disk", "slow disk", "clock", "pause"),
+)
 
 
 class SimulatedStorage(RaftStorage):
@@ -47,6 +66,8 @@ class SimulatedStorage(RaftStorage):
 
     is_dead = False
     under_way: tuple[Any, ...] | None = None
+    on_write: Callable[[], None]
+    on_failure: Callable[[], None]
 
     def persist(
         self,
@@ -56,18 +77,29 @@ class SimulatedStorage(RaftStorage):
     ) -> None:
         """Write a batch."""
         if not self.is_dead:
-            super().persist(entries, hard, snapshot)
             self.under_way = None
+            with self._watched():
+                super().persist(entries, hard, snapshot)
 
     def save_snapshot(self, snapshot: Snapshot, data: bytes) -> None:
         """Write a snapshot's file."""
         if not self.is_dead:
-            super().save_snapshot(snapshot, data)
+            with self._watched():
+                super().save_snapshot(snapshot, data)
+
+    @contextlib.contextmanager
+    def _watched(self) -> Iterator[None]:
+        self.on_write()
+        try:
+            yield
+        except FatalStorageError:
+            self.on_failure()
+            raise
 
     def die(self, disk: SimulatedDisk, rng: random.Random) -> None:
         """Crash, sometimes with a power failure; a part of the current write may be on disk."""
         disk.die_after(rng.randint(0, 4))
-        with contextlib.suppress(Died):
+        with contextlib.suppress(Died, FatalStorageError):
             if self.under_way is not None and not self.is_dead:
                 self.persist(*self.under_way)
         disk.restart(power_lost=rng.random() < 0.5)
@@ -76,7 +108,19 @@ class SimulatedStorage(RaftStorage):
     def close(self) -> None:
         """Close the files, unless the process has ended."""
         if not self.is_dead:
+            if self.under_way is not None:  # its thread completes it
+                with contextlib.suppress(FatalStorageError):
+                    self.persist(*self.under_way)
             super().close()
+
+
+class JumpingClock(VirtualClock):
+    """The clock of a host, which may be set to any time."""
+
+    offset_s = 0.0
+
+    def now(self) -> Timestamp:
+        return self.now_at(self.monotonic_s() + self.offset_s)
 
 
 class SimulatedLoop(VirtualLoop):
@@ -86,7 +130,8 @@ class SimulatedLoop(VirtualLoop):
         super().__init__()
         self._rng = rng
         self._sync_s = sync_s
-        self._free_at: dict[int, float] = {}
+        self._free_at: dict[object, float] = {}
+        self.owners: dict[object, Member] = {}  # of executors
 
     def run_in_executor(self, executor: Any, func: Any, *args: Any) -> Any:
         """Run `func` later; each executor does one thing at a time, in order."""
@@ -103,8 +148,9 @@ class SimulatedLoop(VirtualLoop):
             except Exception as error:  # raised in the awaiting caller
                 future.set_exception(error)
 
-        begins = max(self.time(), self._free_at.get(id(executor), 0.0))
-        ends = self._free_at[id(executor)] = begins + self._rng.expovariate(1 / self._sync_s)
+        begins = max(self.time(), self._free_at.get(executor, 0.0))
+        takes_s = self._rng.expovariate(1 / self._sync_s) + self.owners[executor].slowness_s
+        ends = self._free_at[executor] = begins + takes_s
         self.call_at(ends, finish)
         return future
 
@@ -126,10 +172,18 @@ class Wire:
 
 @dataclasses.dataclass
 class Member:
-    """One manager."""
+    """One manager.
+
+    Attributes:
+        slowness_s: what each use of the disk takes longer.
+        is_to_end: it is told to end soon after one of its next messages or writes.
+    """
 
     id: int
     disk: SimulatedDisk
+    clock: JumpingClock = dataclasses.field(default_factory=JumpingClock)
+    slowness_s: float = 0.0
+    is_to_end: bool = False
     life: int = 0
     running: asyncio.Task[None] | None = None
     storage: SimulatedStorage | None = None
@@ -173,7 +227,7 @@ class StoreSimulation:
         }
         self.keys = [f"key-{i}" for i in range(rng.choice([1, 3]))]
         tx = Transaction(ClusterState(), VirtualClock.now_at(0.0))
-        for key in self.keys:
+        for key in (*self.keys, DUTY_KEY):
             tx.create(Network(id=key, meta=Meta(), spec=NetworkSpec(name=key)))
         data = encode_snapshot(ClusterState().apply(tx.changes))
         voters = ConfState(tuple(range(1, self.count + 1)))
@@ -183,8 +237,10 @@ class StoreSimulation:
         self.members = {i: Member(i, SimulatedDisk(rng)) for i in range(1, self.count + 1)}
         self.cut: set[tuple[int, int]] = set()
         self.is_healing = False
+        self.is_over = False
+        self.seen: Counter[str] = Counter()
         self.history: list[Operation] = []
-        self.failure: AssertionError | None = None
+        self.failure: Exception | None = None
         self.group: asyncio.TaskGroup | None = None
 
     def play(self, duration_s: float = 20.0) -> None:
@@ -196,16 +252,18 @@ class StoreSimulation:
         loop = functools.partial(SimulatedLoop, self.rng, self.sync_s)
         with simulated_disks(self.rng), asyncio.Runner(loop_factory=loop) as runner:
             runner.get_loop().set_exception_handler(self._note_failure)
-            runner.run(self._run(duration_s))
+            with contextlib.suppress(asyncio.CancelledError):  # by `_expect_end`
+                runner.run(self._run(duration_s))
         if self.failure is not None:
             raise self.failure
         wrong = check(self.history)
         assert not wrong, wrong
+        assert self.is_over
 
     def _note_failure(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         """Keep the first failure of a callback, which no caller awaits."""
         error = context.get("exception")
-        if self.failure is None and isinstance(error, AssertionError):
+        if self.failure is None and (isinstance(error, AssertionError) or "handle" in context):
             self.failure = error
 
     async def _run(self, duration_s: float) -> None:
@@ -220,6 +278,7 @@ class StoreSimulation:
             for task in (*using, hurting):
                 task.cancel()
             await self._heal()
+            self.is_over = True
             for member in self.members.values():
                 self.stop(member)
 
@@ -228,10 +287,18 @@ class StoreSimulation:
     def start(self, member: Member) -> None:
         """Start a member from what is on disk."""
         assert self.group is not None
+        if member.running is not None or self.is_over:
+            return
         member.life += 1
-        member.storage = storage = SimulatedStorage(
-            member.disk.root / "raft", segment_bytes=self.segment_bytes
-        )
+        try:
+            storage = SimulatedStorage(member.disk.root / "raft", segment_bytes=self.segment_bytes)
+        except FatalStorageError:
+            if not member.disk.is_hurt:
+                raise
+            member.disk.restart(power_lost=False)
+            self._soon(self.start, member)
+            return
+        member.storage = storage
         found = storage.recovered
         core = RaftCore(
             RaftConfig(id=member.id, election_ticks=8, **self.knobs),
@@ -244,14 +311,95 @@ class StoreSimulation:
         options = DriverOptions(tick_s=tick_s, **self.options)
         driver = Driver(core, storage, Wire(self, member), options)
         state = decode_snapshot(found.data)
-        member.store = ReplicatedStore(driver, VirtualClock(), state)
-        member.running = self.group.create_task(member.store.run())
+        member.store = ReplicatedStore(driver, member.clock, state)
+        loop = asyncio.get_running_loop()
+        assert isinstance(loop, SimulatedLoop)
+        loop.owners |= dict.fromkeys((driver._log_thread, driver._snapshot_thread), member)
+        has_failed = asyncio.Event()
+        running = member.running = self.group.create_task(self._manage(member.store, has_failed))
+        running.add_done_callback(lambda _: self._ended(member, running))
+
+        def on_failure() -> None:
+            if has_failed.is_set():
+                return
+            has_failed.set()
+            self.seen["disks failed"] += 1
+            self._expect_end(running, "whose disk has failed")
+            if self.rng.random() < 0.5:
+                self._tell_to_end(running, self.rng.randrange(8))
+
+        storage.on_write, storage.on_failure = lambda: self._maybe_end(member), on_failure
+
+    async def _manage(self, store: ReplicatedStore, has_failed: asyncio.Event) -> None:
+        """Run what the process of a manager runs: the store, and duties while it leads."""
+        running = asyncio.current_task()
+        assert running is not None
+        try:
+            async with TaskGroup() as group:
+                group.create_task(store.run())
+                group.create_task(
+                    run_duties(store, lambda: [lambda: self._do_duty(store, running)])
+                )
+        except* FatalStorageError:
+            if not has_failed.is_set():
+                raise
+
+    async def _do_duty(self, store: ReplicatedStore, running: asyncio.Task[None]) -> None:
+        def work(tx: Transaction) -> None:
+            found = tx.state.networks.get(DUTY_KEY)
+            spec = msgspec.structs.replace(found.spec, labels={LABEL: str(found.meta.version)})
+            tx.update(msgspec.structs.replace(found, spec=spec))
+
+        async def write() -> None:
+            while not self.is_healing:
+                await asyncio.sleep(self.rng.expovariate(1 / self.pause_s))
+                try:
+                    await store.update(work)
+                except NotLeader:
+                    if not self.is_healing and self.rng.random() < 0.5:
+                        self._tell_to_end(running, self.rng.randrange(4))
+                    raise
+                except Unavailable:
+                    pass
+
+        async with TaskGroup() as group:  # as in real duties, a failure takes some turns to rise
+            group.create_task(write())
+
+    def _maybe_end(self, member: Member) -> None:
+        if member.is_to_end and member.running is not None and self.rng.random() < 0.3:
+            member.is_to_end = False
+            self._tell_to_end(member.running, self.rng.randrange(8))
+
+    def _tell_to_end(self, running: asyncio.Task[None], turns: int) -> None:
+        """Cancel a manager once, as SIGTERM does, after some turns of the event loop."""
+        if turns:
+            running.get_loop().call_soon(self._tell_to_end, running, turns - 1)
+        elif running.cancel():
+            self.seen["told to end"] += 1
+            self._expect_end(running, "that was told to end")
+
+    @staticmethod
+    def _expect_end(running: asyncio.Task[None], which: str) -> None:
+        def check_ended(rounds: int) -> None:
+            if rounds:  # a pause may use up one
+                running.get_loop().call_later(END_TIMEOUT_S, check_ended, rounds - 1)
+            elif not running.done():
+                for task in asyncio.all_tasks():  # or the run would not end either
+                    task.cancel()
+                raise AssertionError(f"a manager {which} goes on")
+
+        check_ended(2)
+
+    def _ended(self, member: Member, running: asyncio.Task[None]) -> None:
+        if member.running is running:
+            self._crash(member)  # all that it had is gone, and the power may fail too
 
     def stop(self, member: Member) -> None:
         """Crash a member immediately, even during a write."""
         if member.running is None or member.storage is None:
             return
         member.running.cancel()
+        self._expect_end(member.running, "that has crashed")
         member.running = None
         member.life += 1
         member.storage.die(member.disk, self.rng)
@@ -263,7 +411,9 @@ class StoreSimulation:
             victim = self.rng.choice(leaders or list(self.members.values()))
             if self.rng.random() < 0.5:
                 victim = self.rng.choice(list(self.members.values()))
-            match self.rng.choice(["crash", "crash", "crash all", "cut off", "cut", "hand over"]):
+            fault = self.rng.choice(FAULTS)
+            self.seen[fault] += 1
+            match fault:
                 case "crash":
                     self._crash(victim)
                 case "crash all":
@@ -282,29 +432,60 @@ class StoreSimulation:
                     others = [other for other in self.members if other != victim.id]
                     with contextlib.suppress(FailedPrecondition):  # one is under way
                         victim.alive.driver.transfer_leadership(self.rng.choice(others))
+                case _:
+                    self._hurt_host(fault, victim)
+
+    def _hurt_host(self, fault: str, victim: Member) -> None:
+        match fault:
+            case "end":
+                victim.is_to_end = True
+            case "end all":
+                for member in self.members.values():
+                    if member.running is not None:
+                        self._tell_to_end(member.running, self.rng.randrange(8))
+            case "full disk":
+                self._fill(victim)
+            case "failing disk":
+                victim.disk.sync_fails = 0.2
+                self._soon(setattr, victim.disk, "sync_fails", 0.0)
+            case "slow disk":
+                victim.slowness_s = self.rng.choice([0.3, 1.5, 5.0, 12.0])
+                self._soon(setattr, victim, "slowness_s", 0.0, times=3)
+            case "clock":
+                by_s = self.rng.choice([1, 3600, 100 * 86400])
+                victim.clock.offset_s += self.rng.choice([-by_s, by_s])
+            case "pause":  # of all hosts: the clock of their timers jumps
+                jump(self.rng.choice([0.5, 3.0]))
+
+    def _fill(self, member: Member) -> None:
+        member.disk.is_full = True
+        self._soon(setattr, member.disk, "is_full", False, times=3)
 
     def _crash(self, member: Member) -> None:
         if member.running is None:
             return
         self.stop(member)
-        self._soon(lambda: None if member.running or self.is_healing else self.start(member))
+        self._soon(self.start, member)
 
-    def _soon(self, action: Callable[[], object]) -> None:
-        asyncio.get_running_loop().call_later(self.rng.expovariate(1 / self.down_s), action)
+    def _soon(self, action: Callable[..., object], *args: object, times: int = 1) -> None:
+        delay_s = times * self.rng.expovariate(1 / self.down_s)
+        asyncio.get_running_loop().call_later(delay_s, action, *args)
 
     async def _heal(self) -> None:
         """End all faults: the group must agree, and have every acknowledged write."""
         self.is_healing = True
         self.cut.clear()
-        for member in self.members.values():
-            if member.running is None:
-                self.start(member)
+        members = list(self.members.values())
+        for member in members:
+            member.disk.is_full, member.disk.sync_fails = False, 0.0
+            member.slowness_s, member.is_to_end = 0.0, False
+        await asyncio.sleep(TICK_S)  # for those that are ending
+        for member in members:
+            self.start(member)
         async with asyncio.timeout(120):
-            while not (leaders := [m for m in self.members.values() if m.alive.is_leader]):
-                await asyncio.sleep(TICK_S)
             for key in self.keys:
-                await self._until_read(leaders[0], key)
-            while len({encode_snapshot(m.alive.view()) for m in self.members.values()}) > 1:
+                await self._until_read(members[0], key)
+            while len({encode_snapshot(member.alive.view()) for member in members}) > 1:
                 await asyncio.sleep(TICK_S)
 
     async def _until_read(self, member: Member, key: str) -> None:
@@ -334,6 +515,7 @@ class StoreSimulation:
         member = self.members[message.to]
         if member.running is not None:
             member.alive.driver.step(message)
+            self._maybe_end(member)
 
     async def _transfer(self, message: InstallSnapshot) -> None:
         sender, to = self.members[message.sender], self.members[message.to]
@@ -342,6 +524,8 @@ class StoreSimulation:
             assert sender.store is not None
             data = await sender.alive.driver.load_snapshot(message.snapshot)
             await self._travel(message.sender, message.to)
+            if not self.is_healing and self.rng.random() < 0.1:
+                self._fill(to)
             await to.alive.driver.receive_snapshot(message, data)
             delivered = True
         except Unavailable:

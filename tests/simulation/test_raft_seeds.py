@@ -10,7 +10,7 @@ from cluster.raft.core import ProposalDropped, RaftCore
 from cluster.raft.entry import ConfState
 from cluster.raft.membership import Membership, conf_change_error
 from cluster.raft.quorum import committed_index
-from cluster.raft.raft_log import RaftLog
+from cluster.raft.raft_log import LostEntries, RaftLog
 from cluster.raft.ready import Role
 from cluster.raft.state import RaftState
 from tests.scenarios.raft.raft_world import RaftWorld
@@ -48,7 +48,7 @@ def run(seed: int, *, changeable: bool = False, ticks: float = 0) -> Simulation:
     simulation = Simulation(seed, changeable=changeable)
     try:
         simulation.play(STEPS, ticks=ticks)
-    except AssertionError as error:
+    except (AssertionError, LostEntries) as error:
         error.add_note(f"repeat it with: pytest tests/simulation --seed {seed}")
         raise
     return simulation
@@ -140,7 +140,7 @@ def test_the_simulation_finds_an_inserted_bug(
     for seed in range(first, first + BUDGET):
         try:
             Simulation(seed, changeable=break_it in MEMBERSHIP).play(STEPS, heal=False)
-        except AssertionError as error:
+        except (AssertionError, LostEntries) as error:
             print(f"found with seed {seed}: {error}")
             return
     pytest.fail(f"not found in {BUDGET} seeds")

@@ -7,6 +7,7 @@ from collections.abc import Callable
 
 import pytest
 
+from cluster.daemon import leader_duties
 from cluster.raft.ready import SoftState
 from cluster.replication.driver import Driver
 from cluster.replication.replicated_store import ReplicatedStore
@@ -86,6 +87,24 @@ def disks_forget(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(SimulatedStorage, "persist", late)
 
 
+def cancellations_are_lost(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The duties go on if one of them fails in the moment in which they are cancelled."""
+
+    class ForgetfulGroup(asyncio.TaskGroup):
+        async def __aexit__(self, *failure: object) -> None:
+            try:
+                await super().__aexit__(*failure)
+            except BaseExceptionGroup:
+                asyncio.current_task().uncancel()  # or Python 3.13 would cancel again
+                raise
+
+    monkeypatch.setattr(leader_duties, "TaskGroup", ForgetfulGroup)
+
+
+def disk_errors_of_received_snapshots_are_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Driver, "_fail", lambda self, error: None)
+
+
 @pytest.mark.parametrize(
     "break_it",
     [
@@ -94,6 +113,8 @@ def disks_forget(monkeypatch: pytest.MonkeyPatch) -> None:
         followers_do_not_wait,
         lost_changes_count_as_made,
         disks_forget,
+        cancellations_are_lost,
+        disk_errors_of_received_snapshots_are_ignored,
     ],
     ids=lambda value: value.__name__,
 )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 
@@ -10,16 +11,25 @@ import pytest
 
 from cluster.ca.identity import NodeIdentity
 from cluster.clock import SystemClock
-from cluster.errors import FailedPrecondition, PermissionDenied, Superseded
+from cluster.errors import FailedPrecondition, PermissionDenied, Superseded, Unavailable
 from cluster.model.generation import first_id
 from cluster.model.ids import ClusterId, NodeId
-from cluster.raft.messages import Heartbeat, HeartbeatReply, Message, VoteReply, VoteRequest
+from cluster.raft.entry import ConfState, Snapshot
+from cluster.raft.messages import (
+    Heartbeat,
+    HeartbeatReply,
+    InstallSnapshot,
+    Message,
+    VoteReply,
+    VoteRequest,
+)
 from cluster.replication.peers import RaftPeers
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import RaftBatch
 from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import RpcServer
 from tests.support.identities import credentials
+from tests.support.virtual_time import in_virtual_time
 
 
 class Book:
@@ -39,6 +49,8 @@ class Book:
 class Inbox:
     """A member that records messages and unreachable peers."""
 
+    conf = ConfState()
+
     def __init__(self) -> None:
         self.taken: list[Message] = []
         self.unreachable: list[int] = []
@@ -52,7 +64,7 @@ class Inbox:
     def report_progress(self) -> None:
         pass
 
-    def report_round_trip(self, peer: int, seconds: float) -> None:
+    def report_silence(self, peer: int, seconds: float) -> None:
         pass
 
     def step(self, message: Message) -> None:
@@ -132,6 +144,56 @@ async def test_a_member_that_cannot_be_reached_gets_no_vote(book: Book) -> None:
         while not (talking.unreachable or asking.taken):
             await asyncio.sleep(0.01)
     assert asking.taken == []
+
+
+async def test_a_follower_calls_the_other_voters_before_it_needs_their_votes(book: Book) -> None:
+    async with asking_and_talking(book) as (near, asking, talking), asyncio.timeout(60):
+        heard = asyncio.Event()
+        asking.conf = ConfState((1, 2, 3))
+        asking.report_silence = lambda peer, seconds: peer == 2 and heard.set()
+        near.send([HeartbeatReply(sender=1, to=3, term=3)])
+        await heard.wait()
+    assert talking.taken == []
+
+
+class FullMember(contextlib.AbstractAsyncContextManager):
+    """The channel to a member that takes no snapshot, and counts them."""
+
+    addr = "two:1"
+    refused = 0
+
+    async def __aexit__(self, *_: object) -> None:
+        pass
+
+    async def call(self, method: object, request: object, *, timeout_s: float) -> None:
+        self.refused += 1
+        await asyncio.sleep(0.1)
+        raise Unavailable("No space left on device")
+
+
+@in_virtual_time
+async def test_a_snapshot_that_is_refused_is_repeated_after_growing_pauses(book: Book) -> None:
+    message = InstallSnapshot(sender=1, to=2, term=1, snapshot=Snapshot(5, 1))
+    book.addrs[2] = FullMember.addr
+    full = FullMember()
+    peers = RaftPeers(1, "", book, lambda addr: full)
+
+    class Leader(Inbox):
+        async def load_snapshot(self, snapshot: Snapshot) -> bytes:
+            return b"state"
+
+        def report_snapshot(self, peer: int, *, delivered: bool) -> None:
+            if not running.cancelling():
+                peers.send([message])
+
+    peers.attach(Leader())
+    async with asyncio.TaskGroup() as group:
+        running = group.create_task(peers.run())
+        await asyncio.sleep(0)
+        peers.send([message])
+        await asyncio.sleep(100)
+        running.cancel()
+    assert full.refused == 6
 
 
 @pytest.fixture
