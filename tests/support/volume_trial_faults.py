@@ -50,7 +50,9 @@ BALLAST_BYTES = 24 << 20
 CALM_S = 6.0
 """The cluster must be whole for so long, so that a late restart counts for the right fault."""
 
-RECOVERY_LIMIT_S = 120.0
+RECOVERY_LIMIT_S = 180.0
+"""A task that failed on a full disk may have two restart delays of a minute before it."""
+
 COMMAND_LIMIT_S = 400.0
 SLOW_READER_S = 30.0
 RETRY_PAUSES_S = (3, 10, 30)
