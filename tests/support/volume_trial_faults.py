@@ -86,8 +86,6 @@ def hosts_with_disks_and_clocks(
         for host in WORKERS[: managers - 1]:
             cluster.stack("node", "promote", f"h{host}")
             wait_for(f"h{host} to manage", partial(cluster.api, "GET", "/nodes", host=host))
-        for host in HOSTS:  # engines do not sync the images that they load
-            lab.enter(host, "sync", "--file-system", str(lab.host(host).folder / "data"))
         yield cluster
 
 
@@ -126,6 +124,9 @@ class FaultTrial:
             for client in self._clients:
                 client.prepare(0 if client.workload is WORKER else BALLAST_BYTES)
                 running_beside.enter_context(client.writing(pause_s=0.2, retry_s=1))
+            # Nobody syncs the images that engines load, or the settings of a new database.
+            for host in self._lab.hosts():
+                self._lab.enter(host.index, "sync", "--file-system", str(host.folder / "data"))
             order, ahead = random.Random(self._seed), list[str]()
             deadline = time.monotonic() + minutes * 60
             can_go_on = self._play("", lambda: None)
