@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from cluster.daemon.install.older_leader import time_to_restart
 from tests.support.cluster import HOSTS, WORKERS, Cluster, idle, lean, wait_for
 from tests.support.lab import Lab
 from tests.support.lab_host import ROOT
@@ -45,11 +46,13 @@ def last_release() -> Iterator[Cluster]:
 
 
 def upgrade(cluster: Cluster, host: int, away_s: float = 0.0) -> None:
-    for kill in (cluster.lab.kill_stackd, cluster.lab.kill_netd):
-        kill(host, signal.SIGTERM)
-    time.sleep(away_s)
-    cluster.lab.start_netd(host)
-    cluster.lab.start_stackd(host)
+    """Restart the daemons as `stackd install` does, but without systemd."""
+    with time_to_restart(cluster.lab.host(host).stackd_socket):
+        for kill in (cluster.lab.kill_stackd, cluster.lab.kill_netd):
+            kill(host, signal.SIGTERM)
+        time.sleep(away_s)
+        cluster.lab.start_netd(host)
+        cluster.lab.start_stackd(host)
     cluster.wait_for_node(host, "ready")
 
 
@@ -111,6 +114,8 @@ def test_an_upgrade_restarts_no_container_and_only_work_on_volumes_waits_for_its
                 for row in cluster.rows("node", "ls")
             ),
         )
+        for one in HOSTS:
+            cluster.wait_for_node(one, "ready")
 
     cluster.stack("cluster", "init", "--advertise-addr", cluster.address(1))
     for host in WORKERS:
@@ -133,8 +138,10 @@ def test_an_upgrade_restarts_no_container_and_only_work_on_volumes_waits_for_its
     move = ("volume", "move", "shop_data", f"h{target}")
 
     with cluster.unchanged("shop_web", "shop_api", "shop_db"):
-        with cluster.long_heartbeats():  # against the documented order: that leader does not wait
-            upgrade_and_wait(source)  # a new worker under the old leader
+        # a new worker under the old leader is against the order: that one does not wait for it
+        cluster.docker("swarm", "update", "--dispatcher-heartbeat", "5s")
+        upgrade_and_wait(source)
+        cluster.docker("swarm", "update", "--dispatcher-heartbeat", "1s")
         enter_all_and_read_logs()
         for command in (save, move):
             refusal = cluster.stack(*command, code=1).stderr
@@ -150,3 +157,17 @@ def test_an_upgrade_restarts_no_container_and_only_work_on_volumes_waits_for_its
     [database] = cluster.wait_running("shop_db", 1)
     expected = f"h{source}\nh{target}\n"
     wait_for("the data", lambda: cluster.enter(database, "cat", "/data/hosts").stdout == expected)
+
+
+def test_slow_managers_keep_their_containers_under_an_earlier_leader(last_release: Cluster) -> None:
+    cluster = last_release
+    cluster.stack("cluster", "init", "--advertise-addr", cluster.address(1))
+    for host in (2, 3):
+        join = ("cluster", "join", "--token", cluster.token("manager"))
+        cluster.stack(*join, f"{cluster.address(1)}:2377", host=host)
+    cluster.deploy("shop", {"web": lean(replicas=3)})
+    spec = cluster.api("GET", "/swarm")["Spec"]
+    with cluster.unchanged("shop_web"):
+        for host in (2, 1):  # then a manager of either release leads
+            upgrade(cluster, host, SLOW_START_S)
+            assert cluster.api("GET", "/swarm")["Spec"] == spec

@@ -295,7 +295,12 @@ def _happen(model: ClusterModel, event: tuple[Any, ...]) -> None:
         case ("lose", node_id):
             model.lose_node(node_id)
         case ("restore", node_id):
+            unseen = model.unseen.get(node_id, set())
             model.restore_node(node_id)
+            if model.node(node_id).spec.availability != "drain":
+                wanted = {task.id for task in model.wanted("agent")}
+                ran = {task.id for task in model.tasks("agent") if task.id in unseen}
+                assert ran <= wanted, "a global task was stopped for having been out of sight"
         case ("availability", node_id, availability):
             model.set_node(node_id, availability=availability)
         case ("labels", node_id, zone):

@@ -64,7 +64,7 @@ class ClusterModel:
         self.behaviours = behaviours or {}
         self.checks: list[Callable[[ClusterModel], None]] = []
         self.unreachable: set[str] = set()  # nodes whose agents neither hear nor report
-        self._unseen: dict[str, set[TaskId]] = {}  # what these were told to run, and ran
+        self.unseen: dict[str, set[TaskId]] = {}  # what these were told to run, and ran
         self.steps_run: list[tuple[str, int]] = []  # tasks and the `pre_start` steps they began
         self.new_id = counting_ids("t")
         self._reconcilers = all_reconcilers()
@@ -142,21 +142,21 @@ class ClusterModel:
         """Cut the node off; the dispatcher has found out."""
         self.unreachable.add(node_id)
         tasks = self.state.tasks_of_node(NodeId(node_id))
-        self._unseen.setdefault(node_id, {task.id for task in tasks if task.is_serving})
+        self.unseen.setdefault(node_id, {task.id for task in tasks if task.is_serving})
         self.set_node(node_id, state="down")
 
     def reboot_node(self, node_id: str) -> None:
         """End the containers of a node that is cut off."""
-        self._unseen[node_id] = set()
+        self.unseen[node_id] = set()
 
     def restore_node(self, node_id: str) -> None:
         """Let the node be heard of again; its agent learns what it missed."""
         self.unreachable.discard(node_id)
         node, tx = self.node(node_id), Transaction(self.state, self.now)
         tx.update(replace(node, status=replace(node.status, state="ready", since=self.now)))
-        keep_tasks(tx, node.id, self._unseen.get(node_id, ()))
+        keep_tasks(tx, node.id, self.unseen.get(node_id, ()))
         self._commit(tx)
-        self._unseen.pop(node_id, None)
+        self.unseen.pop(node_id, None)
         self.settle()
         for task in self.state.tasks_of_node(NodeId(node_id)):
             self._look_at(task)
@@ -296,7 +296,7 @@ class ClusterModel:
             return
         if task.desired_state < old.desired_state:
             assert old.desired_state is S.SHUTDOWN, f"{task.id}: desired state went back"
-            assert task.id in self._unseen.get(task.node_id, ()), f"{task.id}: was told to stop"
+            assert task.id in self.unseen.get(task.node_id, ()), f"{task.id}: was told to stop"
         assert old.node_id in ("", task.node_id), f"{task.id}: moved to another node"
         step = (old.status.state, task.status.state)
         if step[0] != step[1]:

@@ -16,6 +16,7 @@ from cluster.daemon.config import DEFAULT_NETWORK_SOCKET, DEFAULT_SOCKET, DEFAUL
 from cluster.daemon.install import services
 from cluster.daemon.install.host_check import Problem, host_problems
 from cluster.daemon.install.host_files import HostFile, HostFiles
+from cluster.daemon.install.older_leader import time_to_restart
 from cluster.daemon.install.package_files import (
     network_settings,
     program_directory,
@@ -92,13 +93,16 @@ class Installation:
             self._files.remember(version, settings)
             _print_commands(programs, settings)
             return
-        services.start(
+        restarted = [
             name
             for name in services.SERVICES
             if is_new_version or any(path.name == f"{name}.service" for path in changed)
-        )
-        self._files.remember(version, settings)
-        asyncio.run(services.wait_for_daemon(config.socket))
+        ]
+        is_restart = is_member and "stackd" in restarted
+        with time_to_restart(config.socket) if is_restart else contextlib.nullcontext():
+            services.start(restarted)
+            self._files.remember(version, settings)
+            asyncio.run(services.wait_for_daemon(config.socket))
         click.echo(f"stackd {version} is running")
         if not is_member:
             click.echo("Next: 'sudo stack cluster init', or 'sudo stack cluster join' as it prints")
