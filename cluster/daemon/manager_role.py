@@ -39,7 +39,7 @@ from cluster.daemon.remote_containers import RemoteContainers
 from cluster.daemon.rivals import Rivals
 from cluster.daemon.state_dir import Membership
 from cluster.daemon.worker_role import RoleContext
-from cluster.daemon.wrong_clocks import absent_clocks, hand_over_if_wrong
+from cluster.daemon.wrong_clocks import hand_over_if_wrong, with_clocks
 from cluster.dispatcher.attachments import Attachments
 from cluster.dispatcher.dispatcher import Dispatcher
 from cluster.dispatcher.host_check import host_responds
@@ -236,7 +236,7 @@ class ManagerRole:
     async def diagnose(self) -> tuple[Finding, ...]:
         """Return the problems of the cluster; errors as `Dispatcher.diagnose`."""
         found = await self.dispatcher.diagnose()
-        return (*self.rivals.findings(), *found, *absent_clocks(self.clock, self.store.view()))
+        return (*self.rivals.findings(), *with_clocks(found, self.clock, self.store.view()))
 
     async def wait_leader(self) -> bool:
         try:

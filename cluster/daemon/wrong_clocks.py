@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections.abc import Sequence
 from typing import Final
+
+from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition
 from cluster.log import log
@@ -41,20 +44,43 @@ async def hand_over_if_wrong(clock: ClusterClock, store: ClusterStore, raft: Dri
         await asyncio.sleep(HAND_OVER_EVERY_S if successors else LOOK_EVERY_S)
 
 
-def absent_clocks(clock: ClusterClock, state: ClusterState) -> list[Finding]:
-    """Return the wrong clocks of nodes that are away, which the doctor cannot ask."""
-    return [
-        Finding(
-            severity="error",
-            check="clock",
-            node_id=node.id,
-            node=node.shown_name,
-            text=f"its clock was {abs(ahead_s):.0f} s {'ahead of' if ahead_s > 0 else 'behind'}"
-            " the cluster's when it last called",
-            remedy="synchronize the clocks of all nodes with NTP; then it comes back by itself",
-        )
+def with_clocks(
+    found: Sequence[Finding], clock: ClusterClock, state: ClusterState
+) -> list[Finding]:
+    """Add the wrong clocks that the doctor cannot ask for, also to the advice for absent nodes."""
+    texts = {
+        node.id: f"its clock was {abs(ahead_s):.0f} s {'ahead of' if ahead_s > 0 else 'behind'}"
+        " the cluster's when it last called"
         for node in state.nodes
         if node.status.state != "ready" and (ahead_s := clock.ahead_s(node.id))
+    }
+    explained = set(texts)
+    absent = {node.id for node in state.nodes if node.status.state != "ready"}
+    if clock.is_doubtful and absent - {clock.own.node_id}:
+        explained |= absent
+        texts[clock.own.node_id] = (
+            "its certificate was invalid by its clock when it started, and no node has connected"
+            " since: the clock is wrong, unless the cluster was off for long"
+        )
+    return [
+        *(
+            replace(one, remedy=f"check the clocks first; if they are right: {one.remedy}")
+            if one.node_id in explained and one.check in {"nodes", "certificates"}
+            else one
+            for one in found
+        ),
+        *(
+            Finding(
+                severity="error",
+                check="clock",
+                node_id=node.id,
+                node=node.shown_name,
+                text=texts[node.id],
+                remedy="synchronize the clocks with NTP; nodes then come back by themselves",
+            )
+            for node in state.nodes
+            if node.id in texts
+        ),
     ]
 
 

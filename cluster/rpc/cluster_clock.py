@@ -27,6 +27,9 @@ VOTE_S: Final = 3600.0
 SETTING_S: Final = 900.0
 """How long a host may take to set its clock, if a manager starts with an invalid certificate."""
 
+RETURN_S: Final = 30.0
+"""How much of that is left for the other nodes once the first one could connect."""
+
 _DECIDE_EVERY_S: Final = 1.0
 
 
@@ -37,16 +40,22 @@ class _Caller(NamedTuple):
 
 
 class ClusterClock:
-    """A `Clock` with the time on which most nodes agree."""
+    """A `Clock` with the time on which most nodes agree.
+
+    Attributes:
+        own: this manager's certificate.
+        is_doubtful: that was invalid at the start, and no other node has called since.
+    """
 
     def __init__(self, host: Clock, own: NodeIdentity) -> None:
-        """Begin with the time of `host`; `own` is this manager's certificate."""
+        """Begin with the time of `host`."""
         self._host = host
         self.own = own
         self._callers: dict[NodeId, _Caller] = {}
         self._decided_s = host.monotonic_s()
         self._origin_ns = self._host_origin_ns = self._origin_of(host.now())
-        self._set_by_s = self._decided_s + (0.0 if _is_valid(own, host.now()) else SETTING_S)
+        self.is_doubtful = not _is_valid(own, host.now())
+        self._set_by_s = self._decided_s + (SETTING_S if self.is_doubtful else 0.0)
 
     def now(self) -> Timestamp:
         """Return the cluster's time in nanoseconds since 1970 (UTC)."""
@@ -61,6 +70,9 @@ class ClusterClock:
         """Note the wall clock of a member that is calling."""
         before, origin_ns = self._callers.get(caller.node_id), self._origin_of(its_time)
         self._callers[caller.node_id] = _Caller(caller, origin_ns, self.monotonic_s())
+        if self.is_doubtful and caller.node_id != self.own.node_id:
+            self.is_doubtful = False
+            self._set_by_s = min(self._set_by_s, self.monotonic_s() + RETURN_S)
         if caller.role == "manager" and (before is None or not _agree(before.origin_ns, origin_ns)):
             self._decided_s = -_DECIDE_EVERY_S  # at once: this manager may just have been elected
 

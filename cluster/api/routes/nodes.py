@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 from collections.abc import Callable
 from typing import Any
 
@@ -19,12 +21,14 @@ from cluster.api.request import ApiRequest
 from cluster.api.routing import Routes
 from cluster.commands.lookup import find_node
 from cluster.commands.nodes import remove_node, update_node
-from cluster.errors import InvalidArgument
+from cluster.errors import InvalidArgument, NotFound
 from cluster.model.node import Node
 
 ROUTES = Routes()
 
 _FILTERS = ("id", "name", "label", "node.label", "role", "membership")
+_DEMOTION_S = 5.0
+_POLL_INTERVAL_S = 0.05
 _MEMBERSHIPS = ("accepted", "pending")
 
 
@@ -62,9 +66,16 @@ async def change_node(api: RequestContext, request: ApiRequest) -> web.StreamRes
 
 @ROUTES.add("DELETE", "/nodes/{id}", audit="node rm")
 async def delete_node(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Remove a node."""
+    """Remove a node; a manager that was demoted just now gets some seconds to become a worker."""
     node_text = request.parameter("id")
     force = lenient_flag(request.query, "force")
+    with contextlib.suppress(TimeoutError, NotFound):  # the transaction decides on both
+        async with asyncio.timeout(_DEMOTION_S):
+            while True:
+                node = find_node(api.store.view(), node_text)
+                if node.spec.role == "manager" or node.manager_status is None:
+                    break
+                await asyncio.sleep(_POLL_INTERVAL_S)
     await api.store.update(lambda tx: remove_node(tx, node_text, force=force))
     return empty_response()
 

@@ -157,6 +157,30 @@ def test_tasks_of_a_lost_worker_run_elsewhere(group: ManagerGroup, measure: Meas
     group.wait_running("shop_web", 5)
 
 
+def test_the_only_manager_counts_no_node_as_down_that_its_clock_shuts_out(
+    group: ManagerGroup,
+) -> None:
+    only = group.asked = group.leader()
+    for host in MANAGERS:
+        if host != only:
+            group.stack("node", "demote", group.swarm_state(host)["NodeID"])
+            group.wait_role(host, "worker")
+    group.lab.give_clock(only)
+    try:
+        group.lab.kill_stackd(only)
+        group.lab.set_clock(only, 92 * 86_400)
+        group.lab.start_stackd(only)
+        wait_for(
+            "a worker to have been away for long", lambda: group.swarm_state(WORKERS[0])["Error"]
+        )
+        said = group.stack("cluster", "doctor", code=1).stdout
+        assert re.search(rf"clock +h{only} .*the clock is wrong", said)
+        assert "is down" not in said
+    finally:
+        group.lab.take_clock(only)
+    wait_for("the workers' sessions", lambda: workers_ready(group))
+
+
 def test_a_leader_whose_clock_is_months_ahead_costs_the_others_nothing(group: ManagerGroup) -> None:
     for host in MANAGERS:
         group.lab.give_clock(host)

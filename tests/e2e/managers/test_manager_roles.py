@@ -184,9 +184,6 @@ def test_a_dead_manager_can_be_removed_after_its_demotion(group: ManagerGroup) -
         refused = group.docker("node", "rm", "--force", node_id, code=1)
         assert "must be demoted" in refused.stderr
         group.docker("node", "demote", node_id)
-        wait_for(
-            "its demotion", lambda: "ManagerStatus" not in group.api("GET", f"/nodes/{node_id}")
-        )
         group.docker("node", "rm", "--force", node_id)
         assert len(group.api("GET", "/nodes")) == 4
         # It does not know that yet; when it is back, it has no quorum.

@@ -7,7 +7,7 @@ import pytest
 from cluster.ca.identity import NodeIdentity
 from cluster.model.ids import ClusterId, NodeId
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.rpc.cluster_clock import SETTING_S, VOTE_S, ClusterClock
+from cluster.rpc.cluster_clock import RETURN_S, SETTING_S, VOTE_S, ClusterClock
 from tests.support.manual_clock import START, ManualClock
 
 DAY_NS = 86_400 * SECOND_NS
@@ -117,4 +117,15 @@ def test_a_manager_that_starts_outside_its_certificate_waits_for_its_clock_to_be
     manager = Manager(92)
     assert manager.clock.shuts_out(NodeId("w1"))
     manager.host.advance(SETTING_S)
+    assert not manager.clock.shuts_out(NodeId("w1"))
+
+
+def test_that_wait_ends_soon_after_another_node_has_connected() -> None:
+    manager = Manager(92)
+    manager.host.days = 0
+    manager.hears(m1=0)
+    assert manager.clock.is_doubtful
+    manager.hears(w2=0)
+    assert manager.clock.shuts_out(NodeId("w1"))
+    manager.host.advance(RETURN_S)
     assert not manager.clock.shuts_out(NodeId("w1"))
