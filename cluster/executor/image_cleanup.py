@@ -16,7 +16,7 @@ from typing import Any, Final
 import msgspec
 
 from cluster.engine.engine import Engine
-from cluster.errors import ClusterError
+from cluster.errors import ClusterError, FailedPrecondition, NotFound
 from cluster.executor.create_payload import CLUSTER_LABEL
 from cluster.executor.disks import engine_directories, measure
 from cluster.model.ids import ClusterId
@@ -100,7 +100,16 @@ async def clean_up(
     spare = {key for one in unused_but({*order.used} - {*order.spare}) for key in one.keys}
     directories = engine_directories(info)
     before = await asyncio.to_thread(measure, directories)
-    removed = [one for one in unused if await _remove(engine, one, ended)] if order.prune else []
+    removed, problem = [], ""
+    for image in unused if order.prune else ():
+        try:
+            await _remove(engine, image, ended)
+        except (FailedPrecondition, NotFound):  # a container or a user was faster
+            continue
+        except ClusterError as error:
+            problem = f"cannot remove {image.names[0]}: {error}"
+        else:
+            removed.append(image)
     after = await asyncio.to_thread(measure, directories)
     freed = sum(disk.free_bytes for disk in after) - sum(disk.free_bytes for disk in before)
     return ImagesReport(
@@ -109,6 +118,7 @@ async def clean_up(
         removed=tuple(one.names[0] for one in removed),
         free_bytes=min((disk.free_bytes for disk in after), default=0),
         freed_bytes=max(0, freed) if removed else 0,
+        error=problem,
         spare=tuple(name for name in order.spare if _key(name) in spare),
     )
 
@@ -125,17 +135,13 @@ def _is_of_ended_task(container: Json, cluster_id: ClusterId) -> bool:
     return is_ours and container.get("State") in {"exited", "dead"}
 
 
-async def _remove(engine: Engine, image: LocalImage, ended: Iterable[Json]) -> bool:
-    """Remove an image and its `ended` containers, unless another one has just been made from it."""
-    try:
-        for container in ended:
-            if container.get("ImageID") == image.id:
-                await engine.remove_ended(container["Id"])
-        for name in image.names:
-            await engine.remove_image(name)
-    except ClusterError:
-        return False
-    return True
+async def _remove(engine: Engine, image: LocalImage, ended: Iterable[Json]) -> None:
+    """Remove an image, and those of the `ended` containers that have it."""
+    for container in ended:
+        if container.get("ImageID") == image.id:
+            await engine.remove_ended(container["Id"])
+    for name in image.names:
+        await engine.remove_image(name)
 
 
 def _local_image(listed: Json) -> LocalImage:

@@ -22,7 +22,7 @@ keeps count of what every node has left. A task that replaces another one of its
 resources and host-mode ports of that task, as it starts only when that has ended.
 
 A node whose disk is nearly full gets only tasks that belong there: those of global services, those
-with a volume on it, and, if no other node suits them, those whose slot has run their image there.
+with a volume on it, and, if no other node suits them, replacements whose image has run there.
 
 Equal states give equal plans: ties are broken by node ID, and `now` only dates the assignments and
 decides which failures are recent. The cache of node loads does not influence the result.
@@ -203,19 +203,21 @@ class _Pass:
                 allowance = allowance_on(load.id, task, replaced) if replaced else NO_ALLOWANCE
                 self._place(task, load, requirements, allowance, self._assigned)
         if refused and any(node.full_disks for node in self._state.nodes):
-            ran = self._nodes_that_ran(group[0])
-            refused = [t for t in refused if not self._assign_among(t, ran[t.slot], pipeline)]
+            refused = self._restart_on_full_nodes(refused, pipeline)
         if refused:
             self._refused.append((refused, pipeline, None))
 
-    def _nodes_that_ran(self, task: Task) -> defaultdict[int, set[NodeId]]:
-        """Return by slot the nodes where the task's service has had a container with its image."""
-        found: defaultdict[int, set[NodeId]] = defaultdict(set)
-        for other in self._state.tasks_of_service(task.service_id):
-            has_run = other.running_since or other.status.container is not None
-            if has_run and _image(other) == _image(task):
-                found[other.slot].add(other.node_id)
-        return found
+    def _restart_on_full_nodes(self, tasks: list[Task], pipeline: Pipeline) -> list[Task]:
+        """Assign tasks whose slot has run to nodes that have run their image; return the others."""
+        full = {node.id for node in self._state.nodes if node.full_disks}
+        cluster = self._state.cluster
+        if cluster is not None and 0 <= cluster.task_history_limit <= 1:  # nobody knows what ran
+            return [task for task in tasks if not self._assign_among(task, full, pipeline)]
+        others = self._state.tasks_of_service(tasks[0].service_id)
+        ran = [one for one in others if one.running_since or one.status.container is not None]
+        had = {one.slot for one in ran}
+        nodes = full & {one.node_id for one in ran if _image(one) == _image(tasks[0])}
+        return [t for t in tasks if t.slot not in had or not self._assign_among(t, nodes, pipeline)]
 
     def assign_to_data(self, group: list[Task], pipeline: Pipeline, places: VolumePlaces) -> None:
         """Assign tasks with named volumes to the nodes that have their data."""

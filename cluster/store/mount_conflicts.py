@@ -39,7 +39,7 @@ def other_options(state: ClusterState, spec: ServiceSpec) -> Iterator[OtherOptio
         has, asks = VolumeSettings(volume.driver, volume.options, volume.labels), asked_by(mount)
         if any("{{" in value for value in asks.options.values()):
             continue
-        if text := difference(has, asks.redacted()):
+        if text := difference(has.redacted(), asks.redacted()):
             yield OtherOptions(mount, node, text, is_other_data(has, asks), stack_of(has.labels))
 
 

@@ -118,7 +118,7 @@ def other_volumes(services: Iterable[Json], volumes: Iterable[Json]) -> Iterator
 
 
 def _volume_differences(volume: Json, mounts: list[VolumeSettings]) -> Iterator[str]:
-    has = VolumeSettings(volume["Driver"], _options(volume), _labels(volume))
+    has = VolumeSettings(volume["Driver"], _options(volume), _labels(volume)).redacted()
     if "{{" in repr(mounts):  # each node fills templates in
         return
     if text := difference(has, mounts[0]):

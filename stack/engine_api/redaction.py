@@ -38,7 +38,7 @@ _ASSIGNED: Final = re.compile(
     rf"(=)(?<=[a-z]=)(?:{_NAMED.replace(')', '=)')}){_VALUE}", re.IGNORECASE
 )
 _SPACED: Final = re.compile(rf"(-(?<![\w.-]-)[\w.-]++(?:{_NAMED})\s++)(?!-){_VALUE}", re.IGNORECASE)
-_ADDRESS: Final = re.compile(r"(://[^/\s:@]*:)[^/\s@]+(?=@)")
+_ADDRESS: Final = re.compile(r"(//[^/\s:@]*:)[^/\s@]+(?=@)")
 _BEFORE: Final = r"\s(?:[^;&|]{0,80}?\s)?"  # what is between a program and its option
 _SHORT: Final = re.compile(
     rf"""((?>(?:mysql|mariadb)[\w-]{{0,30}}+{_BEFORE}-p|mongo\w{{0,30}}+{_BEFORE}-p\s*+"""
@@ -46,7 +46,7 @@ _SHORT: Final = re.compile(
     rf"""[\s=]*+["']?[^\s:;&|"']*+:))"""
     rf"""(?!{re.escape(HIDDEN)})(?:"[^"\x1f]*"?|'[^'\x1f]*'?|[^\s;&|"']+)"""
 )
-_PATTERNS: Final = (("=", _ASSIGNED), ("-", _SPACED), ("://", _ADDRESS), (" -", _SHORT))
+_PATTERNS: Final = (("=", _ASSIGNED), ("-", _SPACED), ("//", _ADDRESS), (" -", _SHORT))
 """Each pattern with what a text must have to match it, as most texts match none."""
 
 _SHORT_OPTIONS: Final = ("-p", "-a", "-u", "--user")

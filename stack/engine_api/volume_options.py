@@ -31,7 +31,7 @@ class VolumeSettings(NamedTuple):
 
     def redacted(self) -> VolumeSettings:
         """Return the settings without passwords, as nodes report them."""
-        options = {name: redacted_option(value, name) for name, value in self.options.items()}
+        options = {name: _redacted(value, name) for name, value in self.options.items()}
         return self._replace(options=options)
 
 
@@ -59,11 +59,11 @@ def is_other_data(has: VolumeSettings, asks: VolumeSettings) -> bool:
 def changed_values(has: Mapping[str, str], asks: Mapping[str, str]) -> str:
     """Return the options or labels that differ, each with both values; no passwords."""
     found = []
-    for name in sorted(name for name in {*has, *asks} if has.get(name) != asks.get(name)):
-        old, new = (_shown(redacted_option(one.get(name), name)) for one in (has, asks))
+    for key in sorted(key for key in {*has, *asks} if has.get(key) != asks.get(key)):
+        old, new = (_shown(_redacted(it[key], key)) if key in it else "none" for it in (has, asks))
         is_secret = old == new and HIDDEN in old
         values = "with another secret" if is_secret else f"{old} instead of {new}"
-        found.append(f"{_shown(name)[1:-1]} {values}")
+        found.append(f"{_shown(key)[1:-1]} {values}")
     return ", ".join(found[:_MOST]) + (" and more" if len(found) > _MOST else "")
 
 
@@ -76,9 +76,14 @@ def way_out(name: str) -> str:
     )
 
 
+def _redacted(value: str, name: str) -> str:
+    """Return an option without passwords; earlier releases report some that they do not know."""
+    return value if HIDDEN in value else str(redacted_option(value, name))
+
+
 def _driver(settings: VolumeSettings) -> str:
     return settings.driver.removesuffix(":latest") or _LOCAL
 
 
-def _shown(value: str | None) -> str:
-    return "none" if value is None else repr(value[:_LONGEST])
+def _shown(value: str) -> str:
+    return repr(value[:_LONGEST])

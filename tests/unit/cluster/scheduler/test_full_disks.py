@@ -8,7 +8,7 @@ from cluster.model.container import ContainerSpec, Mount
 from cluster.model.node import Node
 from cluster.model.task_state import TaskState
 from cluster.model.volume import NodeVolume
-from tests.support.builders import make_node, make_service, make_task, make_task_spec
+from tests.support.builders import make_cluster, make_node, make_service, make_task, make_task_spec
 from tests.unit.cluster.scheduler.test_schedule import pending, schedule, where
 
 WEB = make_service("web")
@@ -37,6 +37,17 @@ def test_a_restart_stays_if_no_other_node_suits_it() -> None:
     }
     other = replace(ended, spec=make_task_spec(image="web:0"))
     assert schedule(full("a"), WEB, other, *pending(WEB, 1))["web-1"].status.error == REFUSAL
+
+
+def test_a_task_of_a_lost_node_goes_where_its_image_runs() -> None:
+    lost = make_task("old", WEB, node="b", desired=TaskState.SHUTDOWN, running_since=1)
+    second = make_task("second", WEB, slot=2, node="a", running_since=1)
+    assert where(schedule(full("a"), WEB, lost, second, *pending(WEB, 1))) == {"web-1": "a"}
+
+
+def test_without_a_history_a_full_node_is_the_last_choice() -> None:
+    cluster = make_cluster(task_history=1)
+    assert where(schedule(cluster, full("a"), WEB, *pending(WEB, 1))) == {"web-1": "a"}
 
 
 def test_a_task_of_a_global_service_is_confirmed() -> None:

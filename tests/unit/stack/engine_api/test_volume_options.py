@@ -31,6 +31,7 @@ S = VolumeSettings
             S("", {"o": "addr=b,password=y"}, {}),
             "o 'addr=a,password=(not shown)' instead of 'addr=b,password=(not shown)'",
         ),
+        (S("", {"d": "//u:a@h"}, {}), S("", {"d": "//u:b@h"}, {}), "d with another secret"),
         (S("local", {"\x1b": "\n"}, SHOP), S("", {}, SHOP), r"\x1b '\n' instead of none"),
     ],
 )
