@@ -12,9 +12,12 @@ from __future__ import annotations
 
 import asyncio
 import sys
+from collections.abc import Awaitable, Coroutine
 from contextvars import ContextVar
 from types import TracebackType
-from typing import Any, Protocol
+from typing import Any, Protocol, TypeVar
+
+T = TypeVar("T")
 
 
 class FailureWatcher(Protocol):
@@ -73,3 +76,20 @@ class TaskGroup(asyncio.TaskGroup):
 def _cancel_again(task: asyncio.Task[Any]) -> None:
     if task.cancelling() and task.cancel():
         task.uncancel()  # it is still one cancellation
+
+
+async def run_beside(work: Awaitable[T], *beside: Coroutine[Any, Any, object]) -> T:
+    """Return the result of `work`; the others run until then.  The first failure ends all.
+
+    Raises:
+        Exception: that failure itself, not a group.
+    """
+    try:
+        async with TaskGroup() as group:
+            others = [group.create_task(one) for one in beside]
+            result = await work
+            for task in others:
+                task.cancel()
+    except ExceptionGroup as failures:
+        raise failures.exceptions[0] from None
+    return result

@@ -8,8 +8,8 @@ its own. `ContainerAccess` and `VolumeSteps` decide what is allowed, and carry i
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, aclosing
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from typing import Final
 
 from cluster.engine.exchange import Answer
@@ -22,7 +22,7 @@ from cluster.rpc.bounded_stream import BoundedStream
 from cluster.rpc.channel import DuplexCall, NodeChannel
 from cluster.rpc.error_status import kind_of
 from cluster.rpc.messages import Empty, LineOrder, RequestOrder, RequestPart, ResponsePart
-from cluster.task_group import TaskGroup
+from cluster.task_group import TaskGroup, run_beside
 
 CHUNK_BYTES: Final = 256 * 1024
 """The most that one message of a container carries, as keystrokes have to wait for it."""
@@ -41,8 +41,10 @@ OpenContainer = Callable[
 """Checks a request and sends it to the engine, with what the client sends; refuses all but those
 for containers of this node's tasks."""
 
-CarryOut = Callable[[VolumeStep, AsyncIterator[bytes]], AsyncGenerator[bytes, None]]
-"""Carries out a step on a volume, with what the manager sends, and yields what it gets."""
+CarryOut = Callable[
+    [VolumeStep, AsyncIterator[bytes], Callable[[bytes], Awaitable[None]]], Awaitable[None]
+]
+"""Carries out a step on a volume, with what the manager sends and a way to send it data."""
 
 
 class NodeLines:
@@ -134,9 +136,7 @@ class NodeLines:
     ) -> None:
         try:
             if request.step is not None:
-                async with aclosing(self._carry_out(request.step, sent)) as chunks:
-                    async for chunk in chunks:
-                        await exchange.send(ResponsePart(data=chunk))
+                await self._step(request.step, sent, exchange)
             elif request.request is not None:
                 async with self._open_container(request.request, sent) as answer:
                     head = ResponsePart(
@@ -153,3 +153,20 @@ class NodeLines:
         finally:
             sent.end()  # what still comes is ignored
         await exchange.send(last)
+
+    async def _step(self, step: VolumeStep, sent: BoundedStream[bytes], exchange: Exchange) -> None:
+        """Carry out a step; it may cancel its own sending, which would end the whole exchange."""
+        result: BoundedStream[bytes] = BoundedStream(2)
+
+        async def carry_out() -> None:
+            try:
+                await self._carry_out(step, sent, result.put)
+            except ClusterError as error:
+                result.end(error)
+            result.end()
+
+        async def send() -> None:
+            async for data in result:
+                await exchange.send(ResponsePart(data=data))
+
+        await run_beside(send(), carry_out())

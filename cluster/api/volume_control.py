@@ -7,7 +7,7 @@ from typing import Protocol
 
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
-from cluster.model.volume import VolumeJob
+from cluster.model.volume import SaveOptions, VolumeJob
 
 
 class VolumeControl(Protocol):
@@ -27,22 +27,23 @@ class VolumeControl(Protocol):
         ...
 
     async def save(
-        self, name: str, *, when: str, write: Callable[[bytes], Awaitable[None]]
+        self,
+        names: tuple[str, ...],
+        options: SaveOptions,
+        write: Callable[[bytes], Awaitable[None]],
+        job_id: str = "",
     ) -> None:
-        """Pass an archive of a volume to `write`.
+        """Pass archives of volumes to `write`, one after the other, all of one moment.
 
-        Args:
-            name: the volume.
-            when: "paused", "stopped" or "running": what its containers are meanwhile.
-            write: takes each chunk.
+        The job with the given ID says how long the pause was, or why the archives end early.
 
         Raises:
-            ClusterError: the archive is incomplete.
+            ClusterError: the archives are incomplete.
         """
         ...
 
-    def move(self, name: str, target: Node | None) -> str:
-        """Begin to move a volume, and return the ID of the job; join one that does the same.
+    def move(self, name: str, target: Node | None, *, is_mirrored: bool = True) -> str:
+        """Begin to move a volume and its companions; return the job, or one that does the same.
 
         Raises:
             FailedPrecondition: the volume is being copied.

@@ -214,7 +214,7 @@ class WorkerRole:
             group.create_task(self.plain_containers.run(), name="plain containers")
             group.create_task(self._queries.run(), name="queries")
             group.create_task(self._volumes.run(), name="volumes")
-            group.create_task(self._volume_steps.run(), name="steps on volumes")
+            group.create_task(self._volume_steps.recover(), name="steps on volumes")
             group.create_task(self.usage.run(), name="usage")
             group.create_task(self._lines.run(), name="lines")
 

@@ -39,7 +39,9 @@ CONNECT_TIMEOUT_S: Final = 10.0
 IDLE_LINE_S: Final = 600.0
 """A line without requests is closed after so long."""
 
-_BULK: Final = frozenset({"archive", "export", "send", "receive", "stage"})
+_BULK: Final = frozenset(
+    {"archive", "export", "send", "receive", "push", "stage", "changes", "patch"}
+)
 """The actions that move much data."""
 
 OrderLine = Callable[[NodeId], Awaitable[object]]

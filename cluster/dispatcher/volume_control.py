@@ -12,17 +12,19 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from cluster.ca.identity import NodeIdentity
 from cluster.ca.revocation import not_a_member
 from cluster.clock import Clock
 from cluster.dispatcher.node_requests import NodeRequests
-from cluster.dispatcher.volume_copies import VolumeCopies
+from cluster.dispatcher.volume_copies import VolumeCopies, Write
+from cluster.dispatcher.volume_plans import companions
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, NotLeader, Unavailable
 from cluster.log import log
 from cluster.model.ids import NewId, NodeId
 from cluster.model.node import Node
-from cluster.model.volume import VolumeJob, VolumeStep
+from cluster.model.volume import SaveOptions, VolumeJob, VolumeStep
 from cluster.rpc import methods
 from cluster.rpc.bounded_stream import BoundedStream
 from cluster.rpc.messages import Empty, VolumesReport
@@ -117,20 +119,30 @@ class VolumeControl:
         await self._store.update(lambda tx: forget_home(tx, name, node.id))
 
     async def save(
-        self, name: str, *, when: str, write: Callable[[bytes], Awaitable[None]]
+        self, names: tuple[str, ...], options: SaveOptions, write: Write, job_id: str = ""
     ) -> None:
         self._leading()
-        await self._copies.save(name, when=when, write=write)
+        job = self._add(_Job(job_id or self._new_id(), (), ""))
+        try:
+            await self._copies.save(names, options, write, job.report)
+        except ClusterError as error:
+            job.state = replace(job.state, error=str(error))
+            raise
+        finally:
+            job.state = replace(job.state, is_done=True)
 
-    def move(self, name: str, target: Node | None) -> str:
+    def move(self, name: str, target: Node | None, *, is_mirrored: bool = True) -> str:
+        names = companions(self._store.view(), name)
         purpose = f"move to {target.id if target is not None else ''}"
         return self._start(
-            name, purpose, lambda job: self._copies.move(name, target, job.report)
+            names,
+            purpose,
+            lambda job: self._copies.move(name, target, job.report, is_mirrored=is_mirrored),
         ).id
 
     def load(self, name: str, node: Node) -> str:
         data: BoundedStream[bytes] = BoundedStream(MAX_CHUNKS)
-        job = self._start(name, "", lambda job: self._copies.load(name, node, data, job.report))
+        job = self._start((name,), "", lambda job: self._copies.load(name, node, data, job.report))
         job.data = data
         return job.id
 
@@ -154,21 +166,28 @@ class VolumeControl:
             raise NotFound("the leader has changed since, and the copy has ended: run it again")
         return self._jobs[job_id]
 
-    def _start(self, name: str, purpose: str, work: Callable[[_Job], Awaitable[None]]) -> _Job:
+    def _start(
+        self, names: tuple[str, ...], purpose: str, work: Callable[[_Job], Awaitable[None]]
+    ) -> _Job:
         group = self._leading()
         for other in self._jobs.values():  # two copies would write to the same files
-            if other.volume == name and not other.state.is_done:
-                if purpose and other.purpose == purpose:
+            if not other.state.is_done and (both := set(names).intersection(other.volumes)):
+                if purpose and other.purpose == purpose and names[0] in both:
                     return other
                 raise FailedPrecondition(
-                    f"volume {name} is being copied: wait until that has ended"
+                    f"volume {min(both)} is being copied: wait until that has ended"
                 )
-        job = _Job(self._new_id(), name, purpose)
+        job = self._add(_Job(self._new_id(), names, purpose))
+        group.create_task(_carry_out(job, work), name="volume copy")
+        return job
+
+    def _add(self, job: _Job) -> _Job:
+        if job.id in self._jobs:
+            raise FailedPrecondition(f"job {job.id} exists: choose another ID")
         self._jobs[job.id] = job
         for old in list(self._jobs)[:-KEPT_JOBS]:
             if self._jobs[old].state.is_done:
                 del self._jobs[old]
-        group.create_task(_carry_out(job, work), name="volume copy")
         return job
 
     def _leading(self) -> TaskGroup:
@@ -180,9 +199,9 @@ class VolumeControl:
 class _Job:
     """A copy that runs or has ended."""
 
-    def __init__(self, job_id: str, volume: str, purpose: str) -> None:
+    def __init__(self, job_id: str, volumes: tuple[str, ...], purpose: str) -> None:
         self.id = job_id
-        self.volume = volume
+        self.volumes = volumes  # those that it changes
         self.purpose = purpose  # jobs with the same one are the same; "" for none
         self.data: BoundedStream[bytes] | None = None  # the archive of a client, if it sends one
         self.received = 0  # bytes of that

@@ -1,37 +1,45 @@
-"""Copies the data of a volume to another node, to a client as an archive, or from such an archive.
+"""Copies the data of volumes to another node, to a client as archives, or from such an archive.
 
-The data of a volume stays whole on the node where it is until a copy is complete and equal. The
-copy grows beside the volume of the other node, where no container sees it, and then takes its place
-in one step. Only after that does one log entry make the other node the volume's home. Until that
-entry the volume is held: tasks that use it are stopped for the end of the copy, and others do not
-start. A new leader ends all holds, and nodes remove what a copy needed when its requests end. So
-whatever dies while a volume is copied, its service continues with one whole side, and the command
-can be run again.
+The data stays whole on the node where it is until a copy is complete. That node keeps a mirror of
+each volume, and all that is slow reads the mirror. The copy grows beside the volume of the other
+node, where no container sees it, and then takes its place in one step. Only after that does one log
+entry make the other node the home of all volumes of a move. Until that entry they are held: tasks
+that use them are stopped for the end of the copy, and others do not start. A new leader ends all
+holds, and nodes remove what a copy needed when its requests end. So whatever dies while volumes are
+copied, their services continue with one whole side, and the command can be run again.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager, nullcontext
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
-from typing import Final
+from typing import Final, TypeVar
+
+import msgspec
 
 from cluster.clock import Clock
 from cluster.dispatcher.node_requests import NodeRequests, time_limit
 from cluster.dispatcher.volume_plans import (
-    Copy,
+    Move,
+    Part,
+    check_mirror,
     check_pause,
     check_release,
-    plan_copy,
-    source_of,
+    common_source,
+    companions,
+    lack_of_room,
+    no_way,
+    plan_moves,
     users_on,
 )
-from cluster.errors import FailedPrecondition, NotLeader, Unavailable
+from cluster.errors import ClusterError, FailedPrecondition, NotLeader, Unavailable
 from cluster.log import log
 from cluster.model.ids import NewId
 from cluster.model.node import Node
-from cluster.model.volume import VolumeHold, VolumeStep
+from cluster.model.volume import Measures, SaveOptions, VolumeHold, VolumeStep
+from cluster.rpc.running_request import RunningRequest
 from cluster.store.transaction import ClusterStore, Transaction
 from cluster.store.volume_homes import (
     begin_copy,
@@ -41,6 +49,8 @@ from cluster.store.volume_homes import (
     hold_volume,
     release_volume,
 )
+from cluster.store.volume_places import VolumePlaces
+from cluster.task_group import run_beside
 
 COPY_TIMEOUT_S: Final = 24 * 3600.0
 """A limit for one pass over a volume; a node that goes away is noticed at once."""
@@ -51,7 +61,6 @@ NODE_TIMEOUT_S: Final = 1800.0
 CLIENT_TIMEOUT_S: Final = 300.0
 """A client that is silent for longer counts as gone."""
 
-STEP_TIMEOUT_S: Final = 60.0
 STOP_TIMEOUT_S: Final = 180.0
 """How long tasks may take to stop, beyond their grace period."""
 
@@ -59,8 +68,12 @@ SMALL_BYTES: Final = 32 * 1024 * 1024
 """So little data is left to the pass while the service is stopped."""
 
 LIVE_PASSES: Final = 4
-_POLL_S: Final = 0.1
+_POLL_S: Final = 0.02
+_CHANGED: Final = "the volumes of the services have changed meanwhile: run the command again"
 
+T = TypeVar("T")
+Step = Callable[..., VolumeStep]
+Write = Callable[[bytes], Awaitable[None]]
 Report = Callable[[str], None]
 """Takes a text that shows users the progress."""
 
@@ -77,86 +90,90 @@ class VolumeCopies:
         self._clock = clock
         self._new_id = new_id
 
-    async def move(self, name: str, target: Node | None, report: Report) -> None:
-        """Copy a volume to another node, and let its service continue there.
+    async def move(
+        self, name: str, target: Node | None, report: Report, *, is_mirrored: bool
+    ) -> None:
+        """Copy a volume and its companions to another node, and let their services continue there.
 
         Args:
             name: the volume.
-            target: the node; None for the one with the fewest tasks.
+            target: the node; None for the one with the fewest tasks among those with room.
             report: gets a text for each step.
+            is_mirrored: the sources keep mirrors; otherwise all is read while the services stop.
 
         Raises:
-            FailedPrecondition: the volume cannot be moved there, or the copy differs.
+            FailedPrecondition: the volumes cannot be moved there, or a copy differs.
             Unavailable: a node or the leader went away; the data stayed where it was.
         """
-        copy_id = self._new_id()
-        step = partial(VolumeStep, volume=name, copy=copy_id)
+        move = await self._choose(name, target, is_mirrored=is_mirrored)
+        if not move.parts:
+            report("is there already")
+            return
+        there, copy_id = move.target.shown_name, self._new_id()
+        step = partial(VolumeStep, copy=copy_id, is_move=True, is_mirrored=is_mirrored)
         try:
-            copy = await self._store.update(lambda tx: _begin_move(tx, name, target, copy_id))
-            if copy is None:
-                report("is there already")
-                return
-            there = copy.target.shown_name
-            report(f"copying to {there}")
-            async with (
-                self._begun(copy.source, step(action="keep")),
-                self._begun(copy.target, step(action="create", labels=copy.labels)),
-            ):
+            await self._store.update(lambda tx: _begin_move(tx, name, move, copy_id))
+            others = ", ".join(one for one in move.names if one != name)
+            report(f"copying to {there}{others and f', together with {others}'}")
+            async with AsyncExitStack() as begun:
+                for part in move.parts:
+                    create = step(action="create", volume=part.name, labels=part.labels)
+                    await begun.enter_async_context(self._begun(move.target, create))
+                    if is_mirrored:
+                        mirror = step(action="mirror", volume=part.name)
+                        await begun.enter_async_context(self._begun(part.source, mirror))
                 last = 0
                 for number in range(LIVE_PASSES):
-                    size = await self._pass(copy, step)
+                    size = await self._pass(move, step)
                     if size <= SMALL_BYTES or (number and size > last // 2):
                         break
                     last = size
                 report("stopping the service")
-                await self._store.update(lambda tx: close_hold(tx, name, copy.source, copy_id))
-                await self._until_unused(name, copy.source)
-                report("copying the rest")
-                await self._pass(copy, partial(step, is_final=True))
-                report("comparing")
-                if not await self._is_equal(copy, step):
-                    log.warning("copy of a volume differs, copying everything", volume=name)
-                    for node in (copy.source, copy.target):
-                        await self._requests.carry_out(
-                            node, step(action="clean"), timeout_s=COPY_TIMEOUT_S
-                        )
-                    await self._pass(copy, partial(step, is_final=True))
-                    if not await self._is_equal(copy, step):
-                        raise FailedPrecondition(f"the copy of volume {name} differs")
-                await self._requests.carry_out(
-                    copy.target, step(action="place"), timeout_s=COPY_TIMEOUT_S
-                )
-                if not await self._store.update(
-                    lambda tx: release_volume(tx, name, copy_id, copy.target)
-                ):
-                    raise Unavailable("another leader has ended the move: run it again")
+                await self._finish(move, partial(step, is_final=True), copy_id, report)
             report(f"moved to {there}")
         finally:
-            await self._release(name, copy_id)
+            await self._release(move.names, copy_id)
 
     async def save(
-        self, name: str, *, when: str, write: Callable[[bytes], Awaitable[None]]
+        self, names: tuple[str, ...], options: SaveOptions, write: Write, report: Report
     ) -> None:
-        """Pass an archive of a volume to `write`.
+        """Pass archives of volumes of one node to `write`, one after the other, all of one moment.
 
-        Args:
-            name: the volume.
-            when: "paused", "stopped" or "running": what its containers are meanwhile.
-            write: takes each chunk.
+        Before the first one it gets b"" once: nothing has refused them.
 
         Raises:
-            ClusterError: the archive is incomplete.
+            ClusterError: the archives are incomplete.
         """
-        node = source_of(self._store.view(), name, self._clock.now())
-        is_stopped = when == "stopped"
-        step = VolumeStep(
-            action="send", volume=name, is_paused=when == "paused", is_final=is_stopped
-        )
-        async with (
-            self._held(name, node, "is being saved") if is_stopped else nullcontext(),
-            self._requests.open(node, step) as request,
-        ):
-            await _pass_on(request.chunks(), write, CLIENT_TIMEOUT_S)
+        node = common_source(self._store.view(), names, self._clock.now())
+        is_stopped = options.when == "stopped"
+        is_mirrored = options.is_mirrored and options.when != "running"
+        step = partial(VolumeStep, volumes=names, copy=self._new_id(), is_mirrored=is_mirrored)
+        held = self._held(names, node, "is being saved")
+        async with AsyncExitStack() as stack:
+            if is_stopped:
+                self._check_hold(names, node)
+            if is_mirrored:
+                otherwise = f"the containers are {options.when} until all is read"
+                check_mirror(node, await self._measure(node, names), otherwise)
+                for name in names:
+                    mirror = step(action="mirror", volume=name)
+                    await stack.enter_async_context(self._begun(node, mirror))
+                await write(b"")
+                pause_s = await self._freeze(node, step(action="freeze", pause_s=options.pause_s))
+                if pause_s:
+                    report(f"paused for {pause_s:.2f} s")
+                if is_stopped:
+                    async with held:
+                        await self._freeze(node, step(action="freeze", is_final=True))
+                send = step(action="send")
+            else:
+                if is_stopped:
+                    await stack.enter_async_context(held)
+                elif options.pause_s:
+                    report("paused until all is read")
+                send = step(action="send", pause_s=options.pause_s, is_final=is_stopped)
+            async with self._requests.open(node, send) as request:
+                await _pass_on(request.chunks(), write, CLIENT_TIMEOUT_S)
 
     async def load(self, name: str, node: Node, data: AsyncIterator[bytes], report: Report) -> None:
         """Replace the data of a volume by an archive.
@@ -173,68 +190,167 @@ class VolumeCopies:
             ClusterError: the volume is as it was.
         """
         check_release(node)
-        check_free(self._store.view(), name)
-        check_pause(self._store.view(), name, node.id)
+        self._check_hold([name], node)
         await self._store.update(lambda tx: claim_home(tx, name))
         step = partial(VolumeStep, volume=name, copy=self._new_id())
         async with self._begun(node, step(action="create")):
             report("receiving")
             await self._fill(node, step(action="receive"), data, CLIENT_TIMEOUT_S)
             report("stopping the service")
-            async with self._held(name, node, "is being loaded") as hold:
+            async with self._held([name], node, "is being loaded") as hold_id:
                 report("replacing the data")
-                await self._requests.carry_out(
-                    node, step(action="replace"), timeout_s=COPY_TIMEOUT_S
-                )
-                if not await self._store.update(lambda tx: release_volume(tx, name, hold.id, node)):
-                    raise Unavailable("another leader has ended the load: run it again")
+                await self._carry_out(node, step(action="place"))
+                await self._store.update(lambda tx: _settle(tx, [name], hold_id, node))
         report("loaded")
 
-    # -- parts -------------------------------------------------------------------------------
+    # -- parts of a move ---------------------------------------------------------------------
+
+    async def _choose(self, name: str, target: Node | None, *, is_mirrored: bool) -> Move:
+        """Return the best move for which the nodes have room."""
+        moves, refusals = plan_moves(self._store.view(), name, target, self._clock.now())
+        measure = partial(self._measure, is_move=True)
+        known: dict[tuple[str, ...], Measures] = {}
+        for move in moves:
+            if not move.parts:
+                return move
+            needed_bytes = 0
+            for node, names in move.sources:
+                if names not in known:
+                    known[names] = await measure(node, names)
+                if is_mirrored:
+                    check_mirror(node, known[names], "services stop until all is read")
+                needed_bytes += sum(known[names].sizes.values())
+            try:
+                refusal = lack_of_room(needed_bytes, await measure(move.target, move.names))
+            except ClusterError as error:
+                if target is not None:
+                    raise
+                refusal = str(error)
+            if not refusal:
+                return move
+            refusals.append(f"{move.target.shown_name}: {refusal}")
+        raise no_way(name, target, refusals)
+
+    async def _finish(self, move: Move, step: Step, copy_id: str, report: Report) -> None:
+        """Stop the services, copy the rest, and make the target the home of the volumes."""
+
+        def close(tx: Transaction) -> None:
+            _check_whole(tx, move)
+            for part in move.parts:
+                close_hold(tx, part.name, part.source, copy_id)
+
+        await self._store.update(close)
+        for part in move.parts:
+            await self._until_unused(part.name, part.source)
+        report("copying the rest")
+        await self._pass(move, step)
+        report("comparing")
+        for part in move.parts:
+            if not await self._is_equal(part, move.target, step):
+                log.warning("copy of a volume differs, copying everything", volume=part.name)
+                await self._carry_out(move.target, step(action="clean", volume=part.name))
+                await self._sync(part, move.target, partial(step, is_mirrored=False))
+                if not await self._is_equal(part, move.target, step):
+                    raise FailedPrecondition(f"the copy of volume {part.name} differs")
+        for part in move.parts:
+            await self._carry_out(move.target, step(action="place", volume=part.name))
+        await self._store.update(lambda tx: _settle(tx, move.names, copy_id, move.target))
+
+    async def _pass(self, move: Move, step: Step) -> int:
+        """Copy what has changed since the last pass; return the number of bytes."""
+        size, is_mirrored = 0, step(action="").is_mirrored
+        for node, names in move.sources if is_mirrored else ():
+            await self._freeze(node, step(action="freeze", volumes=names))
+        for part in move.parts:
+            if is_mirrored:
+                changes, patch = (step(action=a, volume=part.name) for a in ("changes", "patch"))
+                async with self._requests.open(part.source, changes) as source:
+                    size += await self._fill(move.target, patch, source.chunks(), NODE_TIMEOUT_S)
+            size += await self._sync(part, move.target, step)
+        return size
+
+    async def _sync(self, part: Part, target: Node, step: Step) -> int:
+        """Connect the two ends of rsync; return the number of bytes that the source sends."""
+        async with (
+            time_limit(target, COPY_TIMEOUT_S),
+            self._requests.open(part.source, step(action="push", volume=part.name)) as source,
+            self._requests.open(target, step(action="stage", volume=part.name)) as sink,
+        ):
+            has_all = asyncio.Event()
+
+            async def back() -> None:
+                await _relay(sink.chunks(), source, COPY_TIMEOUT_S)
+                has_all.set()
+
+            async def forth() -> int:
+                size = await _relay(source.chunks(), sink, NODE_TIMEOUT_S)
+                await has_all.wait()
+                return size
+
+            return await run_beside(forth(), back())
+
+    async def _is_equal(self, part: Part, target: Node, step: Step) -> bool:
+        digest = partial(step, action="digest", volume=part.name)
+        async with (
+            time_limit(target, COPY_TIMEOUT_S),
+            self._requests.open(part.source, digest(copy="")) as data,
+            self._requests.open(target, digest()) as copied,
+        ):
+            return await data.result() == await copied.result()
+
+    # -- parts of all copies -----------------------------------------------------------------
+
+    async def _measure(
+        self, node: Node, names: tuple[str, ...], *, is_move: bool = False
+    ) -> Measures:
+        step = VolumeStep(action="measure", volumes=names, is_move=is_move)
+        return _decoded(node, await self._carry_out(node, step), Measures)
+
+    async def _freeze(self, node: Node, step: VolumeStep) -> float:
+        return _decoded(node, await self._carry_out(node, step), float)
+
+    async def _carry_out(self, node: Node, step: VolumeStep) -> bytes:
+        return await self._requests.carry_out(node, step, timeout_s=COPY_TIMEOUT_S)
 
     @asynccontextmanager
     async def _begun(self, node: Node, step: VolumeStep) -> AsyncIterator[None]:
         """Begin a copy on a node, which in the end removes what the copy has needed there."""
         async with self._requests.open(node, step) as request:
-            async with time_limit(node, STEP_TIMEOUT_S):
+            async with time_limit(node, NODE_TIMEOUT_S):
                 await request.head()
             yield
-
-    async def _pass(self, copy: Copy, step: Callable[..., VolumeStep]) -> int:
-        """Copy what has changed since the last pass; return the number of bytes."""
-        async with self._requests.open(copy.source, step(action="send")) as source:
-            chunks = source.chunks()
-            return await self._fill(copy.target, step(action="stage"), chunks, NODE_TIMEOUT_S)
 
     async def _fill(
         self, node: Node, step: VolumeStep, data: AsyncIterator[bytes], idle_timeout_s: float
     ) -> int:
         """Have a node receive data, and return the number of bytes once it has all."""
         async with time_limit(node, COPY_TIMEOUT_S), self._requests.open(node, step) as target:
-            size = await _pass_on(data, target.send, idle_timeout_s)
-            await target.send_end()
+            size = await _relay(data, target, idle_timeout_s)
             await target.result()
             return size
 
-    async def _is_equal(self, copy: Copy, step: Callable[..., VolumeStep]) -> bool:
-        async with (
-            time_limit(copy.target, COPY_TIMEOUT_S),
-            self._requests.open(copy.source, step(action="digest", copy="")) as data,
-            self._requests.open(copy.target, step(action="digest")) as copied,
-        ):
-            return await data.result() == await copied.result()
+    def _check_hold(self, names: Sequence[str], node: Node) -> None:
+        for name in names:
+            check_free(self._store.view(), name)
+            check_pause(self._store.view(), name, node.id)
 
     @asynccontextmanager
-    async def _held(self, name: str, node: Node, reason: str) -> AsyncIterator[VolumeHold]:
-        """Stop the tasks that use a volume on `node`, and hold them back until the end."""
-        check_pause(self._store.view(), name, node.id)
+    async def _held(self, names: Sequence[str], node: Node, reason: str) -> AsyncIterator[str]:
+        """Stop the tasks that use volumes on `node` until the end; yield the ID of the hold."""
+        self._check_hold(names, node)
         hold = VolumeHold(id=self._new_id(), reason=reason)
+
+        def begin(tx: Transaction) -> None:
+            for name in names:
+                hold_volume(tx, name, node, hold)
+
         try:
-            await self._store.update(lambda tx: hold_volume(tx, name, node, hold))
-            await self._until_unused(name, node)
-            yield hold
+            await self._store.update(begin)
+            for name in names:
+                await self._until_unused(name, node)
+            yield hold.id
         finally:
-            await self._release(name, hold.id)
+            await self._release(names, hold.id)
 
     async def _until_unused(self, name: str, node: Node) -> None:
         deadline_s = self._clock.monotonic_s() + STOP_TIMEOUT_S
@@ -244,14 +360,14 @@ class VolumeCopies:
                 raise Unavailable(f"{users[0].name} does not stop")
             await asyncio.sleep(_POLL_S)
 
-    async def _release(self, name: str, hold_id: str) -> None:
+    async def _release(self, names: Sequence[str], hold_id: str) -> None:
         """End a hold, however busy the store is; a new leader has ended it already.
 
         There may be one even if it could not be confirmed, or its client went away.
         """
         while True:
             try:
-                await self._store.update(lambda tx: release_volume(tx, name, hold_id))
+                await self._store.update(lambda tx: [release_volume(tx, n, hold_id) for n in names])
             except NotLeader:
                 return
             except Unavailable:
@@ -260,9 +376,13 @@ class VolumeCopies:
                 return
 
 
-async def _pass_on(
-    data: AsyncIterator[bytes], send: Callable[[bytes], Awaitable[None]], idle_timeout_s: float
-) -> int:
+async def _relay(data: AsyncIterator[bytes], target: RunningRequest, idle_timeout_s: float) -> int:
+    size = await _pass_on(data, target.send, idle_timeout_s)
+    await target.send_end()
+    return size
+
+
+async def _pass_on(data: AsyncIterator[bytes], send: Write, idle_timeout_s: float) -> int:
     """Send data on, and return the number of bytes.
 
     Raises:
@@ -280,13 +400,39 @@ async def _pass_on(
     return size
 
 
-def _begin_move(tx: Transaction, name: str, target: Node | None, copy_id: str) -> Copy | None:
-    """Decide how to move a volume, and hold it; None if it is there already.
+def _decoded(node: Node, result: bytes, kind: type[T]) -> T:
+    try:
+        return msgspec.json.decode(result, type=kind)
+    except msgspec.DecodeError as error:
+        raise FailedPrecondition(f"node {node.shown_name} responds wrongly: {error}") from None
+
+
+def _begin_move(tx: Transaction, name: str, move: Move, copy_id: str) -> None:
+    """Check a move again, and hold its volumes.
 
     In one transaction, as a service that starts in between could stop the move at its end.
     """
-    copy = plan_copy(tx.state, name, target, tx.now)
-    if copy is not None:
-        hold = VolumeHold(id=copy_id, reason=f"is being moved to {copy.target.shown_name}")
-        begin_copy(tx, name, copy.source, copy.target, hold)
-    return copy
+    moves, refusals = plan_moves(tx.state, name, move.target, tx.now)
+    if not moves:
+        raise no_way(name, move.target, refusals)
+    planned, present = ([(p.name, p.source.id) for p in one.parts] for one in (move, moves[0]))
+    if planned != present:
+        raise Unavailable(_CHANGED)
+    hold = VolumeHold(id=copy_id, reason=f"is being moved to {move.target.shown_name}")
+    for part in move.parts:
+        begin_copy(tx, part.name, part.source, move.target, hold)
+
+
+def _check_whole(tx: Transaction, move: Move) -> None:
+    """Check that no service has come to need a volume that would stay behind."""
+    places = VolumePlaces(tx.state, tx.now)
+    for name in set(companions(tx.state, move.names[0])).difference(move.names):
+        if places.home_of(name) not in (None, move.target.id):
+            raise Unavailable(_CHANGED)
+
+
+def _settle(tx: Transaction, names: Sequence[str], hold_id: str, node: Node) -> None:
+    """End a hold, and make a node the home of all its volumes."""
+    for name in names:
+        if not release_volume(tx, name, hold_id, node):
+            raise Unavailable("another leader has ended the copy: run it again")

@@ -1,8 +1,8 @@
-"""Decides for `volume_copies` from which node to which one a volume may be copied; pure."""
+"""Decides for `volume_copies` which volumes move together, where to, and if they fit; pure."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence, Set
 from shlex import quote
 from typing import Final, NamedTuple
 
@@ -12,11 +12,14 @@ from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.placement import Placement
 from cluster.model.service import DEFAULT_STOP_GRACE_PERIOD_NS, Service
-from cluster.model.spec_struct import Labels, ObjectStruct
+from cluster.model.spec_struct import Labels
 from cluster.model.task import Task
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import FEATURE
-from cluster.model.volume_mounts import is_bound, volumes_of, volumes_of_service
+from cluster.model.volume import FEATURE, Measures, is_own
+from cluster.model.volume_mounts import is_bound, volumes_of, volumes_of_service, volumes_of_slot
+from cluster.scheduler.filters import Pipeline
+from cluster.scheduler.node_load import NodeLoad
+from cluster.scheduler.requirements import requirements_of
 from cluster.store.state import ClusterState, carried_key
 from cluster.store.volume_homes import check_free, check_homes, homes_of
 from cluster.store.volume_places import VolumePlaces
@@ -24,13 +27,30 @@ from cluster.store.volume_places import VolumePlaces
 _SHOWN: Final = 600  # characters of reasons
 
 
-class Copy(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """A volume to be copied from one node to another; `labels` are those of a new volume."""
+class Part(NamedTuple):
+    """A volume to be moved from a node; `labels` are those of the new volume."""
 
     name: str
     source: Node
+    labels: Labels
+
+
+class Move(NamedTuple):
+    """The volumes that must go to a node, so that all that belong together are there."""
+
     target: Node
-    labels: Labels = {}
+    parts: tuple[Part, ...]
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        """Of the volumes."""
+        return tuple(part.name for part in self.parts)
+
+    @property
+    def sources(self) -> list[tuple[Node, tuple[str, ...]]]:
+        """Their nodes, each with the names of its volumes."""
+        nodes = {part.source.id: part.source for part in self.parts}.values()
+        return [(n, tuple(p.name for p in self.parts if p.source.id == n.id)) for n in nodes]
 
 
 class User(NamedTuple):
@@ -51,6 +71,11 @@ def source_of(state: ClusterState, name: str, now: Timestamp) -> Node:
     """
     places = VolumePlaces(state, now)
     home = places.home_of(name)
+    if _is_shared(state, name):
+        raise FailedPrecondition(
+            f"volume {name} has a driver or device of its own, so its data is not on one node and"
+            " its tasks run anywhere: copy the data where that keeps it"
+        )
     if name not in homes_of(state) and len(places.nodes_in_use(name)) > 1:
         raise FailedPrecondition(
             f"services use volume {name} on several nodes, each with its own data: give each"
@@ -74,6 +99,18 @@ def source_of(state: ClusterState, name: str, now: Timestamp) -> Node:
     return node
 
 
+def common_source(state: ClusterState, names: Sequence[str], now: Timestamp) -> Node:
+    """Return the one node with the data of all volumes; raises as `source_of`."""
+    node, *others = (source_of(state, name, now) for name in names)
+    for name, other in zip(names[1:], others, strict=True):
+        if other.id != node.id:
+            raise FailedPrecondition(
+                f"volume {names[0]} is on {node.shown_name} and {name} on {other.shown_name}: save"
+                " them one by one"
+            )
+    return node
+
+
 def check_release(node: Node) -> None:
     """Check that a node knows steps on volumes, before anything is stopped for them.
 
@@ -87,48 +124,93 @@ def check_release(node: Node) -> None:
         )
 
 
-def plan_copy(state: ClusterState, name: str, target: Node | None, now: Timestamp) -> Copy | None:
-    """Return how to move a volume; None if it is there already.
+def companions(state: ClusterState, name: str) -> tuple[str, ...]:
+    """Return a volume, and all others that a task needs on the same node, or a task of those."""
+    needs = [
+        names
+        for service in state.services
+        if is_bound(service)
+        for names in _needs_of_slots(service)
+        if len(names) > 1
+    ]
+    found = {name}
+    while more := [names for names in needs if names & found and not names <= found]:
+        found.update(*more)
+    existing = {v.name for node in state.nodes for v in node.volumes or ()} | set(homes_of(state))
+    others = sorted((found & existing) - {name})
+    return (name, *(other for other in others if not _is_shared(state, other)))
+
+
+def plan_moves(
+    state: ClusterState, name: str, target: Node | None, now: Timestamp
+) -> tuple[list[Move], list[str]]:
+    """Return the ways to move a volume and its companions, the best first, and why no others.
 
     Args:
         state: the cluster's.
         name: the volume.
-        target: the node; None for the one with the fewest tasks.
+        target: the node; None for each other one.
         now: the time.
 
     Raises:
-        ClusterError: the volume cannot be moved, or not there.
+        ClusterError: the volumes cannot be moved at all.
     """
     check_homes(state)
-    check_free(state, name)
-    source = source_of(state, name, now)
-    services = [service for service in state.services if name in volumes_of_service(service)]
-    _check_services(name, services)
+    names = companions(state, name)
+    parts = []
+    for one in names:
+        check_free(state, one)
+        source = source_of(state, one, now)
+        _check_services(one, _services_with(state, {one}))
+        labels = next(volume.labels for volume in source.volumes or () if volume.name == one)
+        parts.append(Part(one, source, labels))
+    moves, refusals = [], []
+    others = (node for node in state.nodes if node.id != parts[0].source.id)
+    for node in others if target is None else [state.node(target.id) or target]:
+        move = Move(node, tuple(part for part in parts if part.source.id != node.id))
+        if refusal := _refusal(state, move, names):
+            refusals.append(f"{node.shown_name}: {refusal}")
+        else:
+            moves.append(move)
+
+    def rank(move: Move) -> tuple[int, int, str]:
+        node_id = move.target.id
+        return len(move.parts), state.tasks.count("load", carried_key(node_id)), node_id
+
+    return sorted(moves, key=rank), refusals
+
+
+def no_way(name: str, target: Node | None, refusals: Sequence[str]) -> FailedPrecondition:
+    """Return the error for a move that all nodes refuse."""
+    reasons = "; ".join(refusals)[:_SHOWN]
     if target is not None:
-        node = target
-        if node.id == source.id:
-            return None
-        refusal = _refusal(node, services) or _other_data(state, node, name)
-        if refusal:
-            raise FailedPrecondition(
-                f"volume {name} cannot be moved to {node.shown_name}: {refusal}"
-            )
-    else:
-        others = [one for one in state.nodes if one.id != source.id]
-        refusals = [_refusal(one, services) or _other_data(state, one, name) for one in others]
-        fit = [one for one, refusal in zip(others, refusals, strict=True) if not refusal]
-        if not fit:
-            reasons = "; ".join(
-                f"{one.shown_name}: {refusal}"
-                for one, refusal in zip(others, refusals, strict=True)
-            )
-            raise FailedPrecondition(
-                f"volume {name}: there is no other node for its services"
-                f"{reasons and f' ({reasons[:_SHOWN]})'}"
-            )
-        node = min(fit, key=lambda n: (state.tasks.count("load", carried_key(n.id)), n.id))
-    labels = next(volume.labels for volume in source.volumes or () if volume.name == name)
-    return Copy(name=name, source=source, target=node, labels=labels)
+        return FailedPrecondition(f"volume {name} cannot be moved to {reasons}")
+    return FailedPrecondition(
+        f"volume {name}: there is no other node for its services{reasons and f' ({reasons})'}"
+    )
+
+
+def lack_of_room(needed_bytes: int, target: Measures) -> str:
+    """Return why volumes do not fit on a node, "" if they do; their old copies there go first."""
+    room_bytes = target.room_bytes + sum(target.sizes.values())
+    if needed_bytes <= room_bytes:
+        return ""
+    return f"{_shown(needed_bytes)} are needed, and its disk has room for {_shown(room_bytes)}"
+
+
+def check_mirror(node: Node, source: Measures, otherwise: str) -> None:
+    """Check that a node has room for mirrors of its volumes; `otherwise` is what happens without.
+
+    Raises:
+        FailedPrecondition: it has not.
+    """
+    needed_bytes = sum(source.sizes.values())
+    if not source.can_clone and needed_bytes > source.room_bytes:
+        raise FailedPrecondition(
+            f"a mirror of {', '.join(source.sizes)} needs {_shown(needed_bytes)} on"
+            f" {node.shown_name}, whose disk has room for {_shown(source.room_bytes)}: free some,"
+            f" or use --no-mirror, with which {otherwise}"
+        )
 
 
 def users_on(state: ClusterState, name: str, node_id: NodeId) -> Sequence[User]:
@@ -171,19 +253,66 @@ def _check_restart(service: Service) -> None:
         )
 
 
-def _refusal(node: Node, services: Iterable[Service]) -> str:
-    """Return why services cannot run on a node, "" if they can."""
+def _needs_of_slots(service: Service) -> Iterator[set[str]]:
+    """Yield the volumes that bind each task of a service."""
+    is_single = service.spec.replicas <= 1
+    for slot in range(1, max(1, service.spec.replicas) + 1):
+        yield {v.name for v in volumes_of_slot(service, slot) if is_single or v.is_of_slot}
+
+
+def _services_with(state: ClusterState, names: Set[str]) -> list[Service]:
+    return [service for service in state.services if names & volumes_of_service(service)]
+
+
+def _is_shared(state: ClusterState, name: str) -> bool:
+    """Whether the nodes have a volume only with a driver or device that keeps its data."""
+    found = [v for node in state.nodes for v in node.volumes or () if v.name == name]
+    return bool(found) and not any(is_own(volume.driver, volume.options) for volume in found)
+
+
+def _refusal(state: ClusterState, move: Move, names: Sequence[str]) -> str:
+    """Return why the services of all volumes cannot continue on a node, "" if they can."""
+    node = move.target
+    if not move.parts:
+        return ""
     if not node.accepts_tasks:
         return "it accepts no tasks"
     if node.volumes is None:
         return "it does not report its volumes: upgrade stackd there"
     if not node.supports(FEATURE):
         return "it has an older release of stackd: finish the upgrade first"
+    services = _services_with(state, set(names))
     for service in services:
         placement = service.spec.task_template.placement or Placement()
         if not node_fits(placement.constraints, node):
             return f"it does not meet the constraints of service {service.spec.name}"
+    other_data = (_other_data(state, node, name) for name in move.names)
+    return next(filter(None, other_data), "") or _scheduling(state, node, services, set(names))
+
+
+def _scheduling(
+    state: ClusterState, node: Node, services: Iterable[Service], names: Set[str]
+) -> str:
+    """Return why the scheduler would not put all tasks with the volumes on a node."""
+    load = NodeLoad(node)
+    for task in state.tasks.find("load", carried_key(node.id)):
+        load.hold(task)
+        if task.is_wanted:
+            load.count(task.service_id)
+    for service in services:
+        of_slots = {t.slot: t for t in state.tasks_of_service(service.id) if t.is_wanted}
+        for task in of_slots.values():
+            if task.node_id != node.id and any(v.name in names for v in volumes_of(task)):
+                pipeline = Pipeline(requirements_of(task, state))
+                if not pipeline.accepts(load):
+                    return f"service {service.spec.name} would find {pipeline.explain([load])}"
+                load.hold(task)
+                load.count(service.id)
     return ""
+
+
+def _shown(size_bytes: int) -> str:
+    return f"{size_bytes / 1e6:,.0f} MB"
 
 
 def _other_data(state: ClusterState, node: Node, name: str) -> str:
@@ -194,7 +323,7 @@ def _other_data(state: ClusterState, node: Node, name: str) -> str:
     if all(volume.name != name for volume in node.volumes or ()):
         return ""
     return (
-        "it has a volume of that name with data of its own: if nobody needs that, run"
+        f"it has a volume {name} with data of its own: if nobody needs that, run"
         f" `stack volume rm --node {quote(node.shown_name)} {name}` first"
     )
 

@@ -62,6 +62,7 @@ class Engine:
             raise InvalidArgument(
                 f"engine {str(socket_path)!r}: must be unix:// and a socket's path"
             )
+        self.socket = socket_path
         self._client = EngineClient(socket_path)
         self._sdk = SdkCalls(self._client)
         self._pulls = asyncio.Semaphore(PULLS)
@@ -254,10 +255,6 @@ class Engine:
             FailedPrecondition: a container has it.
         """
         await self._sdk.call(lambda sdk: sdk.remove_volume(name))
-
-    async def pause(self, container_id: str) -> None:
-        """Freeze the processes of a container."""
-        await self._sdk.call(lambda sdk: sdk.pause(container_id))
 
     async def unpause(self, container_id: str) -> None:
         """Let the processes of a container continue."""

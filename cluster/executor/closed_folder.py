@@ -3,8 +3,8 @@
 Containers write to volumes, and archives of volumes come from other nodes, while this process reads
 and writes there as root. So it does that through a mount of its own, on which the kernel follows no
 symbolic links and opens no devices. The mount is in no namespace: no other process sees it,
-``..`` ends at the folder, and it goes with the last descriptor. Programs such as tar run where all
-else is read-only or missing.
+``..`` ends at the folder, and it goes with the last descriptor. tar and rsync run in a root
+directory that has nothing but the folder and the host's programs.
 """
 
 from __future__ import annotations
@@ -20,6 +20,9 @@ from typing import Final
 
 from cluster.errors import FailedPrecondition
 
+FOLDER: Final = "/volume"
+"""Where programs find the folder in a `closed_host`."""
+
 _CLONE_NEWNS: Final = 0x20000  # <sched.h>
 _MS_RDONLY: Final = 1  # <sys/mount.h>
 _MS_NOSUID: Final = 2
@@ -30,9 +33,12 @@ _MS_NOSYMFOLLOW: Final = 256
 _MS_BIND: Final = 4096
 _MS_REC: Final = 16384
 _MS_SLAVE: Final = 1 << 19
+_CLOSED: Final = _MS_NOSYMFOLLOW | _MS_NODEV | _MS_NOSUID | _MS_NOEXEC
 _MNT_DETACH: Final = 2
 _ST_NOSYMFOLLOW: Final = 0x2000  # <linux/statfs.h>
-_NEEDED: Final = frozenset({b"/", b"/dev", b"/usr"})  # what programs start with
+_NEEDED: Final = ("usr", "bin", "lib", "lib64", "etc/ld.so.cache", "dev/null")
+"""What programs start with."""
+
 _ESCAPED: Final = re.compile(rb"\\([0-7]{3})")
 
 _libc = ctypes.CDLL(None, use_errno=True)
@@ -42,13 +48,13 @@ _libc.mount.argtypes = (_text, _text, _text, ctypes.c_ulong, _text)
 
 @contextlib.contextmanager
 def closed_folder(folder: Path) -> Iterator[int]:
-    """Open `folder`, and yield its descriptor; ``/proc/self/fd/N`` is its path.
+    """Open `folder`, and yield its descriptor.
 
     Raises:
         FailedPrecondition: the kernel is too old, or this process may not mount.
         OSError: the folder cannot be opened.
     """
-    with _in_own_namespace(lambda: _open_closed(os.fsencode(folder))) as descriptor:
+    with _in_own_namespace(lambda: _open_closed(folder)) as descriptor:
         if not os.fstatvfs(descriptor).f_flag & _ST_NOSYMFOLLOW:
             raise FailedPrecondition(
                 "files of volumes are only read and written on Linux 5.10 or newer, which keeps"
@@ -73,16 +79,24 @@ def check_mounts(folder: Path) -> None:
 
 
 @contextlib.contextmanager
-def read_only_host() -> Iterator[int]:
-    """Yield a mount namespace for a program that must not write anywhere but to open folders.
+def closed_host(folder: Path, *, is_writable: bool) -> Iterator[int]:
+    """Yield a mount namespace in which a program sees no data but that of `folder`, at `FOLDER`.
 
-    Archives can make tar create a directory at any path.
+    The other end of a copy decides which paths tar and rsync open.
 
     Raises:
-        FailedPrecondition: this process may not mount.
+        FailedPrecondition: as for `closed_folder`.
     """
-    with _in_own_namespace(_make_read_only) as namespace:
+    with (
+        closed_folder(folder),  # checks the kernel
+        _in_own_namespace(lambda: _change_root(folder, is_writable=is_writable)) as namespace,
+    ):
         yield namespace
+
+
+def path_of(descriptor: int) -> str:
+    """Return the path of a folder that `closed_folder` has opened."""
+    return f"/proc/self/fd/{descriptor}"
 
 
 @contextlib.contextmanager
@@ -93,7 +107,7 @@ def _in_own_namespace(make: Callable[[], int]) -> Iterator[int]:
         if _libc.unshare(_CLONE_NEWNS):
             why = os.strerror(ctypes.get_errno())
             raise FailedPrecondition(f"stackd may not mount, and so not touch volumes: {why}")
-        _mount(None, b"/", _MS_REC | _MS_SLAVE)  # the host does not see what follows
+        _mount(None, Path("/"), _MS_REC | _MS_SLAVE)  # the host does not see what follows
         return make()
 
     with ThreadPoolExecutor(1) as thread:  # which leaves the namespace by its end
@@ -104,22 +118,32 @@ def _in_own_namespace(make: Callable[[], int]) -> Iterator[int]:
         os.close(descriptor)
 
 
-def _open_closed(folder: bytes) -> int:
-    _mount(folder, folder, _MS_BIND)
-    flags = _MS_NOSYMFOLLOW | _MS_NODEV | _MS_NOSUID | _MS_NOEXEC
-    _mount(None, folder, _MS_REMOUNT | _MS_BIND | flags)
+def _open_closed(folder: Path) -> int:
+    _bind(folder, folder, _CLOSED)
     return os.open(folder, os.O_PATH | os.O_DIRECTORY)
 
 
-def _make_read_only() -> int:
-    places = _mounts()
-    for place in _NEEDED.intersection(places):
-        _mount(None, place, _MS_REMOUNT | _MS_BIND | _MS_RDONLY)
-    namespace = os.open("/proc/thread-self/ns/mnt", os.O_RDONLY)
-    for place in places:  # /proc, too: in it, each process has a way to the host's own mounts
-        if place not in _NEEDED:  # with all below it; the host can unmount its own meanwhile
-            _libc.umount2(place, _MNT_DETACH)
-    return namespace
+def _change_root(folder: Path, *, is_writable: bool) -> int:
+    with open("/proc/thread-self/ns/mnt", "rb") as namespace:  # noqa: PTH123
+        top = Path("/proc")  # exists everywhere, and hides nothing that is needed below
+        _mount("tmpfs", top, 0, b"tmpfs")
+        for name in _NEEDED:
+            outside, inside = Path("/", name), top / name
+            inside.parent.mkdir(exist_ok=True)
+            if outside.is_dir():
+                inside.mkdir()
+            elif outside.exists():
+                inside.touch()
+            else:
+                continue
+            _bind(outside, inside, _MS_RDONLY)
+        inside = top / FOLDER.lstrip("/")
+        inside.mkdir()
+        _bind(folder, inside, _CLOSED | (0 if is_writable else _MS_RDONLY))
+        _mount(None, top, _MS_REMOUNT | _MS_BIND | _MS_RDONLY)
+        os.chdir(top)  # of this thread alone
+        _check(_libc.pivot_root(b".", b".") or _libc.umount2(b".", _MNT_DETACH), top)
+        return os.dup(namespace.fileno())
 
 
 def _mounts() -> list[bytes]:
@@ -128,7 +152,17 @@ def _mounts() -> list[bytes]:
     return [_ESCAPED.sub(lambda m: bytes((int(m[1], 8),)), line.split()[4]) for line in lines]
 
 
-def _mount(source: bytes | None, target: bytes, flags: int) -> None:
-    if _libc.mount(source, target, None, flags, None):
+def _bind(source: Path, target: Path, flags: int) -> None:
+    _mount(source, target, _MS_BIND)
+    _mount(None, target, _MS_REMOUNT | _MS_BIND | flags)
+
+
+def _mount(source: Path | str | None, target: Path, flags: int, kind: bytes | None = None) -> None:
+    origin = None if source is None else os.fsencode(source)
+    _check(_libc.mount(origin, os.fsencode(target), kind, flags, None), target)
+
+
+def _check(result: int, place: Path) -> None:
+    if result:
         number = ctypes.get_errno()
-        raise OSError(number, os.strerror(number), os.fsdecode(target))
+        raise OSError(number, os.strerror(number), str(place))

@@ -19,6 +19,7 @@ _PHASES: dict[str, Phase] = {
 }
 _PROTOCOLS: dict[str, Protocol] = {"tcp": "tcp", "udp": "udp", "sctp": "sctp"}
 _HEALTH: dict[str, Health] = {one: one for one in get_args(Health)}
+_RETRIES = 3  # the engine's default
 OUT_OF_MEMORY = "out of memory"
 
 
@@ -26,7 +27,7 @@ def inspected_container(response: dict[str, Any]) -> ObservedContainer:
     """Read ``GET /containers/ID/json``."""
     state = response["State"]
     phase = _PHASES[state["Status"]]
-    health = (state.get("Health") or {}).get("Status", "")
+    health = _health(response)
     has_ended = phase == "ended"
     exit_code = int(state.get("ExitCode") or 0)
     has_code = has_ended or (phase == "created" and exit_code != 0)
@@ -41,6 +42,17 @@ def inspected_container(response: dict[str, Any]) -> ObservedContainer:
         stop_signal=response.get("Config", {}).get("StopSignal") or "",
         hostname=response.get("Config", {}).get("Hostname") or "",
     )
+
+
+def _health(response: dict[str, Any]) -> str:
+    """Return what the checks have found; a pause alone makes the engine say "unhealthy"."""
+    health = response["State"].get("Health") or {}
+    status = str(health.get("Status", ""))
+    retries = (response.get("Config", {}).get("Healthcheck") or {}).get("Retries") or _RETRIES
+    if status == "unhealthy" and health.get("FailingStreak", retries) < retries:
+        has_passed = any(check.get("ExitCode") == 0 for check in health.get("Log") or ())
+        return "healthy" if has_passed else "starting"
+    return status
 
 
 def listed_container(entry: dict[str, Any]) -> ObservedContainer:

@@ -3,16 +3,35 @@
 `cluster.agent.node_lines` receives the steps from `cluster.dispatcher.volume_control` and
 `volume_copies`. What a copy needs beside a volume lasts as long as the request that has begun the
 copy, so nothing is left of one whose leader is gone.
+
+=======  ========================================================================================
+action
+=======  ========================================================================================
+sizes    returns the bytes of all volumes, or of one
+measure  returns the `Measures` of `volumes`
+remove   removes a volume
+digest   describes the files of a volume, or with `copy` those that it has brought
+at the source of a copy
+mirror   lasts as long as the volume's mirror is needed
+freeze   updates the mirrors of `volumes`, and returns the seconds of the pause
+send     returns archives of `volumes`, one after the other
+changes  returns the patches of the last "freeze"
+push     is the sending end of rsync
+at the target
+create   lasts as long as the copy; it grows in a directory beside the volume
+receive  unpacks an archive there
+patch    takes what "changes" returns
+stage    is the receiving end of rsync
+clean    empties the directory
+place    makes the directory the volume's data
+=======  ========================================================================================
 """
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import json
-import os
-from collections import Counter
-from collections.abc import AsyncGenerator, AsyncIterator
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 from threading import Lock
 from typing import Any, Final
@@ -21,19 +40,39 @@ import msgspec
 
 from cluster.engine.engine import Engine
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unavailable, Unimplemented
-from cluster.executor.volume_files import digest, disk_usage, exchange, pack, remove_tree, unpack
+from cluster.executor.closed_folder import closed_folder
+from cluster.executor.container_pauses import ContainerPauses
+from cluster.executor.volume_files import in_thread
+from cluster.executor.volume_files import (
+    digest,
+    disk_usage,
+    exchange,
+    remove_tree,
+    room_at,
+    write_out,
+)
+from cluster.executor.volume_mirror import Mirror, apply_patches, can_clone
+from cluster.executor.volume_programs import Send, check_rsync, pack, push, take, unpack
 from cluster.log import log
-from cluster.model.volume import VolumeStep, is_own
+from cluster.model.volume import Measures, VolumeStep, is_own
+from cluster.task_group import run_beside
 from stack.engine_api.well_known import TASK_ID_LABEL
 
-UNUSED_TRIES: Final = 50
-UNUSED_PAUSE_S: Final = 0.1
-"""How often and with which pause to look whether containers with a volume have ended."""
-
 RETRY_S: Final = 1.0
+ROOM_EVERY_S: Final = 0.02
+"""No disk takes its reserve in so little time."""
+
+LIVE_UPDATES: Final = 4
+QUICK_S: Final = 0.1
+"""Before a pause, mirrors are updated until that is so quick, or becomes no quicker."""
 
 _STAGED: Final = ".stackyard-received-"
-"""Begins the name of a directory beside a volume's data, with what is to replace the data."""
+_MIRROR: Final = ".stackyard-mirror-"
+"""Begin the names of directories beside a volume's data; the ID of the copy follows."""
+
+Received = AsyncIterator[bytes]
+Action = Callable[[VolumeStep, Received, Send], Awaitable[object]]
+"""Carries out a step; a result other than None is sent as JSON."""
 
 
 class VolumeSteps:
@@ -47,109 +86,60 @@ class VolumeSteps:
             state_dir: directory for this node alone that survives a reboot.
         """
         self._engine = engine
-        self._records = state_dir / "copied-volumes"
-        self._paused = state_dir / "paused-containers"
+        self._former_records = state_dir / "copied-volumes"  # of tar, in earlier releases
+        self._pauses = ContainerPauses(engine, state_dir / "paused-containers")
+        self._mirrors: dict[tuple[str, str], Mirror] = {}  # by copy and volume
         self._receiving: dict[str, asyncio.Task[Any]] = {}
-        # the copies that need a container to be paused; 0: none, but it has not continued yet
-        self._pauses: Counter[str] = Counter()
-        self._pause_ended = asyncio.Event()
-        self._pausing_now = asyncio.Lock()
         self._is_recovered = asyncio.Event()
         # of threads, which finish what was begun for a lost leader, before others touch the files
         self._changing = Lock()
-
-    async def run(self) -> None:
-        """Recover; then, until cancelled, let containers continue whose step was cut off."""
-        await self.recover()
-        while await self._pause_ended.wait():
-            self._pause_ended.clear()
-            async with self._pausing_now:
-                with contextlib.suppress(OSError):  # the file names more than are paused
-                    await self._resume()
+        self._actions: dict[str, Action] = {
+            "sizes": lambda step, *_: self._sizes(step.volume),
+            "measure": lambda step, *_: self._measure(step),
+            "remove": lambda step, *_: self._remove(step.volume),
+            "digest": lambda step, *_: self._digest(step),
+            "mirror": self._keep_mirror,
+            "freeze": lambda step, *_: self._freeze(step),
+            "send": self._send,
+            "changes": self._send_changes,
+            "push": self._push,
+            "create": self._create,
+            **dict.fromkeys(("receive", "patch", "stage"), self._receive),
+            "clean": lambda step, *_: self._change(self._make_staged, step),
+            "place": lambda step, *_: self._change(self._place, step),
+        }
 
     async def recover(self) -> None:
         """Undo the pauses and unfinished copies of an earlier process; no step begins before."""
-        while True:
+        while not self._is_recovered.is_set():
             try:
-                await self._recover()
+                await self._pauses.recover()
+                await in_thread(remove_tree, self._former_records)
+                for volume in filter(_has_files, await self._engine.list_volumes()):
+                    for prefix in (_STAGED, _MIRROR):
+                        await in_thread(_remove_left, Path(volume["Mountpoint"]), prefix)
             except (ClusterError, OSError) as error:
                 log.warning("cannot clean up after copies of volumes", error=str(error))
                 await asyncio.sleep(RETRY_S)
             else:
                 self._is_recovered.set()
-                return
 
-    async def _recover(self) -> None:
-        await asyncio.to_thread(remove_tree, self._records)
-        if self._paused.exists():
-            with contextlib.suppress(ValueError):  # cut off by a power failure, which ended them
-                await self._unpause(json.loads(self._paused.read_text()))
-            self._paused.unlink()
-        for volume in await self._engine.list_volumes():
-            if _has_files(volume):
-                await asyncio.to_thread(_remove_staged, Path(volume["Mountpoint"]))
-
-    async def carry_out(
-        self, step: VolumeStep, sent: AsyncIterator[bytes]
-    ) -> AsyncGenerator[bytes, None]:
-        """Carry out a step, and yield what the manager gets; `sent` is what it sends.
+    async def carry_out(self, step: VolumeStep, received: Received, send: Send) -> None:
+        """Carry out a step, with the data that the manager sends, and send it the result.
 
         Raises:
             Unimplemented: a newer leader wants something that this version cannot do.
             ClusterError: the reason why it failed.
         """
+        if step.action not in self._actions:
+            raise Unimplemented(f"this stackd cannot {step.action} volumes: upgrade it")
         await self._is_recovered.wait()
         try:
-            if step.action == "sizes":
-                yield msgspec.json.encode(await self._sizes(step.volume))
-            elif step.action == "remove":
-                await self._remove(step.volume)
-            else:
-                if step.action == "create":
-                    await self._engine.create_volume(step.volume, step.labels)
-                root = await self._root(step.volume)
-                async with contextlib.aclosing(self._copy(step, root, sent)) as chunks:
-                    async for data in chunks:
-                        yield data
+            result = await self._actions[step.action](step, received, send)
         except OSError as error:
             raise Unavailable(error.strerror or str(error)) from error
-
-    async def _copy(
-        self, step: VolumeStep, root: Path, sent: AsyncIterator[bytes]
-    ) -> AsyncGenerator[bytes, None]:
-        """Carry out a step of a copy from or to the volume in `root`."""
-        match step.action:
-            case "create" | "keep":
-                try:
-                    yield b"begun"
-                    await asyncio.Event().wait()
-                finally:
-                    with contextlib.suppress(ClusterError):  # the next copy removes the rest
-                        await asyncio.to_thread(self._clean, root, step)
-            case "send":  # the volume, or what has changed since the last archive of this copy
-                if step.is_final:
-                    await self._check_unused(step.volume)
-                self._records.mkdir(mode=0o700, exist_ok=True)
-                record = self._record(step) if step.copy else None
-                archive = pack(root, record, is_quiet=step.is_final or step.is_paused)
-                async with (
-                    self._pausing(step.volume if step.is_paused else ""),
-                    contextlib.aclosing(archive) as chunks,
-                ):
-                    async for data in chunks:
-                        yield data
-            case "receive" | "stage":
-                await self._receive(step, root, sent)
-            case "digest":
-                part = _staged(root, step) if step.copy else root
-                yield (await asyncio.to_thread(digest, part)).encode()
-            case "replace" | "place":
-                await self._check_unused(step.volume)
-                await asyncio.to_thread(self._replace, root, step)
-            case "clean":
-                await asyncio.to_thread(self._clean, root, step)
-            case _:
-                raise Unimplemented(f"this stackd cannot {step.action} volumes: upgrade it")
+        if result is not None:
+            await send(msgspec.json.encode(result))
 
     async def _sizes(self, volume: str) -> dict[str, int]:
         """Add up the files of all named volumes, or of one."""
@@ -158,8 +148,26 @@ class VolumeSteps:
             is_wanted = one["Name"] == volume or (not volume and _has_files(one))
             if is_wanted and one.get("Mountpoint"):
                 path = Path(one["Mountpoint"])
-                sizes[str(one["Name"])] = await asyncio.to_thread(disk_usage, path)
+                sizes[str(one["Name"])] = await in_thread(disk_usage, path)
         return sizes
+
+    async def _measure(self, step: VolumeStep) -> Measures:
+        if step.is_move:
+            check_rsync()
+        roots = {
+            str(one["Name"]): Path(one["Mountpoint"])
+            for one in await self._engine.list_volumes()
+            if one["Name"] in step.volumes and _has_files(one)
+        }
+        places = [root.parent for root in roots.values()]
+        places = places or [Path((await self._engine.info())["DockerRootDir"], "volumes")]
+        return await in_thread(
+            lambda: Measures(
+                sizes={name: disk_usage(root) for name, root in roots.items()},
+                room_bytes=min(map(room_at, places)),
+                can_clone=all(map(can_clone, roots.values())),
+            )
+        )
 
     async def _remove(self, volume: str) -> None:
         """Remove a volume, and the ended containers of tasks that had it."""
@@ -169,51 +177,148 @@ class VolumeSteps:
                 await self._engine.remove(str(container["Id"]))
         await self._engine.remove_volume(volume)
 
-    async def _receive(self, step: VolumeStep, root: Path, sent: AsyncIterator[bytes]) -> None:
-        """Write an archive beside the volume, where it stays until `replace` or `place`."""
-        if await asyncio.to_thread(root.is_mount):
+    async def _digest(self, step: VolumeStep) -> str:
+        root = await self._root(step.volume)
+        return await in_thread(digest, _beside(root, _STAGED, step) if step.copy else root)
+
+    # -- at the source -----------------------------------------------------------------------
+
+    async def _keep_mirror(self, step: VolumeStep, _: Received, send: Send) -> None:
+        root = await self._root(step.volume)
+        mirror = Mirror(root, _beside(root, _MIRROR, step), notes_changes=step.is_move)
+        self._mirrors[step.copy, step.volume] = mirror
+        try:
+            await _stay(send)
+        finally:
+            del self._mirrors[step.copy, step.volume]
+            await _clean_up(mirror.remove)
+
+    async def _freeze(self, step: VolumeStep) -> float:
+        """Bring the mirrors of all volumes to one moment, or near to the present one."""
+        mirrors = [self._mirror(step, name) for name in step.volumes]
+
+        async def update(*, is_quiet: bool) -> None:
+            for mirror in mirrors:
+                await in_thread(mirror.update, is_quiet=is_quiet)
+
+        if step.is_final:
+            await self._pauses.check_unused(step.volumes)
+            await update(is_quiet=True)
+            return 0.0
+        last_s = float("inf")
+        for _ in range(1 if step.is_move else LIVE_UPDATES):  # each update of a move is sent
+            begin_s = time.monotonic()
+            await update(is_quiet=False)
+            took_s = time.monotonic() - begin_s
+            for mirror in mirrors:
+                await in_thread(mirror.tidy)
+            if not QUICK_S < took_s < last_s / 2:
+                break
+            last_s = took_s
+        if not step.pause_s:
+            return 0.0
+        return await self._pauses.run_paused(
+            step.volumes, step.pause_s, lambda: update(is_quiet=True)
+        )
+
+    async def _send(self, step: VolumeStep, _: Received, send: Send) -> None:
+        """Send archives; the last block of the last one says that all are of one moment."""
+        roots = [await self._source(step, name) for name in step.volumes]
+        is_quiet = step.is_mirrored or step.is_final or bool(step.pause_s)
+        last_block = b""
+
+        async def send_all() -> None:
+            nonlocal last_block
+            for root in roots:
+                await send(last_block)
+                last_block = await pack(root, send, is_quiet=is_quiet)
+
+        if step.is_final:
+            await self._pauses.check_unused(step.volumes)
+        if step.pause_s:
+            await self._pauses.run_paused(step.volumes, step.pause_s, send_all)
+        else:
+            await send_all()
+        for name in step.volumes:  # nothing of it was removed meanwhile
+            await self._source(step, name)
+        await send(last_block)
+
+    async def _send_changes(self, step: VolumeStep, _: Received, send: Send) -> None:
+        patches = self._mirror(step, step.volume).patches()
+        while batch := await in_thread(next, patches, b""):
+            await send(batch)
+
+    async def _push(self, step: VolumeStep, received: Received, send: Send) -> None:
+        if step.is_final:
+            await self._pauses.check_unused([step.volume])
+        root = await self._source(step, step.volume)
+        is_quiet = step.is_mirrored or step.is_final
+        await push(root, received, send, is_quiet=is_quiet, by_content=_by_content(step))
+
+    async def _source(self, step: VolumeStep, name: str) -> Path:
+        return self._mirror(step, name).files if step.is_mirrored else await self._root(name)
+
+    def _mirror(self, step: VolumeStep, name: str) -> Mirror:
+        if (step.copy, name) not in self._mirrors:
+            raise Unavailable("the connection to the leader was lost: run the command again")
+        return self._mirrors[step.copy, name]
+
+    # -- at the target -----------------------------------------------------------------------
+
+    async def _create(self, step: VolumeStep, _: Received, send: Send) -> None:
+        await self._engine.create_volume(step.volume, step.labels)
+        root = await self._root(step.volume)
+        if await in_thread(root.is_mount):
             raise FailedPrecondition(
                 f"a disk is mounted at {root}, which a copy cannot replace: mount it at"
                 f" {root.parent}, with the files in its folder {root.name}"
             )
-        staged, is_move = _staged(root, step), step.action == "stage"
-        await self._end_former(step.volume)
-        if not staged.exists():
-            if is_move:
-                await self._check_unused(step.volume)
-            await asyncio.to_thread(self._make_room, root, staged, is_move=is_move)
-        try:
-            await unpack(staged, sent, is_update=is_move)
-        except BaseException:
-            await asyncio.to_thread(remove_tree, staged)
-            raise
-
-    async def _end_former(self, volume: str) -> None:
-        """End a copy into the same volume that a lost leader has begun."""
-        former, task = self._receiving.get(volume), asyncio.current_task()
-        if task is not None:
-            self._receiving[volume] = task
-        if former is not None and former is not task and not former.done():
-            former.cancel()
+        former = self._receiving.pop(step.volume, None)
+        if former is not None and former.cancel():  # of a lost leader
             await asyncio.wait({former})
+        try:
+            await self._change(self._make_staged, step)
+            await _stay(send)
+        finally:
+            await _clean_up(lambda: self._remove_staged(root, step))
 
-    # -- in threads --------------------------------------------------------------------------
+    async def _receive(self, step: VolumeStep, received: Received, send: Send) -> None:
+        """Write data beside the volume, as long as its disk keeps the reserve."""
+        staged = _beside(await self._root(step.volume), _STAGED, step)
+        task = asyncio.current_task()
+        assert task is not None
+        self._receiving[step.volume] = task
+        work: Awaitable[None]
+        if step.action == "receive":
+            work = unpack(staged, received)
+        elif step.action == "patch":
+            work = _patch(staged, received)
+        else:
+            work = take(staged, received, send, by_content=_by_content(step))
+        await run_beside(work, _watch_room(staged.parent, step.volume))
 
-    def _make_room(self, root: Path, staged: Path, *, is_move: bool) -> None:
+    async def _change(self, work: Callable[[Path, VolumeStep], None], step: VolumeStep) -> None:
+        """Change the directories of a volume; its data only while no container has it."""
+        if step.is_move or step.action == "place":
+            await self._pauses.check_unused([step.volume])
+        await in_thread(work, await self._root(step.volume), step)
+
+    def _make_staged(self, root: Path, step: VolumeStep) -> None:
         """Make an empty directory beside a volume, in place of what was left there."""
+        staged = _beside(root, _STAGED, step)
         with self._changing:
-            _remove_staged(root)
-            if is_move:
+            _remove_left(root, _STAGED)
+            if step.is_move:
                 _empty(root, staged)
             staged.mkdir(mode=0o700)
 
-    def _replace(self, root: Path, step: VolumeStep) -> None:
+    def _place(self, root: Path, step: VolumeStep) -> None:
         """Let what was received take the place of the volume's data."""
-        staged = _staged(root, step)
+        staged = _beside(root, _STAGED, step)
         with self._changing:
             if not staged.exists():
                 raise NotFound(f"nothing was received for volume {step.volume}")
-            if step.action == "replace":
+            if not step.is_move:
                 exchange(root, staged)
             elif any(root.iterdir()):
                 raise FailedPrecondition(
@@ -222,20 +327,11 @@ class VolumeSteps:
                 )
             else:
                 staged.rename(root)  # in one step, too
-            os.sync()  # before anybody relies on it
-            remove_tree(staged)
+            write_out(root)  # before anybody relies on it
 
-    def _clean(self, root: Path, step: VolumeStep) -> None:
-        """Remove what a copy needed."""
+    def _remove_staged(self, root: Path, step: VolumeStep) -> None:
         with self._changing:
-            self._record(step).unlink(missing_ok=True)
-            remove_tree(_staged(root, step))
-
-    def _record(self, step: VolumeStep) -> Path:
-        """Return the file that says what the archives of a copy have contained so far."""
-        return self._records / Path(step.copy).name
-
-    # -- volumes and their containers --------------------------------------------------------
+            remove_tree(_beside(root, _STAGED, step))
 
     async def _root(self, name: str) -> Path:
         """Return the directory with a volume's files.
@@ -251,91 +347,50 @@ class VolumeSteps:
             )
         return Path(volume["Mountpoint"])
 
-    async def _running(self, volume: str) -> list[dict[str, Any]]:
-        filters = {"volume": [volume], "status": ["running", "paused", "restarting"]}
-        found = await self._engine.list_containers(filters)
-        return [  # the filter also finds paths in containers
-            one for one in found if any(m.get("Name") == volume for m in one.get("Mounts") or ())
-        ]
 
-    async def _check_unused(self, volume: str) -> None:
-        """Check that no container can write to a volume.
-
-        Raises:
-            FailedPrecondition: one runs.
-        """
-        running = await self._running(volume)
-        for _ in range(UNUSED_TRIES):  # the engine's list lags behind its events
-            if not running:
-                return
-            await asyncio.sleep(UNUSED_PAUSE_S)
-            running = await self._running(volume)
-        name = (running[0].get("Names") or [running[0]["Id"]])[0].lstrip("/")
-        raise FailedPrecondition(f"container {name} uses volume {volume}: stop it first")
-
-    @contextlib.asynccontextmanager
-    async def _pausing(self, volume: str) -> AsyncIterator[None]:
-        """Pause the containers with a volume; "" for none."""
-        if not volume:
-            yield
-            return
-        ids: list[str] = []
-        try:
-            async with self._pausing_now:
-                await self._resume()
-                for one in await self._running(volume):
-                    container_id = str(one["Id"])
-                    is_ours = container_id in self._pauses
-                    if one.get("State") == "paused" and not is_ours:
-                        continue  # by a user
-                    ids.append(container_id)
-                    self._pauses[container_id] += 1
-                    self._write_paused()
-                    if not is_ours:
-                        await self._engine.pause(container_id)
-            yield
-        finally:
-            self._pauses.subtract(ids)
-            self._pause_ended.set()  # the end of the request may cancel what follows
-            async with self._pausing_now:
-                await self._resume()
-
-    async def _resume(self) -> None:
-        """Let the containers continue that no copy needs paused; hold `_pausing_now`."""
-        unneeded = [one for one, copies in self._pauses.items() if not copies]
-        await self._unpause(unneeded)
-        for container_id in unneeded:
-            del self._pauses[container_id]
-        self._write_paused()
-
-    def _write_paused(self) -> None:
-        if self._pauses:
-            self._paused.write_text(json.dumps(list(self._pauses)))
-        else:
-            self._paused.unlink(missing_ok=True)
-
-    async def _unpause(self, ids: list[str]) -> None:
-        """Let containers continue, however long the engine takes to respond."""
-        for container_id in ids:
-            while True:
-                try:
-                    await self._engine.unpause(container_id)
-                except Unavailable:
-                    await asyncio.sleep(RETRY_S)
-                    continue
-                except ClusterError as error:  # it has ended, or was not paused yet
-                    log.info("container not continued", container=container_id, error=str(error))
-                break
+async def _stay(send: Send) -> None:
+    """Say that a step has begun, and wait for the end of its request."""
+    await send(b"begun")
+    await asyncio.Event().wait()
 
 
-def _staged(root: Path, step: VolumeStep) -> Path:
-    """Return where the data of a copy waits to replace that in `root`."""
-    return root.parent / f"{_STAGED}{Path(step.copy).name}"
+async def _clean_up(remove: Callable[[], None]) -> None:
+    try:
+        await in_thread(remove)
+    except ClusterError as error:  # the next start removes the rest
+        log.warning("cannot clean up after a copy of a volume", error=str(error))
 
 
-def _remove_staged(root: Path) -> None:
+async def _patch(staged: Path, batches: Received) -> None:
+    def apply(batch: bytes) -> None:
+        with closed_folder(staged) as folder:
+            apply_patches(folder, batch)
+
+    async for batch in batches:
+        await in_thread(apply, batch)
+
+
+async def _watch_room(folder: Path, volume: str) -> None:
+    while await in_thread(room_at, folder):  # noqa: ASYNC110 - disks have no events
+        await asyncio.sleep(ROOM_EVERY_S)
+    raise FailedPrecondition(
+        f"the disk has no room for volume {volume} beside its reserve: free some, or take another"
+        " node"
+    )
+
+
+def _by_content(step: VolumeStep) -> bool:
+    """Whether rsync must read all files: without a mirror, nothing knows which have changed."""
+    return step.is_final and not step.is_mirrored
+
+
+def _beside(root: Path, prefix: str, step: VolumeStep) -> Path:
+    return root.parent / f"{prefix}{Path(step.copy).name}"
+
+
+def _remove_left(root: Path, prefix: str) -> None:
     """Remove what lost leaders and earlier processes have left beside a volume."""
-    for left in root.parent.glob(f"{_STAGED}*"):
+    for left in root.parent.glob(f"{prefix}*"):
         remove_tree(left)
 
 

@@ -18,6 +18,9 @@ LOCAL_DRIVERS: Final = frozenset({"", "local"})
 FEATURE: Final = "volumes"
 """What a node reports if it accepts steps on its volumes."""
 
+MAX_PAUSE_S: Final = 30.0
+MAX_PAUSE_WITHOUT_MIRROR_S: Final = 3600.0
+
 
 class NodeVolume(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """A named volume of a node's engine. `options` contain no passwords.
@@ -71,21 +74,42 @@ class VolumeHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
 
 class VolumeStep(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """One step on a node's volumes; `cluster.executor.volume_steps` carries it out.
+    """One step on a node's volumes; `cluster.executor.volume_steps` lists the actions.
 
-    `action` is "sizes" or "remove", or a part of the copying `copy`. That begins with "create" at
-    its target and "keep" at its source, which last until it ends. "send" returns data, "receive"
-    takes that of an archive and "stage" that of a move. "digest" describes it. In the end "replace"
-    puts an archive in the place of the volume's data, and "place" a move where no data is. "clean"
-    begins anew.
+    Steps with the same `copy` belong together.  Some work on `volume`, others on all `volumes`.
     """
 
     action: str
     volume: str = ""
+    volumes: tuple[str, ...] = ()
     copy: str = ""
     labels: Labels = {}
-    is_paused: bool = False  # containers are paused while their volume is sent
+    is_move: bool = False
+    is_mirrored: bool = False  # the step reads the volume's mirror, not the volume
+    pause_s: float = 0.0  # containers are paused, at most for so long
     is_final: bool = False  # no container may run with the volume
+
+
+class Measures(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """The bytes of some volumes of a node, and how many more its disk takes."""
+
+    sizes: Mapping[str, int] = {}
+    room_bytes: int = 0
+    can_clone: bool = False  # a mirror of the volumes takes no room
+
+
+class SaveOptions(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """How volumes are saved: `when` their containers are "paused", "stopped" or "running"."""
+
+    when: str = "paused"
+    is_mirrored: bool = True
+    max_pause_s: float = 0.0  # 0 for the default
+
+    @property
+    def pause_s(self) -> float:
+        """For how long containers may be paused."""
+        default_s = MAX_PAUSE_S if self.is_mirrored else MAX_PAUSE_WITHOUT_MIRROR_S
+        return (self.max_pause_s or default_s) if self.when == "paused" else 0.0
 
 
 def is_own(driver: str, options: Mapping[str, str] | None) -> bool:

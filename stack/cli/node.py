@@ -225,6 +225,7 @@ To reboot a host, or restart its engine, without an interruption:
 )
 @click.argument("names", nargs=-1, required=True, metavar="NODE...")
 @click.option("--move-volumes", is_flag=True, help="First move volumes with data of services.")
+@click.option("--no-mirror", is_flag=True, help="As for 'stack volume move'.")
 @click.option("--wait", is_flag=True, help="Wait until the nodes have no tasks.")
 @seconds_option("--timeout", "timeout_s", default=300.0, text="Timeout of --wait.")
 @pass_client
@@ -233,6 +234,7 @@ def drain(
     names: tuple[str, ...],
     *,
     move_volumes: bool,
+    no_mirror: bool,
     wait: bool,
     timeout_s: float,
 ) -> None:
@@ -250,7 +252,7 @@ def drain(
             for one in found:  # all first: no volume may move to a node that is drained next
                 _set_availability(client, one, "pause")
             for volume in _volumes_in_use(client, found):
-                move_volume(client, volume["Name"])
+                move_volume(client, volume["Name"], source=volume["NodeID"], no_mirror=no_mirror)
         except BaseException:  # also Ctrl-C: services stopped for a move continue where they were
             for one in found:
                 _set_availability(client, one, one["Spec"].get("Availability") or "active")

@@ -3,48 +3,62 @@
 from __future__ import annotations
 
 import contextlib
+import math
+import os
 import sys
 from collections.abc import Iterator
+from pathlib import Path
 from typing import IO
 
 from stack.cli.command_context import pass_client, say
 from stack.cli.confirmation import confirm, yes_option
+from stack.cli.duration_type import duration
 from stack.cli.files import whole_file
 from stack.cli.parser import lazy_click as click
 from stack.deploy.poller import INTERVAL_S, Poller
 from stack.engine.client import EngineClient
-from stack.errors import NotFound, StackError, Unavailable, UsageError
+from stack.engine.payloads import Json
+from stack.errors import EngineUnreachable, NotFound, StackError, Unavailable, UsageError
 
 CHUNK_BYTES = 4 * 1024 * 1024
 _ATTEMPTS = 5
+_DAY_S = 24 * 3600
+
+no_mirror_option = click.option(
+    "--no-mirror",
+    is_flag=True,
+    help="Need no room for a mirror of the volumes: the services wait until all is read.",
+)
 
 
 @click.command("move")
 @click.argument("name", metavar="VOLUME")
 @click.argument("node", metavar="NODE")
+@no_mirror_option
 @pass_client
-def move(client: EngineClient, name: str, node: str) -> None:
+def move(client: EngineClient, name: str, node: str, *, no_mirror: bool) -> None:
     """Move a volume with its data to another node, where its services continue.
 
-    Most of the data is copied while they run. Then they stop for the rest, which is compared before
-    they start on the new node. If anything fails before that, they continue where they were: run
-    the command again. The old copy stays until 'stack volume prune'.
+    The other volumes of these services move with it. Most of the data is copied while they run.
+    Then they stop for the rest, and start on the new node. If anything fails before that, they
+    continue where they were: run the command again. The old copy stays until 'stack volume prune'.
     """
-    move_volume(client, name, node)
+    move_volume(client, name, node, no_mirror=no_mirror)
 
 
-def move_volume(client: EngineClient, name: str, node: str = "") -> None:
+def move_volume(
+    client: EngineClient, name: str, node: str = "", *, source: str = "", no_mirror: bool
+) -> None:
     """Move a volume and print the steps; begin again if the leader changes.
 
-    Args:
-        client: the API client.
-        name: the volume.
-        node: where to; "" for the node with the fewest tasks.
+    Without a `node`, the leader takes the one with the fewest tasks among those with room. A
+    volume that has left the node with the ID `source` meanwhile stays where it is.
     """
     poller = Poller()
     for attempt in range(1, _ATTEMPTS + 1):
         try:
-            _follow(client, name, client.move_volume(name, node), poller)
+            job_id = client.move_volume(name, node, source=source, no_mirror=no_mirror)
+            _follow(client, name, job_id, poller)
         except NotFound as error:
             if attempt == _ATTEMPTS or "leader has changed" not in str(error):
                 raise
@@ -74,35 +88,85 @@ def _follow(client: EngineClient, name: str, job_id: str, poller: Poller) -> Non
 
 
 @click.command("save")
-@click.argument("name", metavar="VOLUME")
+@click.argument("names", nargs=-1, required=True, metavar="VOLUME...")
 @click.option(
-    "-o", "--output", type=click.Path(dir_okay=False), help="File; default: standard output."
+    "-o",
+    "--output",
+    type=click.Path(),
+    help="File, or for several volumes a directory; default: standard output.",
 )
 @click.option("--stop", is_flag=True, help="Stop the services instead of pausing them.")
 @click.option("--live", is_flag=True, help="Let the services run: files may not fit together.")
+@no_mirror_option
+@click.option(
+    "--max-pause",
+    "max_pause_s",
+    type=duration,
+    default=0.0,
+    metavar="SECONDS",
+    help="Give up if the pause takes longer; default: 30, with --no-mirror an hour.",
+)
 @pass_client
-def save(client: EngineClient, name: str, *, output: str | None, stop: bool, live: bool) -> None:
-    """Write the data of a volume as a tar archive with a checksum.
+def save(
+    client: EngineClient,
+    names: tuple[str, ...],
+    *,
+    output: str | None,
+    stop: bool,
+    live: bool,
+    no_mirror: bool,
+    max_pause_s: float,
+) -> None:
+    """Write the data of volumes as tar archives with a checksum, all of one moment.
 
-    The containers that use the volume are paused meanwhile. What they have not written yet is
-    missing, as after a power failure, which databases cope with. With --stop they end properly.
+    The containers that use them are paused while the node brings a mirror up to date, from which
+    the archives are read. What they have not written yet is missing, as after a power failure,
+    which databases cope with. With --stop they end properly.
     """
-    from stack.engine_api.volume_archive import ArchiveReader, DamagedArchive
+    from stack.engine_api.volume_archive import DamagedArchive, split_archives
 
     if stop and live:
         raise UsageError("--stop and --live exclude each other")
+    if max_pause_s > _DAY_S:
+        raise UsageError(f"--max-pause {max_pause_s:g} is more than a day: allow less")
+    names, job_id = tuple(dict.fromkeys(names)), os.urandom(16).hex()
+    shown = ", ".join(names)
+    query = {
+        "while": "stopped" if stop else "running" if live else "paused",
+        "no-mirror": "1" if no_mirror else None,
+        "max-pause-ms": math.ceil(max_pause_s * 1000) or None,
+        "job": job_id,
+    }
+    with contextlib.ExitStack() as opened:
+        files = [opened.enter_context(_written(place)) for place in _places(names, output)]
+        try:
+            for number, data in split_archives(client.volume_archives(names, query), len(names)):
+                files[number].write(data)
+        except (DamagedArchive, EngineUnreachable) as error:
+            reason = _job(client, job_id).get("Error")
+            if isinstance(error, EngineUnreachable) and not reason:
+                raise
+            raise StackError(f"volume {shown} was not saved: {reason or error}") from None
+    for step in _job(client, job_id).get("Steps", ()):
+        click.echo(f"{shown}: {step}", err=True)
+
+
+def _places(names: tuple[str, ...], output: str | None) -> list[str | None]:
+    """Return where the archives go; None is standard output."""
+    is_directory = output is not None and Path(output).is_dir()
+    if len(names) > 1 and not is_directory:
+        raise UsageError("several volumes need a directory that exists: name one with -o")
     if output is None and sys.stdout.isatty():
         raise UsageError("the archive is not for a terminal: name a file with -o, or use a pipe")
-    when = "stopped" if stop else "running" if live else "paused"
-    archive = ArchiveReader()
-    with _written(output) as file:
-        for data in client.volume_archive(name, when=when):
-            archive.feed(data)
-            file.write(data)
-        try:
-            archive.check()
-        except DamagedArchive as error:
-            raise StackError(f"volume {name} was not saved: {error}") from None
+    return [f"{output}/{Path(name).name}.tar" if is_directory else output for name in names]
+
+
+def _job(client: EngineClient, job_id: str) -> Json:
+    """Return what the leader knows of a backup; nothing if it is another one by now."""
+    try:
+        return client.volume_job(job_id)
+    except StackError:
+        return {}
 
 
 @contextlib.contextmanager

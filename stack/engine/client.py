@@ -385,10 +385,17 @@ class EngineClient(Connection):
         """Let tasks use a volume on another node, as it is there."""
         self.request("POST", f"/stackyard/volumes/{percent_encode(name)}/use", {"node": node})
 
-    def move_volume(self, name: str, node: str = "") -> str:
+    def move_volume(
+        self, name: str, node: str = "", *, source: str = "", no_mirror: bool = False
+    ) -> str:
         """Begin to move a volume to a node, by default the best one; returns the job's ID."""
         path = f"/stackyard/volumes/{percent_encode(name)}/move"
-        return self.request("POST", path, {"node": node or None})["ID"]
+        query = {
+            "node": node or None,
+            "from": source or None,
+            "no-mirror": "1" if no_mirror else None,
+        }
+        return self.request("POST", path, query)["ID"]
 
     def load_volume(self, name: str, node: str = "") -> str:
         """Begin to replace the data of a volume; returns the job's ID."""
@@ -408,13 +415,10 @@ class EngineClient(Connection):
         """
         return self.request("GET", f"/stackyard/volume-jobs/{percent_encode(job_id)}")
 
-    def volume_archive(self, name: str, *, when: str) -> Iterator[bytes]:
-        """Iterate over an archive of a volume, on a connection of its own.
-
-        Its containers are `when` meanwhile: "paused", "stopped" or "running".
-        """
-        path = f"/stackyard/volumes/{percent_encode(name)}/archive"
-        return self.stream(path, {"while": when})
+    def volume_archives(self, names: Sequence[str], query: Mapping[str, object]) -> Iterator[bytes]:
+        """Iterate over archives of volumes, one after the other, on a connection of their own."""
+        path = f"/stackyard/volumes/{percent_encode(names[0])}/archive"
+        return self.stream(path, {**query, "with": ",".join(names[1:]) or None})
 
     # managers' keys and backups
 

@@ -7,9 +7,11 @@ from __future__ import annotations
 
 import hashlib
 import re
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 TRAILER_BYTES: Final = 512
+_TRAILER_START: Final = b"stackyard volume 1 sha256 "
 _TRAILER: Final = re.compile(rb"stackyard volume 1 sha256 ([0-9a-f]{64}) bytes (\d+)\n\0*")
 
 
@@ -62,3 +64,31 @@ class ArchiveReader:
             )
         if self._rest != self._written.trailer():
             raise DamagedArchive("the data is damaged: its checksum differs")
+
+
+def split_archives(chunks: Iterable[bytes], count: int) -> Iterator[tuple[int, bytes]]:
+    """Yield the data of `count` archives that follow each other, with the number of its archive.
+
+    Raises:
+        DamagedArchive: they are not all whole; that may be known only after the last chunk.
+    """
+    number, written, rest = 0, ArchiveWriter(), b""
+    for chunk in chunks:
+        data = rest + chunk
+        whole = len(data) - len(data) % TRAILER_BYTES
+        data, rest, start, found = data[:whole], data[whole:], 0, -1
+        while (found := data.find(_TRAILER_START, found + 1)) >= 0:
+            if found % TRAILER_BYTES or number == count:
+                continue
+            written.add(data[start:found])
+            yield number, data[start:found]
+            start = found
+            if data.startswith(written.trailer(), found):  # not that of an archive in the volume
+                start += TRAILER_BYTES
+                yield number, data[found:start]
+                number, written = number + 1, ArchiveWriter()
+        written.add(data[start:])
+        if number < count:
+            yield number, data[start:]
+    if number < count or written.size or rest:
+        raise DamagedArchive("the data is incomplete or damaged: a checksum is missing")

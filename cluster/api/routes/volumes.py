@@ -22,6 +22,7 @@ from cluster.model.audit import Deed
 from cluster.model.node import Node
 from cluster.model.stack import stack_of
 from cluster.model.token import DeployToken
+from cluster.model.volume import SaveOptions
 from cluster.store.audit_log import record_volume
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
@@ -87,38 +88,54 @@ async def choose_node(api: RequestContext, request: ApiRequest) -> web.StreamRes
 
 @ROUTES.add("POST", "/stackyard/volumes/{name}/move", audit="volume move")
 async def move_volume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Begin to move a volume to another node."""
+    """Begin to move a volume to another node, with all that its services need there.
+
+    One that has left the node with the ID in ``from`` stays where it is.
+    """
     state, node_text = api.store.view(), request.query.get("node", "")
     target = find_node(state, node_text) if node_text else None
     name = request.parameter("name")
     if name not in homes_of(state) and not any(_has(state, name, node.id) for node in state.nodes):
         raise NotFound(f"volume {name} not found")
-    job_id = api.node.volumes().move(name, target)
+    home = _home(api, name)
+    if home is not None and request.query.get("from", home.id) != home.id:
+        target = home
+    job_id = api.node.volumes().move(name, target, is_mirrored=_is_mirrored(request))
     await _record(api, name, "updated", target)
     return json_response({"ID": job_id}, status=201)
 
 
 @ROUTES.add("GET", "/stackyard/volumes/{name}/archive", audit="volume save")
 async def save_volume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Send an archive of a volume; a connection that breaks off means that it is incomplete."""
+    """Send an archive of a volume; a connection that breaks off means that it is incomplete.
+
+    Archives of the volumes in ``with`` follow. ``job`` is a new ID, under which the job appears.
+    """
     when = request.query.get("while", "paused")
     if when not in _STATES:
         raise InvalidArgument(f"invalid while {when!r}: expected {', '.join(_STATES)}")
-    name = request.parameter("name")
+    job_id, limit = request.query.get("job", ""), request.query.get("max-pause-ms", "0")
+    if job_id and not (job_id.isascii() and job_id.isalnum() and len(job_id) <= _MOST_ID_LETTERS):
+        raise InvalidArgument(f"invalid job: expected up to {_MOST_ID_LETTERS} letters and digits")
+    limit_ms = read_number("max-pause-ms", limit, "milliseconds, up to a day", high=_DAY_MS)
+    options = SaveOptions(when=when, is_mirrored=_is_mirrored(request), max_pause_s=limit_ms / 1000)
+    others = filter(None, request.query.get("with", "").split(","))
+    names = tuple(dict.fromkeys((request.parameter("name"), *others)))
     response = web.StreamResponse(headers={"Content-Type": "application/octet-stream"})
     request.add_headers(response)
 
     async def write(data: bytes) -> None:
         try:
             if not response.prepared:
-                await _record(api, name, "updated", _home(api, name))
+                for name in names:
+                    await _record(api, name, "updated", _home(api, name))
                 await response.prepare(request.http)
             await response.write(data)
         except ConnectionError as error:
             raise Unavailable("the client closed the connection") from error
 
     try:
-        await api.node.volumes().save(name, when=when, write=write)
+        await api.node.volumes().save(names, options, write, job_id)
     except ClusterError:
         if not response.prepared:
             raise
@@ -161,6 +178,12 @@ async def show_job(api: RequestContext, request: ApiRequest) -> web.StreamRespon
 
 
 _STATES = ("paused", "stopped", "running")
+_MOST_ID_LETTERS = 64
+_DAY_MS = 24 * 3600 * 1000
+
+
+def _is_mirrored(request: ApiRequest) -> bool:
+    return not lenient_flag(request.query, "no-mirror")
 
 
 async def _record(api: RequestContext, name: str, deed: Deed, node: Node | None) -> None:

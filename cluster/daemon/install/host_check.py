@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import ctypes
 import errno
+import os
+import shutil
 import socket
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
@@ -43,6 +45,8 @@ async def host_problems(config: DaemonConfig, programs: Path, *, is_member: bool
         found += port_problems()
     found += clock_problems()
     found += program_problems(programs)
+    if shutil.which("rsync", path=os.defpath) is None:
+        found.append(Problem("volumes cannot be moved without rsync: install it", is_error=False))
     return found
 
 

@@ -1,19 +1,23 @@
-"""Volumes are moved, saved and loaded completely or not at all; files are real, engines are fakes.
+"""Volumes are moved, saved and loaded completely or not at all.
 
-Files and connections are real, engines are not.
+Files, disks and connections are real, engines are not.
 """
 
 from __future__ import annotations
 
 import asyncio
-import json
+import io
 import os
+import shutil
+import signal
 import subprocess
-from collections.abc import AsyncGenerator, AsyncIterator
-from contextlib import aclosing, asynccontextmanager
+import sys
+import tarfile
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 from typing import Any
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
@@ -23,17 +27,20 @@ from cluster.clock import SystemClock
 from cluster.dispatcher import volume_copies
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.dispatcher.volume_control import VolumeControl
-from cluster.errors import FailedPrecondition, Unavailable
-from cluster.executor.volume_files import digest
+from cluster.errors import ClusterError, FailedPrecondition, Unavailable
+from cluster.executor.container_pauses import ContainerPauses
+from cluster.executor.volume_files import exchange
 from cluster.executor.volume_steps import _STAGED, VolumeSteps
 from cluster.model.container import ContainerSpec, Mount
 from cluster.model.container_request import FEATURE as CONTAINERS
 from cluster.model.ids import NodeId, TaskId
 from cluster.model.node import Node, NodeDescription
+from cluster.model.resources import ResourceRequirements, Resources
 from cluster.model.service import RestartPolicy
 from cluster.model.volume import (
     FEATURE,
     NodeVolume,
+    SaveOptions,
     VolumeHold,
     VolumeHome,
     VolumeJob,
@@ -44,9 +51,11 @@ from cluster.rpc.messages import LineOrder
 from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import RpcServer
 from cluster.store.volume_homes import homes_of
+from stack.engine_api.volume_archive import split_archives
 from tests.support.builders import counting_ids, make_cluster, make_node, make_service, make_task
 from tests.support.identities import credentials
 from tests.support.memory_store import MemoryStore
+from tests.support.volume_trees import MIB, digest, fill
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
 
@@ -56,30 +65,53 @@ class FakeEngine:
 
     def __init__(self, root: Path) -> None:
         self.root = root
+        self.socket = root.with_suffix(".sock")
         self.users: list[dict[str, Any]] = []
-        self.paused: set[str] = set()
+        self.calls: list[str] = []
         self.failures = 0
+
+    @property
+    def paused(self) -> set[str]:
+        return {one["Id"] for one in self.users if one.get("State") == "paused"}
+
+    def run(self, *ids: str, volume: str = "data") -> None:
+        self.users += [{"Id": one, "State": "running", "Mounts": [{"Name": volume}]} for one in ids]
 
     async def volume(self, name: str) -> dict[str, Any]:
         return {"Name": name, "Driver": "local", "Mountpoint": str(self.root / name / "_data")}
+
+    async def info(self) -> dict[str, Any]:
+        return {"DockerRootDir": str(self.root.parent)}
 
     async def create_volume(self, name: str, labels: object) -> None:
         (self.root / name / "_data").mkdir(parents=True, exist_ok=True)
 
     async def list_volumes(self) -> list[dict[str, Any]]:
-        return []
-
-    async def pause(self, container_id: str) -> None:
-        self.paused.add(container_id)
+        return [await self.volume(one.name) for one in self.root.iterdir()]
 
     async def unpause(self, container_id: str) -> None:
-        if self.failures:
-            self.failures -= 1
-            raise Unavailable("the engine does not respond")
-        self.paused.remove(container_id)
+        next(one for one in self.users if one["Id"] == container_id)["State"] = "running"
 
     async def list_containers(self, filters: object) -> list[dict[str, Any]]:
         return self.users
+
+    async def serve(self) -> None:
+        """Pause containers for the guard."""
+
+        async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            path = (await reader.readuntil(b"\r\n\r\n")).split()[1].decode()
+            *_, container_id, action = path.split("/")
+            if action == "unpause" and self.failures:
+                self.failures -= 1
+            else:
+                self.calls.append(f"{action} {container_id}")
+                user = next(one for one in self.users if one["Id"] == container_id)
+                user["State"] = "paused" if action == "pause" else "running"
+                writer.write(b"HTTP/1.0 204 No Content\r\n\r\n")
+            writer.close()
+
+        async with await asyncio.start_unix_server(respond, self.socket) as server:
+            await server.serve_forever()
 
 
 class FakeNode:
@@ -87,13 +119,14 @@ class FakeNode:
 
     def __init__(self, name: str, folder: Path, store: MemoryStore) -> None:
         self.id = NodeId(name)
-        self.engine = FakeEngine(folder / name)
-        (folder / name).mkdir()
+        self.engine = FakeEngine(folder / name / "volumes")
+        self.engine.root.mkdir(parents=True)
         self.steps = VolumeSteps(self.engine, folder / name)  # type: ignore[arg-type]
         identity = credentials(name, "worker")
         self.lines = NodeLines(lambda addr: NodeChannel(addr, identity), Mock(), self.carry_out)
         self.store = store
         self.breaks = ""
+        self.before: Callable[[VolumeStep], object] = lambda _: None
         self.actions: list[str] = []
 
     def data(self, name: str = "data") -> Path:
@@ -104,16 +137,13 @@ class FakeNode:
         folder = self.engine.root / name
         return {str(one.relative_to(folder)) for one in folder.rglob("*")}
 
-    async def carry_out(
-        self, step: VolumeStep, sent: AsyncIterator[bytes]
-    ) -> AsyncGenerator[bytes, None]:
+    async def carry_out(self, step: VolumeStep, sent: AsyncIterator[bytes], send: Any) -> None:
         self.actions.append(step.action)
+        self.before(step)
         if step.action == self.breaks:
             self.mark("down")
             await asyncio.Event().wait()
-        async with aclosing(self.steps.carry_out(step, sent)) as chunks:
-            async for data in chunks:
-                yield data
+        await self.steps.carry_out(step, sent, send)
 
     def mark(self, state: Any) -> None:
         node = self.store.view().node(self.id)
@@ -153,6 +183,37 @@ class Lab:
         assert found is not None
         return found
 
+    def add_volume(self, name: str, node: FakeNode) -> None:
+        node.data(name).mkdir(parents=True)
+        (node.data(name) / "file").write_text(name)
+        known, cluster = self.node(node.id), self.store.view().cluster
+        homes = {**cluster.volume_homes, name: VolumeHome(node_id=node.id, node_name=node.id)}
+        self.store.put(
+            replace(known, volumes=(*known.volumes, NodeVolume(name=name))),
+            replace(cluster, volume_homes=homes),
+        )
+
+    def add_service(self, name: str, *volumes: str, **settings: Any) -> Any:
+        service = make_service(name, **settings)
+        mounts = tuple(Mount(source=one, target=f"/{one}") for one in volumes)
+        container = ContainerSpec(image=name, mounts=mounts)
+        template = replace(service.spec.task_template, container_spec=container)
+        service = replace(service, spec=replace(service.spec, task_template=template))
+        self.store.put(service)
+        return service
+
+    async def save(self, *names: str, job_id: str = "", **options: Any) -> bytes:
+        archive: list[bytes] = []
+
+        async def write(data: bytes) -> None:
+            archive.append(data)
+
+        await self.control.save(names or ("data",), SaveOptions(**options), write, job_id)
+        return b"".join(archive)
+
+    async def move(self, name: str = "data", to: str = "b", **options: Any) -> VolumeJob:
+        return await self.finished(self.control.move(name, self.node(to), **options))
+
     async def finished(self, job_id: str) -> VolumeJob:
         async with asyncio.timeout(60):
             while not (job := self.control.job(job_id)).is_done:
@@ -179,7 +240,7 @@ async def running(lab: Lab) -> AsyncIterator[None]:
         lab.addr = f"{host}:{port}"
         works = [lab.requests.run, lab.control.run]
         for node in (lab.a, lab.b):
-            works += [node.lines.run, node.steps.run]
+            works += [node.lines.run, node.steps.recover, node.engine.serve]
         tasks = [group.create_task(work()) for work in works]
         while lab.control._group is None:
             await asyncio.sleep(0)
@@ -202,7 +263,7 @@ async def test_a_volume_is_moved_completely(lab: Lab) -> None:
     assert (job.error, job.steps[-1]) == ("", "moved to b")
     assert lab.home == VolumeHome(node_id=NodeId("b"), node_name="b", copies=(NodeId("a"),))
     assert digest(lab.a.data()) == digest(lab.b.data())
-    assert lab.a.actions == ["keep", "send", "send", "digest"]
+    await is_left(lab.a, "_data/file")
 
 
 async def test_a_volume_can_move_back_over_its_old_copy_and_leftovers(lab: Lab) -> None:
@@ -219,7 +280,7 @@ async def test_data_written_at_the_target_during_a_move_is_not_overwritten(lab: 
     await lab.b.engine.create_volume("data", {})
     (lab.b.data().parent / f"{_STAGED}c").mkdir()
     (lab.b.data() / "new").touch()
-    step = VolumeStep(action="place", volume="data", copy="c")
+    step = VolumeStep(action="place", volume="data", copy="c", is_move=True)
     with pytest.raises(FailedPrecondition, match="got other data here meanwhile"):
         await lab.requests.carry_out(lab.node("b"), step, timeout_s=10)
     assert (lab.b.data() / "new").exists()
@@ -251,7 +312,7 @@ async def test_a_volume_has_only_one_copy_in_progress(lab: Lab) -> None:
     assert lab.control.move("data", lab.node("b")) != job_id
 
 
-@pytest.mark.parametrize("action", ["create", "stage", "digest", "place"])
+@pytest.mark.parametrize("action", ["create", "patch", "stage", "digest", "place"])
 async def test_a_failed_move_changes_nothing(lab: Lab, action: str) -> None:
     before = digest(lab.a.data())
     lab.b.breaks = action
@@ -275,16 +336,10 @@ async def test_a_volume_in_use_by_a_plain_container_is_not_moved(lab: Lab) -> No
 
 
 async def test_a_saved_archive_can_be_loaded(lab: Lab) -> None:
-    archive: list[bytes] = []
-
-    async def write(data: bytes) -> None:
-        archive.append(data)
-
     before = digest(lab.a.data())
-    await lab.control.save("data", when="stopped", write=write)
+    whole = await lab.save(when="stopped")
     assert lab.home.hold is None
     (lab.a.data() / "file").write_text("spoiled")
-    whole = b"".join(archive)
     for data, error in ((whole[:-600], "incomplete"), (whole, "")):
         job_id = lab.control.load("data", lab.node("a"))
         await lab.control.write(job_id, 0, data, is_end=True)
@@ -321,7 +376,7 @@ async def test_a_hold_that_was_committed_late_ends(
         assert "stalled" in (await lab.finished(lab.control.move("data", lab.node("b")))).error
     else:
         with pytest.raises(Unavailable, match="stalled"):
-            await lab.control.save("data", when="stopped", write=AsyncMock())
+            await lab.save(when="stopped")
     assert lab.home.hold is None
 
 
@@ -347,7 +402,7 @@ async def test_a_copy_is_cleaned_up_when_its_leader_stops(tmp_path: Path, action
             while not any(lab.b.data().parent.glob(f"{_STAGED}*")):
                 await asyncio.sleep(0.001)
     await is_left(lab.b)
-    assert not list((tmp_path / "a/copied-volumes").iterdir())
+    await is_left(lab.a, "_data/file")
     async with running(lab):
         assert not (await lab.finished(lab.control.move("data", lab.node("b")))).error
 
@@ -376,15 +431,9 @@ async def test_an_upload_is_aborted_when_its_leader_stops(
 
 
 async def test_repeated_chunks_of_an_upload_count_once_and_a_missing_one_ends_it(lab: Lab) -> None:
-    archive: list[bytes] = []
-
-    async def write(data: bytes) -> None:
-        archive.append(data)
-
     before = digest(lab.a.data())
-    await lab.control.save("data", when="stopped", write=write)
+    whole = await lab.save(when="stopped")
     (lab.a.data() / "file").write_text("spoiled")
-    whole = b"".join(archive)
     half = len(whole) // 2
     job_id = lab.control.load("data", lab.node("a"))
     for offset, data in ((0, whole[:half]), (0, whole[:half]), (half, whole[half:])):
@@ -403,9 +452,11 @@ async def test_a_copy_is_aborted_when_its_client_stalls(
     lab: Lab, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(volume_copies, "CLIENT_TIMEOUT_S", 0.1)
-    lab.a.engine.users = [{"Id": "1", "State": "running", "Mounts": [{"Name": "data"}]}]
+    lab.a.engine.run("1")
     with pytest.raises(Unavailable, match="the other end of the copy does not continue"):
-        await lab.control.save("data", when="paused", write=lambda _: asyncio.sleep(60))
+        await lab.control.save(
+            ("data",), SaveOptions(is_mirrored=False), lambda _: asyncio.sleep(60)
+        )
     async with asyncio.timeout(10):
         while lab.a.engine.paused:
             await asyncio.sleep(0.01)
@@ -431,52 +482,274 @@ async def test_services_that_would_not_restart_are_not_stopped(lab: Lab) -> None
     db = replace(db, spec=replace(db.spec, task_template=template))
     lab.store.put(db, make_task("t", db, node="a"))
 
-    async def write(data: bytes) -> None:
-        raise AssertionError
-
     with pytest.raises(FailedPrecondition, match=text):
-        await lab.control.save("data", when="stopped", write=write)
+        await lab.save(when="stopped")
     assert text in (await lab.finished(lab.control.load("data", lab.node("a")))).error
     task = lab.store.view().task(TaskId("t"))
     assert task is not None
     assert task.is_wanted
 
 
-async def test_a_container_resumes_after_the_last_copy_that_pauses_it(lab: Lab) -> None:
-    engine, steps = lab.a.engine, lab.a.steps
-    engine.users = [{"Id": "1", "State": "running"}, {"Id": "2", "State": "paused"}]
-    engine.users = [{**one, "Mounts": [{"Name": "data"}]} for one in engine.users]
-    async with steps._pausing("data"):
-        engine.users[0]["State"] = "paused"
-        async with steps._pausing("data"):
-            assert engine.paused == {"1"}
-        assert engine.paused == {"1"}
-        assert json.loads(steps._paused.read_text()) == ["1"]
-        engine.failures = 1  # it is tried again
-    assert engine.paused == set()
-    steps._paused.write_text("")  # after a power failure
-    await steps.recover()
-    assert not steps._paused.exists()
+async def test_a_slow_reader_does_not_prolong_the_pause(lab: Lab) -> None:
+    engine, paused = lab.a.engine, []
+    engine.run("1", "2")
+    engine.users[1]["State"] = "paused"  # by a user
+
+    async def write(data: bytes) -> None:
+        paused.append(engine.paused)
+        if data:
+            (lab.a.data() / "file").write_text("later")
+
+    await lab.control.save(("data",), SaveOptions(), write, "mine")
+    assert len(paused) > 2
+    assert all(one == {"2"} for one in paused)
+    assert engine.calls == ["pause 1", "unpause 1"]
+    assert lab.control.job("mine").steps[0].startswith("paused for ")
+    await is_left(lab.a, "_data/file")
+
+
+@pytest.mark.parametrize("when", ["paused", "stopped"])
+async def test_several_volumes_are_saved_as_they_were_at_one_moment(lab: Lab, when: str) -> None:
+    lab.add_volume("other", lab.a)
+    if when == "paused":
+        lab.a.engine.run("1", volume="other")
+
+    def change(step: VolumeStep) -> None:
+        if step.action == "send":
+            assert (lab.home.hold, lab.a.engine.paused) == (None, set()), "they run again"
+            (lab.a.data("other") / "file").write_text("later")
+
+    lab.a.before = change
+    parts = list(split_archives([await lab.save("data", "other", when=when)], 2))
+    archive = io.BytesIO(b"".join(data for number, data in parts if number == 1))
+    with tarfile.open(fileobj=archive) as other:
+        assert other.extractfile("./file").read() == b"other"
+    lab.add_volume("far", lab.b)
+    with pytest.raises(FailedPrecondition, match="data is on a and far on b: save them one by one"):
+        await lab.save("data", "far")
+
+
+async def test_a_pause_ends_at_its_limit(lab: Lab) -> None:
+    (lab.a.data() / "large").write_bytes(os.urandom(40 * MIB))  # more than the buffers on the way
+    lab.a.engine.run("1")
+
+    async def write(_: bytes) -> None:
+        while lab.a.engine.paused:
+            await asyncio.sleep(0.01)
+
+    options = SaveOptions(is_mirrored=False, max_pause_s=1)
+    with pytest.raises(ClusterError):
+        await lab.control.save(("data",), options, write, "mine")
+    assert "the pause has reached its limit of 1 s" in lab.control.job("mine").error
+    assert lab.a.engine.calls == ["pause 1", "unpause 1"]
+
+
+@pytest.mark.parametrize("fate", [signal.SIGKILL, signal.SIGSTOP])
+async def test_a_pause_ends_whatever_becomes_of_stackd(lab: Lab, fate: int) -> None:
+    engine = lab.a.engine
+    engine.run("1")
+    code = f"""
+import asyncio, os, pathlib
+from cluster.executor.container_pauses import ContainerPauses
+class Engine:
+    socket, states = {str(engine.socket)!r}, ["running", "paused"]
+    async def list_containers(self, _):
+        return [dict(Id="1", State=self.states.pop(0), Mounts=[dict(Name="data")])]
+async def work():
+    os.kill(os.getpid(), {int(fate)})
+pauses = ContainerPauses(Engine(), pathlib.Path({str(engine.root.parent / "paused")!r}))
+asyncio.run(pauses.run_paused(["data"], {600 if fate == signal.SIGKILL else 3}, work))
+"""
+    process = await asyncio.create_subprocess_exec(sys.executable, "-c", code)
+    try:
+        async with asyncio.timeout(30):
+            while len(engine.calls) < 2:
+                await asyncio.sleep(0.01)
+    finally:
+        if process.returncode is None:
+            process.kill()
+        await process.wait()
+    assert engine.calls == ["pause 1", "unpause 1"]
+    engine.users[0]["State"] = "paused"  # as if the guard had died, too
+    await ContainerPauses(engine, engine.root.parent / "paused").recover()
+    assert not engine.paused
+
+
+async def test_backups_of_the_same_containers_pause_them_in_turn(lab: Lab) -> None:
+    lab.a.engine.run("1")
+    async with asyncio.TaskGroup() as group:
+        for _ in range(3):
+            group.create_task(lab.save())
+    assert lab.a.engine.calls == ["pause 1", "unpause 1"] * 3
+
+
+async def test_a_backup_fails_if_a_container_could_write_during_the_pause(lab: Lab) -> None:
+    lab.a.engine.run("1")
+
+    async def work() -> None:
+        lab.a.engine.run("2")
+
+    with pytest.raises(FailedPrecondition, match="container 2 was not paused all the time"):
+        await lab.a.steps._pauses.run_paused(["data"], 30, work)
+    assert not lab.a.engine.paused
 
 
 async def test_containers_resume_when_a_backup_is_cancelled_while_they_do(lab: Lab) -> None:
     engine = lab.a.engine
-    engine.users = [{"Id": one, "State": "running", "Mounts": [{"Name": "data"}]} for one in "123"]
+    engine.run("1", "2", "3")
     engine.failures = 1  # the node waits for the engine
-    async with asyncio.timeout(10), asyncio.TaskGroup() as group:
-        saving = group.create_task(lab.control.save("data", when="paused", write=AsyncMock()))
+    async with asyncio.timeout(20), asyncio.TaskGroup() as group:
+        saving = group.create_task(lab.save())
         while engine.failures:
             await asyncio.sleep(0.001)
         saving.cancel()
         while engine.paused:
             await asyncio.sleep(0.01)
-    paused = []
+    await lab.save()
+    assert engine.calls.count("pause 3") == 2, "the next backup pauses them again"
 
-    async def write(data: bytes) -> None:
-        paused.append(set(engine.paused))
 
-    await lab.control.save("data", when="paused", write=write)
-    assert paused[0] == {"1", "2", "3"}, "the next backup pauses them again"
+@pytest.mark.parametrize("is_mirrored", [True, False])
+async def test_what_changes_until_the_service_stops_arrives(lab: Lab, is_mirrored: bool) -> None:
+    root = lab.a.data()
+    fill(root)
+    for name in ("old", "new", "x", "y"):
+        (root / name).mkdir()
+        (root / name / "same").write_text(name[0])
+        os.utime(root / name / "same", ns=(1, 1))
+
+    def change(step: VolumeStep) -> None:
+        if step.is_final and (root / "new").exists():
+            shutil.rmtree(root / "old")
+            (root / "new").rename(root / "old")
+            exchange(root / "x", root / "y")
+            times = (root / "file").stat()
+            with (root / "file").open("r+b") as file:
+                file.write(b"changed in place")
+            os.utime(root / "file", ns=(0, times.st_mtime_ns))
+
+    lab.a.before = change
+    assert not (await lab.move(is_mirrored=is_mirrored)).error
+    assert (lab.b.data() / "old/same").read_text() == "n"
+    assert digest(root) == digest(lab.b.data())
+    assert "clean" not in lab.b.actions, "nothing was copied twice"
+    assert ("mirror" in lab.a.actions) == is_mirrored
+
+
+async def test_a_copy_that_differs_is_made_again(lab: Lab) -> None:
+    def spoil(step: VolumeStep) -> None:
+        if step.action == "digest" and "clean" not in lab.b.actions:
+            next(lab.b.data().parent.glob(f"{_STAGED}*/file")).write_text("spoiled")
+
+    lab.b.before = spoil
+    assert not (await lab.move()).error
+    assert digest(lab.a.data()) == digest(lab.b.data())
+
+
+async def test_what_services_need_together_moves_together_with_one_stop(lab: Lab) -> None:
+    for name in ("assets", "state", "apart"):
+        lab.add_volume(name, lab.a)
+    lab.add_volume("there", lab.b)
+    lab.add_service("app", "data", "assets", "there", "never-made")
+    lab.add_service("worker", "assets", "state")
+    lab.add_service("other", "apart")
+    job_id = lab.control.move("data", lab.node("b"))
+    with pytest.raises(FailedPrecondition, match="volume state is being copied"):
+        lab.control.load("state", lab.node("a"))
+    job = await lab.finished(job_id)
+    assert job.steps[0] == "copying to b, together with assets, state"
+    assert (job.error, job.steps.count("stopping the service")) == ("", 1)
+    homes = {name: home.node_id for name, home in homes_of(lab.store.view()).items()}
+    assert homes == {"data": "b", "assets": "b", "state": "b", "there": "b", "apart": "a"}
+    assert digest(lab.a.data("state")) == digest(lab.b.data("state"))
+
+
+async def test_volumes_of_a_service_stay_together_when_a_move_fails_at_its_end(lab: Lab) -> None:
+    lab.add_volume("state", lab.a)
+    lab.add_service("app", "data", "state")
+
+    def fail(step: VolumeStep) -> None:
+        if (step.action, step.volume) == ("place", "state"):
+            raise Unavailable("no")
+
+    lab.b.before = fail
+    assert (await lab.move()).error == "node b: no"
+    assert {(h.node_id, h.hold) for h in homes_of(lab.store.view()).values()} == {("a", None)}
+
+
+async def test_a_move_ends_if_its_service_gets_a_volume_that_would_stay_behind(lab: Lab) -> None:
+    lab.add_volume("state", lab.a)
+    lab.b.before = lambda step: step.action == "stage" and lab.add_service("app", "data", "state")
+    assert "have changed meanwhile" in (await lab.move()).error
+    assert lab.home.node_id == "a"
+
+
+async def test_a_volume_does_not_move_where_its_service_could_not_start(lab: Lab) -> None:
+    db = lab.add_service("db", "data")
+    task = make_task("t", db, node="a")
+    needs = ResourceRequirements(reservations=Resources(memory_bytes=2**50))
+    lab.store.put(replace(task, spec=replace(task.spec, resources=needs)))
+    assert (await lab.move()).error == (
+        "volume data cannot be moved to b: service db would find no suitable node (insufficient"
+        " resources on 1 node)"
+    )
+
+
+async def test_a_shared_volume_is_not_moved(lab: Lab) -> None:
+    shared = (NodeVolume(name="nas", options={"device": "/srv"}),)
+    lab.store.put(*(replace(lab.node(name), volumes=shared) for name in "ab"))
+    assert "has a driver or device of its own" in (await lab.move("nas")).error
+
+
+@contextmanager
+def small_disk(node: FakeNode, room_mib: int) -> Iterator[None]:
+    """Put a node's volumes on a disk with so much room beside the reserve."""
+    root, saved = node.engine.root, node.engine.root.with_name("saved")
+    root.rename(saved)
+    root.mkdir()
+    subprocess.run(("mount", "-t", "tmpfs", f"-osize={64 + room_mib}m", "disk", root), check=True)
+    try:
+        shutil.copytree(saved, root, dirs_exist_ok=True)
+        yield
+    finally:
+        subprocess.run(("umount", "--lazy", root), check=True)
+
+
+async def test_a_volume_goes_only_where_it_fits(lab: Lab) -> None:
+    with small_disk(lab.b, 2):
+        job = await lab.move()
+        assert job.error.endswith("to b: 3 MB are needed, and its disk has room for 2 MB")
+        assert "b: 3 MB are needed" in (await lab.finished(lab.control.move("data", None))).error
+        assert (job.steps, list(lab.b.engine.root.iterdir())) == ((), [])
+
+
+async def test_a_copy_that_outgrows_the_disk_ends_and_is_removed(lab: Lab) -> None:
+    def grow(step: VolumeStep) -> None:
+        if step.action == "mirror":
+            (lab.a.data() / "large").write_bytes(os.urandom(60 * MIB))
+
+    lab.a.before = grow
+    with small_disk(lab.b, 4):
+        assert "node b: the disk has no room for volume data" in (await lab.move()).error
+        await is_left(lab.b)
+        lab.a.before = lambda _: None
+        whole = await lab.save()
+        job_id = lab.control.load("data", lab.node("b"))
+        with suppress(Unavailable):
+            for start in range(0, len(whole), MIB):
+                await lab.control.write(job_id, start, whole[start : start + MIB], is_end=False)
+        assert "the disk has no room" in (await lab.finished(job_id)).error
+        await is_left(lab.b)
+
+
+async def test_without_room_for_a_mirror_the_other_way_is_offered(lab: Lab) -> None:
+    text = "a mirror of data needs 3 MB on a, whose disk has room for 1 MB: .* use --no-mirror"
+    with small_disk(lab.a, 4):
+        with pytest.raises(FailedPrecondition, match=text):
+            await lab.save()
+        assert "--no-mirror" in (await lab.move()).error
+        assert len(await lab.save(is_mirrored=False)) > 3_000_000
+        assert not (await lab.move(is_mirrored=False)).error
 
 
 async def test_nothing_is_stopped_or_stored_for_a_copy_on_an_outdated_node(lab: Lab) -> None:
@@ -485,7 +758,7 @@ async def test_nothing_is_stopped_or_stored_for_a_copy_on_an_outdated_node(lab: 
     before = lab.store.view().cluster
     text = "node a has an older release of stackd"
     with pytest.raises(FailedPrecondition, match=text):
-        await lab.control.save("data", when="stopped", write=AsyncMock())
+        await lab.save(when="stopped")
     assert text in (await lab.finished(lab.control.load("data", old))).error
     assert text in (await lab.finished(lab.control.move("data", lab.node("b")))).error
     assert lab.store.view().cluster == before
@@ -494,7 +767,7 @@ async def test_nothing_is_stopped_or_stored_for_a_copy_on_an_outdated_node(lab: 
 async def test_other_data_under_the_same_name_is_not_overwritten(lab: Lab) -> None:
     lab.store.put(replace(lab.node("b"), volumes=(NodeVolume(name="data"),)))
     job = await lab.finished(lab.control.move("data", lab.node("b")))
-    assert "it has a volume of that name with data of its own" in job.error
+    assert "it has a volume data with data of its own" in job.error
     described = replace(
         lab.node("b"), description=NodeDescription(hostname="b;reboot", features=(FEATURE,))
     )
@@ -520,4 +793,4 @@ async def test_volumes_that_cannot_be_moved_are_refused(lab: Lab) -> None:
     job = await lab.finished(lab.control.move("data", lab.node("b")))
     assert "upgrade stackd there" in job.error
     with pytest.raises(FailedPrecondition, match="there is no other node"):
-        await lab.control._copies.move("data", None, lambda _: None)
+        await lab.control._copies.move("data", None, lambda _: None, is_mirrored=True)

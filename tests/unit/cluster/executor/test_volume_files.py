@@ -13,64 +13,23 @@ import sys
 import tarfile
 import threading
 from collections.abc import AsyncIterator, Callable
-from contextlib import aclosing
+from functools import partial
 from pathlib import Path
 from tarfile import SYMTYPE, TarInfo
 
 import pytest
 
 from cluster.errors import FailedPrecondition, Unavailable
-from cluster.executor.volume_files import (
-    digest,
-    disk_usage,
-    exchange,
-    pack,
-    remove_tree,
-    unpack,
-)
+from cluster.executor.closed_folder import closed_host, path_of
+from cluster.executor.volume_files import disk_usage, exchange, remove_tree
+from cluster.executor.volume_programs import pack, push, take, unpack
+from cluster.rpc.bounded_stream import BoundedStream
 from stack.engine_api.volume_archive import ArchiveWriter
+from tests.support.volume_trees import digest, fill
 
 MIB = 1024 * 1024
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: owners and devices")
-
-
-def access_list(user: int) -> bytes:
-    """An ACL with one more user, as the kernel stores it."""
-    entries = (
-        (1, 7, 2**32 - 1),
-        (2, 7, user),
-        (4, 5, 2**32 - 1),
-        (16, 7, 2**32 - 1),
-        (32, 1, 2**32 - 1),
-    )
-    return struct.pack("<I", 2) + b"".join(struct.pack("<HHI", *entry) for entry in entries)
-
-
-def fill(root: Path) -> None:
-    """Make files of all kinds."""
-    (root / "d/deep").mkdir(parents=True)
-    (root / "d/file").write_text("text")
-    os.link(root / "d/file", root / "linked")
-    (root / "symbolic").symlink_to("d/file")
-    (root / "broken").symlink_to("nowhere")
-    os.mkfifo(root / "pipe")
-    os.mknod(root / "null", 0o20666, os.makedev(1, 3))
-    (root / "new\nline").touch()
-    (root / "ümlaut").write_text("x")
-    with (root / "sparse").open("wb") as file:
-        file.seek(64 * MIB)
-        file.write(b"end")
-    os.setxattr(root / "d/file", "user.note", b"a\0b")
-    os.setxattr(root / "d", "user.note", b"d")
-    os.setxattr(root / "linked", "system.posix_acl_access", access_list(77))
-    os.chown(root / "d/file", 123, 456)
-    (root / "d/file").chmod(0o4751)
-    (root / "d/deep").chmod(0o1777)
-    os.utime(root / "d/file", ns=(1, 1_500_000_000_123_456_789))
-    os.chown(root, 5, 6)
-    root.chmod(0o750)
-    os.utime(root / "d", ns=(1, 1_400_000_000_000_000_001))
 
 
 @pytest.fixture
@@ -82,16 +41,47 @@ def volumes(tmp_path: Path) -> tuple[Path, Path]:
     return source, target
 
 
-async def copy(source: Path, target: Path, record: Path | None) -> int:
-    sizes = []
+async def packed(root: Path, *, is_quiet: bool = True, meanwhile=lambda: None) -> bytes:
+    """An archive; `meanwhile` is called when its first chunk is there."""
+    chunks: list[bytes] = []
 
+    async def send(data: bytes) -> None:
+        if not chunks:
+            meanwhile()
+        chunks.append(data)
+
+    last_block = await pack(root, send, is_quiet=is_quiet)
+    return b"".join((*chunks, last_block))
+
+
+async def by_tar(source: Path, target: Path) -> None:
     async def chunks() -> AsyncIterator[bytes]:
-        async for chunk in pack(source, record, is_quiet=True):
-            sizes.append(len(chunk))
-            yield chunk
+        yield await packed(source)
 
-    await unpack(target, chunks(), is_update=record is not None)
+    await unpack(target, chunks())
+
+
+async def by_rsync(source: Path, target: Path, *, by_content: bool = False) -> int:
+    forth, back, sizes = BoundedStream(2), BoundedStream(2), []
+
+    async def send(data: bytes) -> None:
+        sizes.append(len(data))
+        await forth.put(data)
+
+    async with asyncio.timeout(60), asyncio.TaskGroup() as group:
+        sending = group.create_task(push(source, back, send, is_quiet=True, by_content=by_content))
+        sending.add_done_callback(lambda _: forth.end())
+        await take(target, forth, back.put, by_content=by_content)
+        back.end()
     return sum(sizes)
+
+
+def running_tars() -> list[str]:
+    children = Path(f"/proc/self/task/{os.getpid()}/children").read_text().split()
+    return [pid for pid in children if Path(f"/proc/{pid}/comm").read_text() == "tar\n"]
+
+
+both_ways = pytest.mark.parametrize("copy", [by_tar, by_rsync])
 
 
 async def archive(member: TarInfo, content: bytes = b"harm") -> AsyncIterator[bytes]:
@@ -102,11 +92,12 @@ async def archive(member: TarInfo, content: bytes = b"harm") -> AsyncIterator[by
     yield data + written.trailer()
 
 
-async def test_all_kinds_of_files_and_attributes_are_kept(volumes: tuple[Path, Path]) -> None:
+@both_ways
+async def test_all_kinds_of_files_and_attributes_are_kept(volumes: tuple[Path, Path], copy) -> None:
     source, target = volumes
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(str(source / "d/socket"))
-    await copy(source, target, None)
+    await copy(source, target)
     assert digest(source) == digest(target)
     kept = os.getxattr(target / "d/file", "system.posix_acl_access")
     assert struct.pack("<I", 77) in kept
@@ -114,13 +105,12 @@ async def test_all_kinds_of_files_and_attributes_are_kept(volumes: tuple[Path, P
 
 
 async def test_a_second_pass_copies_only_changes_and_removes_deleted_files(
-    volumes: tuple[Path, Path], tmp_path: Path
+    volumes: tuple[Path, Path],
 ) -> None:
     source, target = volumes
-    record = tmp_path / "record"
     (source / "large").write_bytes(os.urandom(3 * MIB))
     (target / "of an old copy").mkdir()
-    assert await copy(source, target, record) > 3 * MIB
+    assert await by_rsync(source, target) > 3 * MIB
     assert digest(source) == digest(target)
     (source / "linked").unlink()
     (source / "d/deep").rename(source / "moved")
@@ -129,7 +119,7 @@ async def test_a_second_pass_copies_only_changes_and_removes_deleted_files(
     os.removexattr(source / "d/file", "user.note")
     (source / "d/file").write_text("longer text")
     assert digest(source) != digest(target)
-    assert await copy(source, target, record) < MIB
+    assert await by_rsync(source, target) < MIB
     assert digest(source) == digest(target)
 
 
@@ -149,7 +139,7 @@ async def test_damaged_data_is_rejected(
     source.mkdir()
     target.mkdir()
     (source / "file").write_bytes(b"\0" * 5000)
-    whole = b"".join([chunk async for chunk in pack(source, is_quiet=True)])
+    whole = await packed(source)
 
     async def chunks() -> AsyncIterator[bytes]:
         data = change(whole)
@@ -157,7 +147,7 @@ async def test_damaged_data_is_rejected(
             yield data[start : start + 700]
 
     with pytest.raises(FailedPrecondition, match=text):
-        await unpack(target, chunks(), is_update=False)
+        await unpack(target, chunks())
 
 
 def test_directories_are_exchanged(volumes: tuple[Path, Path]) -> None:
@@ -170,20 +160,21 @@ def test_directories_are_exchanged(volumes: tuple[Path, Path]) -> None:
 
 async def test_an_archive_without_its_end_is_incomplete(tmp_path: Path) -> None:
     (tmp_path / "large").write_bytes(os.urandom(16 * MIB))
-    async with aclosing(pack(tmp_path, is_quiet=False)) as chunks:
-        assert await anext(chunks)
-        [tar] = Path(f"/proc/self/task/{os.getpid()}/children").read_text().split()
-        os.kill(int(tar), signal.SIGKILL)  # as the kernel does if memory is short
-        with pytest.raises(Unavailable, match="tar cannot read the volume"):
-            async for _ in chunks:
-                pass
+
+    def kill() -> None:  # as the kernel does if memory is short
+        [tar] = running_tars()
+        os.kill(int(tar), signal.SIGKILL)
+
+    with pytest.raises(Unavailable, match="tar cannot read the volume"):
+        await packed(tmp_path, is_quiet=False, meanwhile=kill)
 
 
 async def test_an_archive_can_be_cancelled_at_any_time(tmp_path: Path) -> None:
     (tmp_path / "large").write_bytes(os.urandom(16 * MIB))
-    async with asyncio.timeout(60), aclosing(pack(tmp_path, is_quiet=True)) as chunks:
-        assert await anext(chunks)
-        await asyncio.sleep(0.5)  # until tar waits for a reader
+    with pytest.raises(TimeoutError):
+        async with asyncio.timeout(0.5):  # until tar waits for a reader
+            await pack(tmp_path, lambda _: asyncio.sleep(60), is_quiet=True)
+    assert not running_tars()
 
 
 async def test_a_second_archive_does_not_write_through_a_link_of_the_first(tmp_path: Path) -> None:
@@ -193,49 +184,50 @@ async def test_a_second_archive_does_not_write_through_a_link_of_the_first(tmp_p
     link, file = TarInfo("./way"), TarInfo("./way/planted")
     link.type, link.linkname = SYMTYPE, str(beside)
     file.size = 4
-    await unpack(target, archive(link), is_update=True)
+    await unpack(target, archive(link))
     assert (target / "way").readlink() == beside
     with pytest.raises(FailedPrecondition, match="symbolic links"):
-        await unpack(target, archive(file), is_update=True)
+        await unpack(target, archive(file))
     assert not list(beside.iterdir())
 
 
-@pytest.mark.parametrize(
-    ("way", "mounts"),
-    [("", 0), ("", 2), (f"/proc/{os.getpid()}/root", 0)],
-    ids=["path", "mounts", "process"],
-)
-async def test_an_archive_creates_no_directory_outside_of_its_target(
-    tmp_path: Path, way: str, mounts: int
-) -> None:
-    beside, target = tmp_path / "beside", tmp_path / "target"
-    beside.mkdir()
-    (target / "folder").mkdir(parents=True)
-    moves = TarInfo("./")
-    moves.type = b"D"  # the names in a folder, and what was renamed by way of a new folder
-    moves.size = len(text := f"X{way}{beside}\0R./folder\0T\0\0".encode())
-    try:
-        for _ in range(mounts):
-            subprocess.run(("mount", "--bind", beside, beside), check=True)
-        with pytest.raises(FailedPrecondition, match=r"Read-only file system|No such file"):
-            await unpack(target, archive(moves, text), is_update=True)
-    finally:
-        for _ in range(mounts):
-            subprocess.run(("umount", beside), check=True)
-    assert not list(beside.iterdir())
+@pytest.mark.parametrize("is_writable", [False, True])
+def test_programs_see_nothing_of_the_host_but_its_programs(tmp_path: Path, is_writable) -> None:
+    (tmp_path / "file").touch()
+    script = (
+        "find / -path /usr -prune -o -path /bin -prune -o -path '/lib*' -prune -o -print;"
+        " for one in /volume/.. /usr /volume; do mkdir $one/made && echo made in $one; done"
+    )
+    with closed_host(tmp_path, is_writable=is_writable) as namespace:
+        command = ("nsenter", f"--mount={path_of(namespace)}", "sh", "-c", script)
+        done = subprocess.run(command, pass_fds=[namespace], capture_output=True, check=False)
+    assert set(done.stdout.decode().splitlines()) == {
+        *("/", "/dev", "/dev/null", "/etc", "/etc/ld.so.cache", "/volume", "/volume/file"),
+        *["made in /volume"] * is_writable,
+    }
 
 
 async def test_directories_can_swap_their_names_between_passes(tmp_path: Path) -> None:
     source, target = tmp_path / "source", tmp_path / "target"
     target.mkdir()
-    for name in ("a", "b"):
+    for name in ("old", "new", "a", "b"):
         (source / name).mkdir(parents=True)
         (source / name / f"of {name}").touch()
-    await copy(source, target, tmp_path / "record")
+    await by_rsync(source, target)
     exchange(source / "a", source / "b")
-    await copy(source, target, tmp_path / "record")
+    remove_tree(source / "old")
+    (source / "new").rename(source / "old")
+    await by_rsync(source, target)
     assert digest(source) == digest(target)
-    assert not list(Path().glob("tar.*")), "tar needs a folder for a moment"
+
+
+async def test_rsync_finds_changes_within_a_second_and_by_content(volumes) -> None:
+    source, target = volumes
+    for text, mtime_ns, by_content in (("one", 1, False), ("two", 2, False), ("six", 2, True)):
+        (source / "file").write_text(text)
+        os.utime(source / "file", ns=(0, mtime_ns))
+        await by_rsync(source, target, by_content=by_content)
+        assert (target / "file").read_text() == text
 
 
 async def test_nothing_outside_of_a_volume_is_packed_while_a_container_swaps_directories(
@@ -246,12 +238,9 @@ async def test_nothing_outside_of_a_volume_is_packed_while_a_container_swaps_dir
         (folder / "deep").mkdir(parents=True)
         (folder / "deep/file").write_text(text)
     (root / "link").symlink_to(beside)
-    (root / "large").write_bytes(os.urandom(4 * MIB))  # read after the folders, before their files
-    async with aclosing(pack(root, tmp_path / "record", is_quiet=False)) as chunks:
-        packed = await anext(chunks)
-        exchange(root / "folder", root / "link")
-        packed += b"".join([chunk async for chunk in chunks])
-    assert packed.count(b"of the host") == 0
+    (root / "large").write_bytes(os.urandom(4 * MIB))
+    swap = partial(exchange, root / "folder", root / "link")
+    assert b"of the host" not in await packed(root, is_quiet=False, meanwhile=swap)
 
 
 async def test_a_volume_can_be_read_while_a_container_swaps_directories(
@@ -269,7 +258,7 @@ async def test_a_volume_can_be_read_while_a_container_swaps_directories(
     swapping.start()
     try:
         for _ in range(20):
-            assert [chunk async for chunk in pack(tmp_path, is_quiet=False)]
+            assert await packed(tmp_path, is_quiet=False)
             assert disk_usage(tmp_path) < MIB
     finally:
         has_ended.set()
@@ -283,18 +272,19 @@ async def test_a_filesystem_mounted_in_a_volume_is_an_error(volumes: tuple[Path,
     subprocess.run(("mount", "-t", "tmpfs", "disk", disk), check=True)
     try:
         with pytest.raises(FailedPrecondition, match=f"something is mounted at {disk}"):
-            assert [chunk async for chunk in pack(source, is_quiet=True)]
+            await packed(source)
     finally:
         subprocess.run(("umount", disk), check=True)
 
 
+@both_ways
 async def test_devices_that_give_access_to_the_host_are_not_copied(
-    volumes: tuple[Path, Path],
+    volumes: tuple[Path, Path], copy
 ) -> None:
     source, target = volumes
     os.mknod(source / "d/disk", stat.S_IFBLK | 0o666, os.makedev(8, 0))
     os.mknod(source / "d/memory", stat.S_IFCHR | 0o666, os.makedev(1, 1))
-    await copy(source, target, None)
+    await copy(source, target)
     assert sorted(one.name for one in (target / "d").iterdir()) == ["deep", "file"]
     assert (target / "null").is_char_device()
     assert digest(source) == digest(target)

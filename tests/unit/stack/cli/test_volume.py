@@ -125,3 +125,26 @@ def test_an_archive_appears_only_when_it_is_complete(cli: Cli, volumes: Volumes)
     assert "volume data was not saved: the data is incomplete" in cli.err
     assert {path.name for path in Path().iterdir()} == {"docker-compose.yml", "data.tar"}
     cli("volume", "save", "data", "-o", "x", "--stop", "--live", code=2)
+
+
+def test_several_volumes_are_saved_into_a_directory_or_not_at_all(cli, volumes) -> None:
+    Path("backup").mkdir()
+    cli("volume", "save", "data", "files", "-o", "file.tar", code=2)
+    assert "several volumes need a directory" in cli.err
+    cli("volume", "save", "data", "files", "-o", "backup", code=1)  # an older leader sends one
+    assert not list(Path("backup").iterdir())
+    inner = ArchiveWriter()
+    content = volumes.archive + b"x" * 512  # a volume that holds a backup
+    inner.add(content)
+    first, second = content + inner.trailer(), volumes.archive
+    volumes.archive = first + second
+    cli("volume", "save", "data", "files", "-o", "backup")
+    assert Path("backup/data.tar").read_bytes() == first
+    assert Path("backup/files.tar").read_bytes() == second
+    assert "data, files: copying to h3" in cli.err, "the steps of the job are shown"
+
+
+def test_the_reason_is_shown_when_an_archive_breaks_off(cli, volumes) -> None:
+    volumes.archive, volumes.error = b"", "node h2: the pause has reached its limit"
+    cli("volume", "save", "data", "-o", "data.tar", "--max-pause", "1m", code=1)
+    assert "volume data was not saved: node h2: the pause has reached its limit" in cli.err
