@@ -42,8 +42,8 @@ P = ParamSpec("P")
 
 
 async def in_thread(work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
-    """Do slow work on volumes, for which nothing else in this process has to wait."""
-    return await asyncio.wrap_future(_threads.submit(work, *args, **kwargs))
+    """Do slow work on volumes, for which nothing else has to wait; it cannot be cancelled."""
+    return await asyncio.shield(asyncio.wrap_future(_threads.submit(work, *args, **kwargs)))
 
 
 def exchange(first: Path, second: Path) -> None:

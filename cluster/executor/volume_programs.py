@@ -7,7 +7,6 @@ talk through the requests of the leader; each node fixes the options of its own 
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import os
 import re
@@ -19,8 +18,7 @@ from typing import Final, NamedTuple
 from cluster.errors import FailedPrecondition, Unavailable
 from cluster.executor.child_process import ChildProcess
 from cluster.executor.closed_folder import FOLDER, check_mounts, closed_host, path_of
-from cluster.executor.volume_files import in_thread
-from cluster.executor.volume_files import ENVIRONMENT, remove_devices, write_out
+from cluster.executor.volume_files import ENVIRONMENT, in_thread, remove_devices, write_out
 from cluster.task_group import run_beside
 from stack.engine_api.volume_archive import ArchiveReader, ArchiveWriter, DamagedArchive
 

@@ -42,11 +42,11 @@ from cluster.engine.engine import Engine
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unavailable, Unimplemented
 from cluster.executor.closed_folder import closed_folder
 from cluster.executor.container_pauses import ContainerPauses
-from cluster.executor.volume_files import in_thread
 from cluster.executor.volume_files import (
     digest,
     disk_usage,
     exchange,
+    in_thread,
     remove_tree,
     room_at,
     write_out,

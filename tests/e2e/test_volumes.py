@@ -67,3 +67,39 @@ def test_an_incomplete_copy_is_never_used_and_a_new_service_does_not_interrupt_t
     cluster.stack("volume", "save", "--stop", VOLUME, "-o", str(tmp_path / "data.tar"))
     cluster.wait_running("shop_log", len(HOSTS))
     assert len(before & cluster.container_ids("shop_log")) == len(HOSTS) - 1, "one was stopped"
+
+
+def test_volumes_of_services_are_saved_in_one_pause_and_leave_a_drained_node_together(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    count = "i=0; while i=$((i+1)); do mkdir /u/new; echo $i > /u/new/n; rm -rf /u/old;"
+    count += " mv /u/new /u/old; echo $i >> /d/log; usleep 20000; done"
+    check = {"test": ["CMD", "true"], "interval": "1s"}
+    app = {**lean(), "volumes": ["assets:/u", "state:/d"], "healthcheck": check}
+    services = {
+        "app": {**app, "command": ["sh", "-c", f"trap exit TERM; rm -rf /u/new; {count}"]},
+        "worker": {**lean(), "volumes": ["assets:/u"]},
+    }
+    file = cluster.compose_file({"services": services, "volumes": {"assets": {}, "state": {}}})
+    cluster.stack("deploy", "-c", file, "--resolve-image", "never", "shop")
+    [before], containers = cluster.wait_running("shop_app", 1), cluster.container_ids("shop_app")
+    wait_for("the volumes to be reported", lambda: len(cluster.rows("volume", "ls")) >= 2)
+
+    saved = cluster.stack("volume", "save", "shop_assets", "shop_state", "-o", str(tmp_path))
+    assert "shop_assets, shop_state: paused for " in saved.stderr
+
+    def last_number(volume: str) -> int:
+        command = ["tar", "-xOf", tmp_path / f"{volume}.tar"]
+        return max(map(int, subprocess.check_output(command).split()))
+
+    assert last_number("shop_assets") - last_number("shop_state") in (0, 1)
+    assert cluster.container_ids("shop_app") == containers
+
+    node = f"h{before.host}"
+    try:
+        drained = cluster.stack("node", "drain", "--move-volumes", "--wait", node)
+        assert drained.stdout.count("stopping the service") == 1
+        [app], [worker] = (cluster.wait_running(f"shop_{name}", 1) for name in services)
+        assert app.host == worker.host != before.host
+    finally:
+        cluster.docker("node", "update", "--availability", "active", node)

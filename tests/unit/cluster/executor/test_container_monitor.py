@@ -10,6 +10,7 @@ import pytest
 from cluster.engine.errors import EngineFailure
 from cluster.errors import ClusterError, NotFound, Unavailable
 from cluster.executor.container_monitor import STABLE_AFTER_S, ContainerMonitor
+from cluster.executor.observed_container import inspected_container
 from cluster.model.ids import ClusterId, TaskId
 from cluster.model.observed_container import ObservedContainer
 from tests.support.virtual_time import in_virtual_time, run_virtual
@@ -319,3 +320,14 @@ def test_reopening_a_stream_that_ends_at_once_backs_off() -> None:
             return bench.engine.openings
 
     assert run_virtual(openings_in_a_minute()) < 15
+
+
+@pytest.mark.parametrize(
+    ("streak", "codes", "health"),
+    [(0, [0], "healthy"), (1, [0, 1], "healthy"), (0, [], "starting"), (3, [0, 1], "unhealthy")],
+)
+def test_a_pause_alone_makes_no_container_unhealthy(streak, codes, health) -> None:
+    log = [{"ExitCode": code} for code in codes]
+    state = {"Status": "running", "Health": {"Status": "unhealthy", "FailingStreak": streak}}
+    state["Health"]["Log"] = log
+    assert inspected_container({"Id": "1", "State": state}).health == health

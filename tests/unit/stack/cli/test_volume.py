@@ -41,7 +41,7 @@ class Volumes:
             {**volume("lost", "h4", "data", "api"), "IsMissing": True},
             {"Name": "new", "Node": "h1", "NodeID": "id-h1", "Use": "data", "Services": ["api"]},
         ]
-        self.archive = archive(b"tar" * 1000)
+        self.archive = archive(b"tar" * 1024)
         self.error = ""
         self.requests: list[str] = []
         self._others = cli.engine.answer
