@@ -328,6 +328,11 @@ class RaftCore:
         if progress is not None and progress.mode is SendMode.REPLICATE:
             progress.probe()
 
+    def report_refused(self, peer: int) -> None:
+        """Report that `peer` takes no connections; a leader is then replaced sooner."""
+        if peer == self._state.leader:
+            election.leader_refuses(self._state)
+
     def step(self, message: Message) -> None:
         """Handle a message from another member, or from this one (see `advance`).
 

@@ -112,6 +112,15 @@ def tick_election(state: RaftState) -> None:
         campaign(state)
 
 
+def leader_refuses(state: RaftState) -> None:
+    """End lease and timeout: the leader is silent and takes no connections, so it has ended.
+
+    If that holds for this member only, the leases of the others keep the leader in office.
+    """
+    if state.election_elapsed > state.config.heartbeat_ticks:
+        state.election_elapsed = state.election_timeout = state.election_ticks
+
+
 def vote_persisted(state: RaftState, ticks: int) -> None:
     """Restart the election timeout now that this member's vote is durable.
 

@@ -452,6 +452,10 @@ class Driver:
         """Report that messages to a member were lost."""
         self._core.report_unreachable(peer)
 
+    def report_refused(self, peer: int) -> None:
+        """Report that a member takes no connections."""
+        self._core.report_refused(peer)
+
     # -- the loop ----------------------------------------------------------------------------
 
     async def _raise_failure(self) -> None:

@@ -27,6 +27,7 @@ from cluster.replication.chunks import ChunkSizer, call_timeout_s
 from cluster.replication.driver import Driver
 from cluster.rpc import methods
 from cluster.rpc.channel import NodeChannel
+from cluster.rpc.error_status import NotConnected
 from cluster.rpc.messages import BatchChunk, RaftBatch
 from cluster.task_group import TaskGroup
 
@@ -179,8 +180,8 @@ class MemberLink:
         """Open new connections before the next call."""
         self._connection.is_stale = self._bulk_connection.is_stale = True
 
-    def keep_open(self) -> None:
-        """Make a call, even without messages, so that a vote need not wait for a connection."""
+    def probe(self) -> None:
+        """Make a call, even without messages: it opens the connection, or shows that none opens."""
         self._small_wake.set()
 
     # -- queues ------------------------------------------------------------------------------
@@ -244,6 +245,8 @@ class MemberLink:
         except ClusterError as error:
             if isinstance(error, Superseded):
                 self._on_superseded()
+            elif isinstance(error, NotConnected):
+                self._member.report_refused(self._raft_id)
             elif isinstance(error, Contested):
                 self._on_contested()
             has_later_reply = self._last_reply_s > began_s  # so only this call has failed

@@ -62,6 +62,9 @@ KEEP_OPEN_S: Final = 3.0
 """A follower calls the other voters this often. Between distant sites, opening connections would
 take longer than the election that needs them."""
 
+PROBE_LEADER_S: Final = 0.3
+"""A follower calls a leader that is silent for this long, to see whether its process has ended."""
+
 _WITH_REPLY: Final = (AppendEntries, Heartbeat)
 """Messages whose replies return with the call. Votes do not: a manager that others cannot call, as
 behind a firewall, must not win an election, since no node could open a session with it."""
@@ -114,6 +117,7 @@ class RaftPeers:
         self._sending: set[int] = set()  # members to which a snapshot is in transit
         self._failed_snapshots: dict[int, int] = {}  # in a row, by member
         self._keep_open_at_s = 0.0
+        self._leader_probe: asyncio.TimerHandle | None = None
         self._buffers: dict[tuple[int, bool], ChunkBuffer] = {}  # by sender, and True for snapshots
         # The address that each member has reported, and the one in this manager's state at that
         # time, which may be missing or outdated. The reported one counts until the state changes.
@@ -159,7 +163,7 @@ class RaftPeers:
             else:
                 self._link_to(self._group, message.to).send(message)
                 if isinstance(message, HeartbeatReply):
-                    self._keep_open(self._group)
+                    self._follow(self._group, message.to)
 
     def address_of(self, raft_id: int) -> str:
         """Return a member's address (host:port), "" if unknown."""
@@ -179,13 +183,18 @@ class RaftPeers:
             for link in self._links.values():
                 link.drop_older(message.term)
 
-    def _keep_open(self, group: TaskGroup) -> None:
-        now_s = asyncio.get_running_loop().time()
+    def _follow(self, group: TaskGroup, leader: int) -> None:
+        """After a heartbeat, prepare for the loss of the leader."""
+        loop = asyncio.get_running_loop()
+        if self._leader_probe is not None:
+            self._leader_probe.cancel()
+        self._leader_probe = loop.call_later(PROBE_LEADER_S, self._link_to(group, leader).probe)
+        now_s = loop.time()
         if now_s >= self._keep_open_at_s:
             self._keep_open_at_s = now_s + KEEP_OPEN_S
             for voter in self._attached_member().conf.voters:
                 if voter != self._raft_id:
-                    self._link_to(group, voter).keep_open()
+                    self._link_to(group, voter).probe()
 
     def _link_to(self, group: TaskGroup, raft_id: int) -> MemberLink:
         link = self._links.get(raft_id)

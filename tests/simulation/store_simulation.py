@@ -466,6 +466,9 @@ class StoreSimulation:
             return
         self.stop(member)
         self._soon(self.start, member)
+        for other in self.members.values():  # some learn of it late, when it runs again
+            if other.running is not None:
+                self._soon(other.alive.driver.report_refused, member.id)
 
     def _soon(self, action: Callable[..., object], *args: object, times: int = 1) -> None:
         delay_s = times * self.rng.expovariate(1 / self.down_s)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import shutil
+import signal
 import subprocess
 import urllib.request
 from collections.abc import Sequence
@@ -69,6 +70,10 @@ class EtcdGroup:
         process = self._running.pop(host)
         process.kill()
         process.wait()
+
+    def freeze(self, host: int) -> None:
+        """Stop a member, whose connections stay open."""
+        self._running[host].send_signal(signal.SIGSTOP)
 
     def close(self) -> None:
         """Kill all members."""

@@ -78,6 +78,22 @@ def test_the_longer_log_campaigns_when_the_shorter_one_asks() -> None:
     assert elect(follower(1, 0), follower(2, 9, entries=1)) == (2, ELECTION_TICKS + 2 + 4)
 
 
+@pytest.mark.parametrize(
+    ("silent_ticks", "refusing", "ticks"),
+    [(3, 3, 1 + 4), (1, 3, ELECTION_TICKS + 5 - 1 + 4), (3, 2, ELECTION_TICKS + 5 - 3 + 4)],
+    ids=["ended", "still heard", "another member"],
+)
+def test_a_silent_leader_that_refuses_connections_is_replaced_at_once(
+    silent_ticks: int, refusing: int, ticks: int
+) -> None:
+    cores = follower(1, 5), follower(2, 9)
+    for core in cores:
+        for _ in range(silent_ticks):
+            core.tick()
+        core.report_refused(refusing)
+    assert elect(*cores) == (1, ticks)
+
+
 def test_a_leader_waits_for_a_distant_member_when_the_near_one_is_dead() -> None:
     core = RaftCore(RaftConfig(id=1), random.Random(0), START, HardState(1, 0, 1))
     assert elect(core, follower(2, 50))[0] == 1

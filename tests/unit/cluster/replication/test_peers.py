@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import socket
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 
@@ -54,6 +55,10 @@ class Inbox:
     def __init__(self) -> None:
         self.taken: list[Message] = []
         self.unreachable: list[int] = []
+        self.refusing: asyncio.Queue[int] = asyncio.Queue()
+
+    def report_refused(self, peer: int) -> None:
+        self.refusing.put_nowait(peer)
 
     def report_unreachable(self, peer: int) -> None:
         self.unreachable.append(peer)
@@ -154,6 +159,19 @@ async def test_a_follower_calls_the_other_voters_before_it_needs_their_votes(boo
         near.send([HeartbeatReply(sender=1, to=3, term=3)])
         await heard.wait()
     assert talking.taken == []
+
+
+async def test_a_follower_finds_out_that_a_silent_leader_has_ended(book: Book) -> None:
+    async with asking_and_talking(book) as (near, asking, _), asyncio.timeout(60):
+        with socket.socket() as closed:
+            closed.bind(("127.0.0.1", 0))
+            book.addrs[3] = f"127.0.0.1:{closed.getsockname()[1]}"
+            heartbeat = asyncio.ensure_future(near.handle_messages(caller("c"), batch(3, "")))
+            await asyncio.sleep(0)
+            reply = HeartbeatReply(sender=1, to=3, term=1)
+            near.send([reply])
+            assert (await heartbeat).messages == (reply,)  # so the reply has made no call
+            assert await asking.refusing.get() == 3
 
 
 class FullMember(contextlib.AbstractAsyncContextManager):

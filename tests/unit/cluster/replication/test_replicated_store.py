@@ -2,6 +2,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections.abc import Callable
 from pathlib import Path
 
 import msgspec
@@ -60,8 +61,11 @@ async def test_an_update_without_changes_waits_for_the_updates_it_saw(tmp_path: 
         assert store.view().revision == 1
 
 
+@pytest.mark.parametrize(
+    "work", [lambda tx: names(tx.state), create("a")], ids=["no changes", "refused"]
+)
 async def test_a_replaced_leader_confirms_no_update_without_changes(
-    tmp_path: Path,
+    tmp_path: Path, work: Callable[[Transaction], object]
 ) -> None:
     async with running_group(tmp_path, 3) as group:
         await group.update(create("a"))
@@ -70,7 +74,7 @@ async def test_a_replaced_leader_confirms_no_update_without_changes(
         old.driver._core.tick = lambda: None  # type: ignore[method-assign]
         group.cut_off.add(group.id_of(old))
         await group.update(create("b"))
-        asked = asyncio.ensure_future(old.update(lambda tx: names(tx.state)))
+        asked = asyncio.ensure_future(old.update(work))
         await group.update(create("c"))
         assert not asked.done()
         group.cut_off.clear()
