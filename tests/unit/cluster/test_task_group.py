@@ -102,3 +102,10 @@ def test_no_other_module_uses_the_task_group_of_asyncio():
     pattern = re.compile(r"asyncio\.TaskGroup|from asyncio\S* import .*TaskGroup")
     files = [*ROOT.glob("cluster/**/*.py"), *ROOT.glob("stack/**/*.py")]
     assert [file.name for file in files if pattern.search(file.read_text())] == ["task_group.py"]
+
+
+def test_no_module_suppresses_a_cancellation():
+    """`asyncio.wait_for` does so before Python 3.12, if its result arrives at the same time."""
+    pattern = re.compile(r"suppress\([^)]*(CancelledError|BaseException)|asyncio\.wait_for\(")
+    files = ROOT.glob("cluster/**/*.py")
+    assert [file.name for file in files if pattern.search(file.read_text())] == []
