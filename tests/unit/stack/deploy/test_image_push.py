@@ -113,9 +113,15 @@ def test_other_users_of_the_machine_cannot_push(registry: PushRegistry, target: 
     assert target.blobs == {}
 
 
-def test_the_error_of_the_cluster_is_kept(registry: PushRegistry, target: Sent) -> None:
-    target.refusal = EngineError(400, "no space")
-    assert Engine(registry)("PUT", "/v2/a/manifests/latest", b"{}")[0] == 500
+@pytest.mark.parametrize(
+    ("error", "status"), [(EngineError(400, "no space"), 403), (EngineUnreachable("away"), 500)]
+)
+def test_the_error_of_the_cluster_is_kept(
+    registry: PushRegistry, target: Sent, error: StackError, status: int
+) -> None:
+    """An engine tries again after 500 only."""
+    target.refusal = error
+    assert Engine(registry)("PUT", "/v2/a/manifests/latest", b"{}")[0] == status
     assert registry.error is target.refusal
 
 
@@ -156,3 +162,21 @@ def test_an_upload_continues_after_a_lost_connection() -> None:
     assert lines == [f"{digest_of(content)[7:19]}: continuing at 0.0 kB"]
     sender.send(digest_of(content), len(content), io.BytesIO(content))
     assert len(cluster.offsets) == 3
+
+
+def test_no_layer_is_sent_after_a_refusal() -> None:
+    """The server has removed the others, so the push cannot end."""
+
+    class Full(Cluster):
+        refusals = 0
+
+        def push_blob(self, *_: Any) -> Any:
+            self.refusals += 1
+            raise EngineError(400, "no space")
+
+    cluster = Full()
+    sender = BlobSender(cluster, print)  # type: ignore[arg-type]
+    for layer in (b"large", b"small"):
+        with pytest.raises(EngineError, match="no space"):
+            sender.send(digest_of(layer), len(layer), io.BytesIO(layer))
+    assert cluster.refusals == 1
