@@ -74,6 +74,7 @@ def test_volumes_of_services_are_saved_in_one_pause_and_leave_a_drained_node_tog
 ) -> None:
     count = "i=0; while i=$((i+1)); do mkdir /u/new; echo $i > /u/new/n; rm -rf /u/old;"
     count += " mv /u/new /u/old; echo $i >> /d/log; usleep 20000; done"
+    count = count.replace("$", "$$")
     check = {"test": ["CMD", "true"], "interval": "1s"}
     app = {**lean(), "volumes": ["assets:/u", "state:/d"], "healthcheck": check}
     services = {

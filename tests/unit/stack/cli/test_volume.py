@@ -134,7 +134,7 @@ def test_several_volumes_are_saved_into_a_directory_or_not_at_all(cli, volumes) 
     cli("volume", "save", "data", "files", "-o", "backup", code=1)  # an older leader sends one
     assert not list(Path("backup").iterdir())
     inner = ArchiveWriter()
-    content = volumes.archive + b"x" * 512  # a volume that holds a backup
+    content = b"x" * 512 + volumes.archive  # a volume that holds a backup
     inner.add(content)
     first, second = content + inner.trailer(), volumes.archive
     volumes.archive = first + second
