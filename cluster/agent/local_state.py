@@ -47,6 +47,7 @@ class LocalState:
         self._path = directory / FILE_NAME
         self._sealer = sealer
         self._current: Callable[[], SavedState] | None = None
+        self._failure: str | None = None
         self._dirty = asyncio.Event()
         self._encoded = 0  # number of the newest state that was encoded
         self._written = 0  # number of the state in the file
@@ -102,9 +103,13 @@ class LocalState:
         try:
             await asyncio.to_thread(self._write, *self._next())
         except OSError as error:
-            log.error("cannot write the local state", path=str(self._path), error=error.strerror)  # noqa: TRY400  # a full disk needs no traceback
+            if error.strerror != self._failure:  # once, as the log may be on that disk
+                path, self._failure = str(self._path), error.strerror
+                log.error("cannot write the local state", path=path, error=self._failure)  # noqa: TRY400  # a full disk needs no traceback
             self._dirty.set()
             await asyncio.sleep(RETRY_S)
+        else:
+            self._failure = None
 
     def _next(self) -> tuple[int, bytes]:
         """Return the number of the current state, and the state encrypted."""

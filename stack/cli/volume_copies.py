@@ -54,13 +54,16 @@ def move_volume(
     Without a `node`, the leader takes the one with the fewest tasks among those with room. A
     volume that has left the node with the ID `source` meanwhile stays where it is.
     """
-    poller = Poller()
+    poller, job_id = Poller(), ""
     for attempt in range(1, _ATTEMPTS + 1):
         try:
             job_id = client.move_volume(name, node, source=source, no_mirror=no_mirror)
             _follow(client, name, job_id, poller)
-        except NotFound as error:
-            if attempt == _ATTEMPTS or "leader has changed" not in str(error):
+        except (NotFound, Unavailable) as error:
+            is_lost = "leader has changed" in str(error) or (
+                job_id and isinstance(error, Unavailable)
+            )
+            if attempt == _ATTEMPTS or not is_lost:
                 raise
             say(f"{name}: the leader changed, beginning again")
             poller.sleep(INTERVAL_S)

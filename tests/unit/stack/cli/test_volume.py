@@ -10,6 +10,7 @@ import pytest
 
 from stack.engine_api.volume_archive import ArchiveWriter
 from tests.unit.stack.cli.command_line import Cli
+from tests.unit.stack.engine_server import Failure
 
 
 def volume(name: str, node: str, use: str, *services: str, **more: Any) -> dict[str, Any]:
@@ -148,3 +149,16 @@ def test_the_reason_is_shown_when_an_archive_breaks_off(cli, volumes) -> None:
     volumes.archive, volumes.error = b"", "node h2: the pause has reached its limit"
     cli("volume", "save", "data", "-o", "data.tar", "--max-pause", "1m", code=1)
     assert "volume data was not saved: node h2: the pause has reached its limit" in cli.err
+
+
+def test_a_move_begins_again_when_its_leader_stops_responding(cli, volumes) -> None:
+    errors = [Failure(503, "the leader stopped responding")]
+
+    def answer(method, path, query, body):
+        if "volume-jobs" in path and errors:
+            raise errors.pop()
+        return volumes.answer(method, path, query, body)
+
+    cli.engine.answer = answer
+    assert cli("volume", "move", "data", "h3").endswith("moved to h3\n")
+    assert volumes.requests == ["POST s/data/move h3"] * 2
