@@ -283,7 +283,9 @@ class VolumeCopies:
                 has_all.set()
 
             async def forth() -> int:
-                size = await _relay(source.chunks(), sink, NODE_TIMEOUT_S)
+                # without a mirror, rsync may be silent while it reads all files
+                idle_s = NODE_TIMEOUT_S if step(action="").is_mirrored else COPY_TIMEOUT_S
+                size = await _relay(source.chunks(), sink, idle_s)
                 await has_all.wait()
                 return size
 

@@ -120,7 +120,12 @@ def _in_own_namespace(make: Callable[[], int]) -> Iterator[int]:
 
 def _open_closed(folder: Path) -> int:
     _bind(folder, folder, _CLOSED)
-    return os.open(folder, os.O_PATH | os.O_DIRECTORY)
+    descriptor = os.open(folder, os.O_PATH | os.O_DIRECTORY)
+    # The namespace outlives the join of its thread for a moment, and with it the way up.
+    if failed := _libc.umount2(os.fsencode(folder), _MNT_DETACH):
+        os.close(descriptor)
+    _check(failed, folder)
+    return descriptor
 
 
 def _change_root(folder: Path, *, is_writable: bool) -> int:

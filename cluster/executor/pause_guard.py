@@ -28,31 +28,58 @@ def main(engine: str, limit_s: float, containers: list[str]) -> None:
     def left_s() -> float:
         return max(0.001, begin_s + limit_s - time.monotonic())
 
+    pausing = None
     try:
         for container in containers:
-            _post(engine, container, "pause", left_s())
+            pausing = _send(engine, f"POST /containers/{container}/pause")
+            _response(pausing, left_s())  # it refuses if the container has ended meanwhile
+            pausing = None
         _say("paused")
         select.select([sys.stdin], [], [], left_s())
     except OSError as error:
         _say(f"the engine does not respond: {error}")
     finally:
-        for container in containers:
-            while time.monotonic() < begin_s + limit_s + _ENGINE_AWAY_S:
-                with contextlib.suppress(OSError):
-                    _post(engine, container, "unpause", _CALL_TIMEOUT_S)
-                    break
-                time.sleep(_RETRY_S)
+        _resume(engine, containers)
+    if pausing is not None:  # the engine may yet carry it out
+        with contextlib.suppress(OSError):
+            _response(pausing, _ENGINE_AWAY_S)
+        _resume(engine, containers)
     _say(str(time.monotonic() - begin_s))
 
 
-def _post(engine: str, container: str, action: str, timeout_s: float) -> None:
-    """Wait for the engine's response; it refuses if the container has ended meanwhile."""
-    with socket.socket(socket.AF_UNIX) as connection:
-        connection.settimeout(timeout_s)
-        connection.connect(engine)
-        connection.sendall(f"POST /containers/{container}/{action} HTTP/1.0\r\n\r\n".encode())
-        if not connection.recv(4096):
-            raise ConnectionResetError("no response")
+def _resume(engine: str, containers: list[str]) -> None:
+    """Let containers continue, again and again until the engine says that they do."""
+
+    def is_paused(container: str) -> bool:
+        try:
+            return b'"Paused":true' in _response(_send(engine, f"GET /containers/{container}/json"))
+        except OSError:
+            return True
+
+    end_s = time.monotonic() + _ENGINE_AWAY_S
+    while time.monotonic() < end_s:
+        for container in containers:
+            with contextlib.suppress(OSError):
+                _response(_send(engine, f"POST /containers/{container}/unpause"))
+        if not (containers := list(filter(is_paused, containers))):
+            return
+        time.sleep(_RETRY_S)
+
+
+def _send(engine: str, request: str) -> socket.socket:
+    connection = socket.socket(socket.AF_UNIX)
+    connection.settimeout(_CALL_TIMEOUT_S)
+    connection.connect(engine)
+    connection.sendall(f"{request} HTTP/1.0\r\n\r\n".encode())
+    return connection
+
+
+def _response(connection: socket.socket, timeout_s: float = _CALL_TIMEOUT_S) -> bytes:
+    connection.settimeout(timeout_s)
+    response = b"".join(iter(lambda: connection.recv(65536), b""))
+    if not response:
+        raise ConnectionResetError("no response")
+    return response
 
 
 def _say(line: str) -> None:

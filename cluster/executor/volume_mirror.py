@@ -87,6 +87,7 @@ class Mirror:
             check_mounts(self._root)
             self._folder.mkdir(mode=0o700, exist_ok=True)
             self.files.mkdir(exist_ok=True)
+            before = self._root.stat()
             with _both(self._root, self._folder) as (volume, folder):
                 update = _Update(volume, folder, self._unchanged, self._is_removed)
                 update.run(
@@ -94,6 +95,8 @@ class Mirror:
                     notes_changes=self._notes_changes,
                     can_clone=can_clone(self._root),
                 )
+            if not os.path.samestat(before, self._root.stat()):
+                raise Unavailable("the volume was replaced meanwhile: run the command again")
             self._unchanged, self._changes = update.unchanged, update.changes
 
     def tidy(self) -> None:
@@ -149,6 +152,8 @@ def apply_patches(folder: int, batch: bytes) -> None:
     try:
         for patch in msgspec.msgpack.decode(batch, type=list[Patch]):
             name = b"./" + patch.name
+            if b".." in name.split(b"/"):
+                raise ValueError("a name leads upwards")
             if patch.size == _REMOVED:
                 os.unlink(name, dir_fd=folder)
                 continue
@@ -204,6 +209,11 @@ class _Update:
                 self._pass_over(error)
 
     def _pass_over(self, error: OSError) -> None:
+        if error.errno == errno.ENAMETOOLONG:
+            raise FailedPrecondition(
+                "a path in the volume is longer than 4,096 bytes: remove it, or save the volume"
+                " with --no-mirror"
+            )
         if self._is_quiet or error.errno not in _CHANGED_MEANWHILE:
             raise error
 

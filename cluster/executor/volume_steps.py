@@ -138,6 +138,8 @@ class VolumeSteps:
             result = await self._actions[step.action](step, received, send)
         except OSError as error:
             raise Unavailable(error.strerror or str(error)) from error
+        except OverflowError as error:  # containers choose the times of files
+            raise FailedPrecondition(f"a file has a time that cannot be kept: {error}") from error
         if result is not None:
             await send(msgspec.json.encode(result))
 

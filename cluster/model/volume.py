@@ -7,7 +7,9 @@ the data of one, and `cluster.store.volume_places` where they may run.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Final
+from typing import Annotated, Final
+
+import msgspec
 
 from cluster.model.ids import NodeId
 from cluster.model.spec_struct import Labels, ObjectStruct
@@ -20,6 +22,8 @@ FEATURE: Final = "volumes"
 
 MAX_PAUSE_S: Final = 30.0
 MAX_PAUSE_WITHOUT_MIRROR_S: Final = 3600.0
+
+_Bytes = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
 
 
 class NodeVolume(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -93,8 +97,8 @@ class VolumeStep(ObjectStruct, frozen=True, kw_only=True, gc=False):
 class Measures(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The bytes of some volumes of a node, and how many more its disk takes."""
 
-    sizes: Mapping[str, int] = {}
-    room_bytes: int = 0
+    sizes: Mapping[str, _Bytes] = {}
+    room_bytes: _Bytes = 0
     can_clone: bool = False  # a mirror of the volumes takes no room
 
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import io
+import json
 import os
 import shutil
 import signal
@@ -19,6 +20,7 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -69,6 +71,7 @@ class FakeEngine:
         self.users: list[dict[str, Any]] = []
         self.calls: list[str] = []
         self.failures = 0
+        self.pause_takes_s = 0.0
 
     @property
     def paused(self) -> set[str]:
@@ -101,9 +104,14 @@ class FakeEngine:
         async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             path = (await reader.readuntil(b"\r\n\r\n")).split()[1].decode()
             *_, container_id, action = path.split("/")
-            if action == "unpause" and self.failures:
+            if action == "json":
+                is_paused = json.dumps(container_id in self.paused).encode()
+                writer.write(b'HTTP/1.0 200 OK\r\n\r\n{"State":{"Paused":%b}}' % is_paused)
+            elif action == "unpause" and self.failures:
                 self.failures -= 1
+                writer.write(b"HTTP/1.0 500 Internal Server Error\r\n\r\n")
             else:
+                await asyncio.sleep(self.pause_takes_s if action == "pause" else 0)
                 self.calls.append(f"{action} {container_id}")
                 user = next(one for one in self.users if one["Id"] == container_id)
                 user["State"] = "paused" if action == "pause" else "running"
@@ -573,6 +581,22 @@ asyncio.run(pauses.run_paused(["data"], {600 if fate == signal.SIGKILL else 3}, 
     engine.users[0]["State"] = "paused"  # as if the guard had died, too
     await ContainerPauses(engine, engine.root.parent / "paused").recover()
     assert not engine.paused
+
+
+async def test_a_pause_that_the_engine_carries_out_late_ends_too(lab: Lab) -> None:
+    lab.a.engine.run("1")
+    lab.a.engine.pause_takes_s = 1.0
+    with pytest.raises(FailedPrecondition, match="reached its limit"):
+        await lab.save(max_pause_s=0.1)
+    assert lab.a.engine.calls[-2:] == ["pause 1", "unpause 1"]
+
+
+async def test_absurd_sizes_of_a_node_end_only_the_move(lab: Lab) -> None:
+    async def measure(*_: object) -> object:
+        return msgspec.Raw(b'{"sizes": {"data": 1%b}}' % (b"0" * 400))
+
+    lab.a.steps._actions["measure"] = measure
+    assert "node a responds wrongly" in (await lab.move()).error
 
 
 async def test_backups_of_the_same_containers_pause_them_in_turn(lab: Lab) -> None:

@@ -20,7 +20,7 @@ from tarfile import SYMTYPE, TarInfo
 import pytest
 
 from cluster.errors import FailedPrecondition, Unavailable
-from cluster.executor.closed_folder import closed_host, path_of
+from cluster.executor.closed_folder import closed_folder, closed_host, path_of
 from cluster.executor.volume_files import disk_usage, exchange, remove_tree
 from cluster.executor.volume_programs import pack, push, take, unpack
 from cluster.rpc.bounded_stream import BoundedStream
@@ -296,3 +296,9 @@ def test_deeply_nested_directories_can_be_removed(tmp_path: Path) -> None:
     disk_usage(tmp_path)
     remove_tree(tmp_path / "a")
     assert not list(tmp_path.iterdir())
+
+
+def test_no_way_leads_up_from_a_closed_folder_even_right_after_it_is_opened(tmp_path: Path) -> None:
+    for _ in range(200):
+        with closed_folder(tmp_path) as folder:
+            assert os.path.samestat(os.stat("..", dir_fd=folder), os.fstat(folder))
