@@ -30,6 +30,7 @@ place    makes the directory the volume's data
 from __future__ import annotations
 
 import asyncio
+import os
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
@@ -134,12 +135,16 @@ class VolumeSteps:
         if step.action not in self._actions:
             raise Unimplemented(f"this stackd cannot {step.action} volumes: upgrade it")
         await self._is_recovered.wait()
+        begin_s = time.monotonic()
         try:
             result = await self._actions[step.action](step, received, send)
         except OSError as error:
             raise Unavailable(error.strerror or str(error)) from error
         except OverflowError as error:  # containers choose the times of files
             raise FailedPrecondition(f"a file has a time that cannot be kept: {error}") from error
+        if step.copy:
+            volumes, took_s = step.volume or ",".join(step.volumes), time.monotonic() - begin_s
+            log.info("copy step done", step=step.action, volumes=volumes, seconds=round(took_s, 2))
         if result is not None:
             await send(msgspec.json.encode(result))
 
@@ -364,12 +369,15 @@ async def _clean_up(remove: Callable[[], None]) -> None:
 
 
 async def _patch(staged: Path, batches: Received) -> None:
-    def apply(batch: bytes) -> None:
-        with closed_folder(staged) as folder:
+    def apply(folder: int, batch: bytes) -> None:
+        try:
             apply_patches(folder, batch)
+        finally:
+            os.close(folder)  # its own, as the thread may outlive the step
 
-    async for batch in batches:
-        await in_thread(apply, batch)
+    with closed_folder(staged) as folder:
+        async for batch in batches:
+            await in_thread(apply, os.dup(folder), batch)
 
 
 async def _watch_room(folder: Path, volume: str) -> None:
