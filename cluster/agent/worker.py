@@ -16,6 +16,7 @@ What the worker guarantees:
 - A task that is no longer assigned is stopped, and its container is removed. If it is assigned
   again meanwhile, the new runner starts when the old one has ended. So does a task with one of
   its volumes: the managers forget removed tasks of a node that is down, and cannot wait for them.
+  The next process continues both the stop and the wait.
 - After each complete set, and after each start, containers without an assigned task are removed.
   This includes tasks that were removed while this process did not run.
 """
@@ -25,6 +26,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, Sequence
+
+from msgspec.structs import replace
 
 from cluster.agent.assignments import apply
 from cluster.agent.executor import Executor
@@ -75,6 +78,7 @@ class Worker:
         saved = local_state.load()
         self._tasks = {task.id: task for task in saved.tasks}
         self._restored = {update.task_id: update.status for update in saved.statuses}
+        self._restored_leaving = saved.leaving
         self._managers = saved.managers
 
     @property
@@ -111,9 +115,12 @@ class Worker:
             group.create_task(self._local_state.run(), name="local state")
             group.create_task(self._sweep_when_due(), name="sweep")
             group.create_task(self._networks.run(), name="networks")
+            for task in self._restored_leaving:
+                self._start(task, None)
+                self._dismiss(task.id)
             for task in self._tasks.values():
                 self._start(task, self._restored.get(task.id))
-            self._restored = {}
+            self._restored, self._restored_leaving = {}, ()
 
     def apply(self, message: AssignmentsMessage) -> None:
         """Apply a message of the dispatcher; `run` must be running."""
@@ -201,9 +208,11 @@ class Worker:
             wait_drained=self._networks.wait_drained,
         )
         self._runners[task.id] = runner
-        if status is not None:
+        formers = []
+        if status is None:
+            formers = [former for former in self._leaving.values() if _must_follow(task, former)]
+        else:  # its wait was over before the restart
             self.reporter.report(task.id, runner.status)
-        formers = [former for former in self._leaving.values() if _must_follow(task, former)]
         self._group.create_task(self._drive(runner, formers), name=f"task {task.id}")
 
     async def _drive(self, runner: TaskRunner, formers: Sequence[TaskRunner]) -> None:
@@ -214,6 +223,7 @@ class Worker:
         self._networks.forget(task_id)
         if self._leaving.get(task_id) is runner:
             del self._leaving[task_id]
+            self._changed()
         self._update_idle()
 
     def _dismiss(self, task_id: TaskId) -> None:
@@ -241,6 +251,11 @@ class Worker:
                 for task_id, status in self.reporter.newest.items()
             ),
             managers=tuple(self._managers),
+            leaving=tuple(
+                replace(runner.task, status=runner.status)
+                for task_id, runner in self._leaving.items()
+                if task_id not in self._tasks and not self._is_dropping
+            ),
         )
 
     def _update_idle(self) -> None:

@@ -349,3 +349,26 @@ async def test_a_task_starts_after_the_end_of_a_removed_one_with_its_volume(tmp_
         assert new.id not in bench.executor.containers
         bench.executor.obstinate.clear()
         await bench.until_state(S.RUNNING, new.id)
+
+
+async def test_a_restarted_worker_still_waits_for_a_removed_task(tmp_path: Path) -> None:
+    mount = Mount(type="volume", source="data", target="/data")
+    spec = TaskSpec(container_spec=ContainerSpec(image="db", mounts=(mount,)))
+    old, kept, new = (replace(a_task(name), spec=spec) for name in ("one", "kept", "new"))
+    executor = FakeExecutor()
+    async with at_work(tmp_path, executor) as bench:
+        bench.assign(old, kept)
+        await bench.until_state(S.RUNNING)
+        await bench.until_state(S.RUNNING, kept.id)
+        executor.obstinate.add(ONE)
+        bench.assign(kept, new)
+    executor.end(kept.id, 1)
+    async with at_work(tmp_path, executor) as bench:
+        bench.change(a_task("other"))
+        await bench.until_state(S.RUNNING, TaskId("other"))
+        await bench.until_state(S.FAILED, kept.id)  # it does not wait
+        assert new.id not in executor.containers
+        executor.obstinate.clear()
+        await bench.until_state(S.RUNNING, new.id)
+        assert ONE not in executor.containers
+    assert not local_state(tmp_path).load().leaving
