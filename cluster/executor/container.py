@@ -56,6 +56,7 @@ from cluster.model.ids import ClusterId
 from cluster.model.node import NodeDescription
 from cluster.model.observed_container import ObservedContainer
 from cluster.model.registry_login import RegistryAuth
+from cluster.model.stack import stack_of
 from cluster.model.task import Task
 from stack.engine_api.extensions import Hook
 from stack.engine_api.well_known import TASK_ID_LABEL
@@ -75,6 +76,7 @@ class NodeParts(msgspec.Struct, frozen=True, kw_only=True):
     source: TaskSource
     files: TaskFiles
     forbidden: frozenset[str]
+    compared_since_s: float  # see `node_volumes`
     networks: NetworkSource
     engine_networks: EngineNetworks
     describe: Callable[[], Awaitable[NodeDescription]]
@@ -134,7 +136,8 @@ class ContainerController:
         names = [network.engine_name for network in joined]
         check_policy(payload, self._node.forbidden, networks=names, further=endpoints)
         check_hooks(self._task, self._node.forbidden)
-        await check_volumes(self._engine, payload)
+        stack = stack_of(self._task.service_labels)
+        await check_volumes(self._engine, payload, self._node.compared_since_s, stack)
         try:
             payload["HostConfig"].setdefault("Mounts", []).extend(self._write_files(node))
             await self._create_with_image(payload, api_version)

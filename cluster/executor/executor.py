@@ -29,6 +29,7 @@ from cluster.executor.image_cleanup import clean_up
 from cluster.executor.images import ClusterImages, Images, PulledImages
 from cluster.executor.mounted_files import TaskSource
 from cluster.executor.node_description import node_description
+from cluster.executor.node_volumes import compared_since_s
 from cluster.executor.task_files import TaskFiles, file_rules
 from cluster.executor.usage_reader import RunningContainer
 from cluster.log import log
@@ -87,6 +88,7 @@ class DockerExecutor:
             source=source,
             files=self._files,
             forbidden=forbidden,
+            compared_since_s=compared_since_s(state_dir),
             networks=networks,
             engine_networks=engine_networks,
             describe=self._known_description,

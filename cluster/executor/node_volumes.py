@@ -8,10 +8,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import datetime
+import math
+import os
 import re
 from collections import deque
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
+from pathlib import Path
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -34,6 +37,7 @@ WRITER_CHANGES: Final = 10
 WRITER_PERIOD_S: Final = 600.0
 """So many changes of writers count in this time: each is a write to the managers' log."""
 
+_SINCE_FILE: Final = "volumes-compared"  # empty; the time of its last change counts
 _ANONYMOUS: Final = re.compile("[0-9a-f]{64}")
 _STACK_LABEL: Final = "com.docker.stack.namespace"
 
@@ -109,11 +113,30 @@ class NodeVolumes:
         return {volume: tuple(sorted(names)[:MAX_WRITERS]) for volume, names in found.items()}
 
 
-async def check_volumes(engine: Engine, payload: Mapping[str, Any]) -> None:
+def compared_since_s(state_dir: Path) -> float:
+    """Return the Unix time until which a release ran here that did not compare volumes, or 0.
+
+    The first call notes it, and must come before the agent saves its tasks in `state_dir`.
+    """
+    path = state_dir / _SINCE_FILE
+    try:
+        if not path.exists():
+            is_upgraded = any(state_dir.glob("agent.*"))
+            path.touch(mode=0o600)
+            os.utime(path, None if is_upgraded else (0, 0))
+        return path.stat().st_mtime
+    except OSError:  # a full disk must not stop services: the next start notes it
+        return math.inf
+
+
+async def check_volumes(
+    engine: Engine, payload: Mapping[str, Any], since_s: float, stack: str
+) -> None:
     """Refuse to create a container if a volume here would lead it to other data than it asks for.
 
     A service that has run here with the same request goes on, as earlier releases did not compare.
-    The diagnosis names it.
+    So does one that has no container left to tell, if the volume is from before `since_s`. The
+    diagnosis names both. `stack` is that of the service, "" for none.
 
     Raises:
         FailedPrecondition: a volume has other options.
@@ -130,21 +153,30 @@ async def check_volumes(engine: Engine, payload: Mapping[str, Any]) -> None:
         if not (text := difference(has, asks)):
             continue
         service_id = payload["Labels"][SERVICE_ID_LABEL]
-        if is_other_data(has, asks) and not await _has_had(engine, service_id, mount):
+        is_old = described(volume).created_at < since_s * SECOND_NS
+        if is_other_data(has, asks) and not await _has_had(engine, service_id, mount, guess=is_old):
+            if has.labels.get(_STACK_LABEL, "") != stack:
+                text = "other options"  # the values are not for the users of another stack
             raise FailedPrecondition(f"volume {name} on this node has {text}: {way_out(name)}")
         log.warning("a volume has other options than a task asks for", volume=name, has=text)
 
 
-async def _has_had(engine: Engine, service_id: str, mount: Mapping[str, Any]) -> bool:
-    """Whether a container of a service has asked for a volume with the same driver and options."""
+async def _has_had(
+    engine: Engine, service_id: str, mount: Mapping[str, Any], *, guess: bool
+) -> bool:
+    """Whether a container of a service has asked for a volume with the same driver and options.
+
+    Without any container that has the volume, the result is `guess`.
+    """
     filters = {"volume": [mount["Source"]], "label": [f"{SERVICE_ID_LABEL}={service_id}"]}
     wanted = mount["Source"], _asked_by(mount)[:2]
-    for container in await engine.list_containers(filters):
+    containers = await engine.list_containers(filters)
+    for container in containers:
         with contextlib.suppress(NotFound):
             mounts = (await engine.inspect(container["Id"]))["HostConfig"].get("Mounts") or ()
             if any((one.get("Source"), _asked_by(one)[:2]) == wanted for one in mounts):
                 return True
-    return False
+    return guess and not containers
 
 
 def _asked_by(mount: Mapping[str, Any]) -> VolumeSettings:
