@@ -1,9 +1,9 @@
 """Redacts what looks like a secret in settings that are shown, such as a password in a command.
 
 A secret is recognized by what precedes it: an option, variable or label with a revealing name, the
-user name in a URL, or a short option of a program that health checks often call.  The client uses
-it for the differences that it shows before a deployment, the server for what the web page and
-read-only tokens get.
+user name in a URL or of a CIFS mount, or a short option of a program that health checks often call.
+The client uses it for the differences that it shows before a deployment, the server for what the
+web page and read-only tokens get.
 """
 
 from __future__ import annotations
@@ -38,7 +38,10 @@ _ASSIGNED: Final = re.compile(
     rf"(=)(?<=[a-z]=)(?:{_NAMED.replace(')', '=)')}){_VALUE}", re.IGNORECASE
 )
 _SPACED: Final = re.compile(rf"(-(?<![\w.-]-)[\w.-]++(?:{_NAMED})\s++)(?!-){_VALUE}", re.IGNORECASE)
-_ADDRESS: Final = re.compile(r"(//[^/\s:@]*:)[^/\s@]+(?=@)")
+_ADDRESS: Final = re.compile(r"(//[^/\s:\[]*+:)(?!\d++/)(?:(?!//[^/\s:@]*+:)\S)+(?=@)")
+"""Up to the last "@" before the next address; digits before a slash are a port."""
+
+_CIFS_USER: Final = re.compile(r"((?<![\w?&])user(?:name)?=[^\s,%=]*+%)[^,]+", re.IGNORECASE)
 _BEFORE: Final = r"\s(?:[^;&|]{0,80}?\s)?"  # what is between a program and its option
 _SHORT: Final = re.compile(
     rf"""((?>(?:mysql|mariadb)[\w-]{{0,30}}+{_BEFORE}-p|mongo\w{{0,30}}+{_BEFORE}-p\s*+"""
@@ -46,7 +49,9 @@ _SHORT: Final = re.compile(
     rf"""[\s=]*+["']?[^\s:;&|"']*+:))"""
     rf"""(?!{re.escape(HIDDEN)})(?:"[^"\x1f]*"?|'[^'\x1f]*'?|[^\s;&|"']+)"""
 )
-_PATTERNS: Final = (("=", _ASSIGNED), ("-", _SPACED), ("//", _ADDRESS), (" -", _SHORT))
+_PATTERNS: Final = (
+    ("=", _ASSIGNED), ("-", _SPACED), ("//", _ADDRESS), ("%", _CIFS_USER), (" -", _SHORT),
+)  # fmt: skip
 """Each pattern with what a text must have to match it, as most texts match none."""
 
 _SHORT_OPTIONS: Final = ("-p", "-a", "-u", "--user")

@@ -78,7 +78,7 @@ def way_out(name: str) -> str:
 
 def _redacted(value: str, name: str) -> str:
     """Return an option without passwords; earlier releases report some that they do not know."""
-    return value if HIDDEN in value else str(redacted_option(value, name))
+    return str(redacted_option(value.replace(HIDDEN, "\0"), name)).replace("\0", HIDDEN)
 
 
 def _driver(settings: VolumeSettings) -> str:

@@ -32,6 +32,11 @@ S = VolumeSettings
             "o 'addr=a,password=(not shown)' instead of 'addr=b,password=(not shown)'",
         ),
         (S("", {"d": "//u:a@h"}, {}), S("", {"d": "//u:b@h"}, {}), "d with another secret"),
+        (  # as an earlier release reports it
+            S("", {"d": "//u:(not shown)@ss@h"}, {}),
+            S("", {"d": "//u:p@ss@i"}, {}),
+            "d '//u:(not shown)@h' instead of '//u:(not shown)@i'",
+        ),
         (S("local", {"\x1b": "\n"}, SHOP), S("", {}, SHOP), r"\x1b '\n' instead of none"),
     ],
 )
