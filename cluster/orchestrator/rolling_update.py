@@ -17,7 +17,7 @@ right after its start would otherwise replace all tasks before its first failure
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 
 from msgspec.structs import replace
 
@@ -121,7 +121,7 @@ class RollingUpdate:
         self,
         status: UpdateStatus,
         slots: Sequence[Slot],
-        kept: Iterable[Slot],
+        kept: Sequence[Slot],
         *,
         may_finish: bool,
     ) -> UpdateStatus:
@@ -137,6 +137,8 @@ class RollingUpdate:
             due.pop()
         for slot in due:
             self._reconciler.replace_outdated(slot)
+        if any(str(slot.key) in failed_at for slot in due):  # such a slot may not be in flight
+            return self._continue(status, slots, kept, may_finish=may_finish)
         return status
 
     def _is_on_trial(self, slots: Sequence[Slot]) -> bool:

@@ -194,6 +194,26 @@ def test_after_a_plan_was_carried_out_nothing_is_planned(state: ClusterState) ->
     check_settles(state)
 
 
+def test_an_outdated_slot_that_has_failed_is_reconciled_once() -> None:
+    update = UpdateConfig(parallelism=1, max_failure_ratio=1.0)
+    failed = (FailedSlot(place="1", at=seconds(6)),)
+    status = UpdateStatus(
+        state="updating",
+        started_at=seconds(5),
+        since=seconds(5),
+        outdated_slots=2,
+        failed_slots=failed,
+    )
+    service = make_service("s1", replicas=2, spec_version=2, update=update)
+    old = make_task_spec(image="web:0")
+    tasks = [
+        make_task(f"task{slot}", service, slot=slot, node="a", spec_version=1, spec=old)
+        for slot in (1, 2)
+    ]
+    service = replace(service, update_status=status)
+    check_settles(make_state(make_cluster(), make_node("a"), service, *tasks))
+
+
 def test_a_lost_task_with_a_newer_outdated_one_is_reconciled_once() -> None:
     service = make_service("s1", replicas=1, spec_version=2)
     check_settles(
