@@ -177,7 +177,7 @@ class PushedImages(Protocol):
         """Return those that were pushed under a name."""
         ...
 
-    async def blob_state(self, digest: str, token: str = "") -> BlobState:
+    async def blob_state(self, digest: str, token: str = "", push: str = "") -> BlobState:
         """Return how much of a blob this manager has, of an unfinished one what a token has sent.
 
         Raises:
@@ -186,9 +186,11 @@ class PushedImages(Protocol):
         ...
 
     async def write_blob(
-        self, digest: str, offset: int, size: int, data: bytes, token: str = ""
+        self, digest: str, offset: int, size: int, data: bytes, token: str = "", push: str = ""
     ) -> BlobState:
         """Append a chunk to a blob of `size` bytes; the result says where to go on.
+
+        `push` tells the pushes of one sender apart, also in `blob_state`; it may be "".
 
         Raises:
             InvalidArgument: the blob does not have this digest.

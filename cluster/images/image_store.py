@@ -37,6 +37,8 @@ _DAY_NS: Final = 24 * 3600 * SECOND_NS
 _FORGOTTEN_AFTER_NS: Final = 30 * _DAY_NS  # the record of a removal
 _MOST_REMOVED: Final = 2000  # records that are older than a day
 _SWEEP_INTERVAL_NS: Final = 3600 * SECOND_NS  # unless something was removed
+_QUIET_NS: Final = 600 * SECOND_NS  # a push without a request for so long has broken off
+_MOST_PUSHES: Final = 100  # that are followed for one token
 _THREADS: Final = 4
 
 T = TypeVar("T")
@@ -45,6 +47,14 @@ _Key = tuple[str, str, str]
 """Name, digest, and the token that has pushed it: its push must not replace an administrator's."""
 
 _Records = dict[_Key, PushedImage]
+
+
+class _Push(msgspec.Struct):
+    """The blobs of a push that runs: it `needs` those that it has sent, or has found here."""
+
+    heard_at: Timestamp = Timestamp(0)
+    needs: set[str] = set()
+    sent: set[str] = set()
 
 
 class ImageStore:
@@ -59,7 +69,7 @@ class ImageStore:
         # a disk that hangs must not take the threads of the rest of the manager
         self._threads = ThreadPoolExecutor(_THREADS, thread_name_prefix="images")
         self._writing: dict[tuple[str, str], asyncio.Lock] = {}  # by digest and token
-        self._sent: defaultdict[str, set[str]] = defaultdict(set)  # by token: blobs without image
+        self._pushes: defaultdict[str, dict[str, _Push]] = defaultdict(dict)  # by token and ID
         self._saving = asyncio.Lock()
         self._sweeping = asyncio.Lock()  # nothing is named while unnamed blobs are removed
         self._images, self._record_bytes = _read(self._path)
@@ -90,52 +100,81 @@ class ImageStore:
         limit_bytes = await self._in_thread(self._files.limit_bytes)
         self._quota.check(token, "", 1, limit_bytes)
 
-    async def blob(self, digest: str, token: str = "") -> BlobState:
-        """Return how much of a blob is here; see `BlobFiles.state`."""
+    async def blob(self, digest: str, token: str = "", push: str = "") -> BlobState:
+        """Return how much of a blob is here, which then stays for `push`; see `BlobFiles.state`."""
         loop = asyncio.get_running_loop()
-        return await loop.run_in_executor(self._threads, self._files.state, digest, token)
+        state = await loop.run_in_executor(self._threads, self._files.state, digest, token)
+        if state.received_bytes:
+            self._heard(token, push).needs.add(digest)
+        return state
 
     async def write(
-        self, digest: str, offset: int, size: int, data: bytes, token: str = ""
+        self, digest: str, offset: int, size: int, data: bytes, token: str = "", push: str = ""
     ) -> BlobState:
         """Take a chunk of a blob; see `BlobFiles.write`.
 
+        `push` is the ID that a client has given its push. Managers and older clients give none.
+
         Raises:
-            NoSpace: the disk does not take it. The sender's blobs that no image has are removed.
+            NoSpace: the disk does not take it. Blobs that only the push of this ID needs go.
             PermissionDenied: the deploy token that sends it has no room left.
         """
         try:
-            return await self._write(digest, offset, size, data, token)
+            return await self._write(digest, offset, size, data, token, push)
         except NoSpace:
-            await self._remove_sent(token)
+            if push:
+                await self._remove_sent(token, push)
             raise
 
     async def _write(
-        self, digest: str, offset: int, size: int, data: bytes, token: str
+        self, digest: str, offset: int, size: int, data: bytes, token: str, push: str
     ) -> BlobState:
         if token and not self._quota.knows(token, digest, size):
             limit_bytes = await self._in_thread(self._files.limit_bytes)
             self._quota.reserve(token, digest, size, limit_bytes)
         lock = self._writing.setdefault((digest, token), asyncio.Lock())
         async with lock:
-            if token and (state := await self.blob(digest, token)).is_complete:
+            if token and (state := await self.blob(digest, token, push)).is_complete:
                 return state  # another one has sent it: it is not this token's to lose
             try:
                 state = await self._in_thread(self._files.write, digest, offset, size, data, token)
             except (InvalidArgument, NoSpace):  # it was removed
                 self._quota.release((digest,))
                 raise
-            if state.received_bytes > offset:
-                self._sent[token].add(digest)
+            if state.received_bytes:
+                running = self._heard(token, push)
+                running.needs.add(digest)
+                if state.received_bytes > offset:
+                    running.sent.add(digest)
         if state.is_complete:
             self._writing.pop((digest, token), None)
         return state
 
-    async def _remove_sent(self, token: str) -> None:
+    def _heard(self, token: str, push: str) -> _Push:
+        """Note that a push still runs, and return it."""
+        pushes = self._pushes[token]
+        running = pushes[push] = pushes.pop(push, _Push())
+        running.heard_at = self._clock.now()
+        if len(pushes) > _MOST_PUSHES:
+            del pushes[next(iter(pushes))]
+        return running
+
+    def _needed(self) -> set[str]:
+        """Return the blobs of the pushes that still run, and forget the other pushes."""
+        since = self._clock.now() - _QUIET_NS
+        needed: set[str] = set()
+        for pushes in self._pushes.values():
+            for push in [push for push, one in pushes.items() if one.heard_at <= since]:
+                del pushes[push]
+            needed.update(*(one.needs for one in pushes.values()))
+        return needed
+
+    async def _remove_sent(self, token: str, push: str) -> None:
         """Remove the layers of a push that cannot end."""
         async with self._sweeping:
-            if sent := self._sent.pop(token, set()):
+            if sent := self._pushes[token].pop(push, _Push()).sent:
                 kept = (await self._in_thread(survey, self._files, self.images)).kept
+                sent -= self._needed()
                 await self._in_thread(self._files.sweep, kept, sent - kept, 0.0)
                 self._quota.release(sent)
 
@@ -180,7 +219,6 @@ class ImageStore:
             check_images(pushed.token, self._images.values(), self._record_bytes)
         await self.merge((pushed,))
         self._quota.name(pushed.token, blobs)
-        self._sent[pushed.token].difference_update(blobs)
         return pushed
 
     async def merge(self, images: Iterable[PushedImage]) -> None:
@@ -263,11 +301,10 @@ class ImageStore:
 
     async def _remove_unnamed(self, before_s: float) -> int:
         found = await self._in_thread(survey, self._files, self.images)
-        freed = await self._in_thread(self._files.sweep, found.kept, found.removed, before_s)
+        kept = self._needed().union(found.kept)
+        freed = await self._in_thread(self._files.sweep, kept, found.removed, before_s)
         present = await self._in_thread(self._files.digests)
         self._quota.count(found.bytes_by_token, present - found.kept)
-        for sent in self._sent.values():
-            sent.intersection_update(present - found.kept)
         self._complete.clear()
         self._writing = {key: lock for key, lock in self._writing.items() if lock.locked()}
         return freed

@@ -111,13 +111,13 @@ class ImageReplication:
         tokens = self._store.view().tokens
         return tuple(_with_stacks(one, tokens) for one in self._images.named(image))
 
-    async def blob_state(self, digest: str, token: str = "") -> BlobState:
-        return await self._images.blob(digest, token)
+    async def blob_state(self, digest: str, token: str = "", push: str = "") -> BlobState:
+        return await self._images.blob(digest, token, push)
 
     async def write_blob(
-        self, digest: str, offset: int, size: int, data: bytes, token: str = ""
+        self, digest: str, offset: int, size: int, data: bytes, token: str = "", push: str = ""
     ) -> BlobState:
-        return await self._images.write(digest, offset, size, data, token)
+        return await self._images.write(digest, offset, size, data, token, push)
 
     async def check_room(self, token: str) -> None:
         await self._images.check_room(token)

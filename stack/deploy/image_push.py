@@ -7,6 +7,7 @@ sent.
 
 from __future__ import annotations
 
+import os
 import re
 import time
 from collections.abc import Callable, Iterable, Iterator
@@ -40,6 +41,7 @@ class BlobSender:
 
     def __init__(self, client: EngineClient, notify: Callable[[str], None]) -> None:
         self._notify = notify
+        self._id = os.urandom(8).hex()  # the server tells pushes apart by it
         self._shared = client
         self._sharing = Lock()
         self._clients: LifoQueue[EngineClient] = LifoQueue()
@@ -56,7 +58,7 @@ class BlobSender:
     def size_of(self, digest: str) -> int | None:
         """Return the size of a blob that the cluster has, None if it has not all of it."""
         with self._sharing:
-            found = _patiently(lambda: self._shared.pushed_blob(digest))
+            found = _patiently(lambda: self._shared.pushed_blob(digest, push=self._id))
         return found["Received"] if found["Complete"] else None
 
     def send(self, digest: str, size: int, content: BinaryIO) -> None:
@@ -74,7 +76,7 @@ class BlobSender:
 
     def _send(self, digest: str, size: int, content: BinaryIO) -> None:
         with self._client_for(size) as client:
-            state = _patiently(lambda: client.pushed_blob(digest))
+            state = _patiently(lambda: client.pushed_blob(digest, push=self._id))
             if state["Received"] and not state["Complete"]:
                 self._notify(f"{digest[7:19]}: continuing at {_amount(state['Received'])}")
             while not state["Complete"]:
@@ -83,7 +85,7 @@ class BlobSender:
                 offset = state["Received"]
                 content.seek(offset)
                 chunk = content.read(CHUNK_BYTES)
-                state = _patiently(lambda: client.push_blob(digest, offset, size, chunk))  # noqa: B023 (called at once)
+                state = _patiently(lambda: client.push_blob(digest, offset, size, chunk, self._id))  # noqa: B023 (called at once)
                 self.sent_bytes += max(0, state["Received"] - offset)
 
     @contextmanager

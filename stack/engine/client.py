@@ -130,7 +130,7 @@ class EngineClient(Connection):
     def pushed_images(self) -> list[Json]:
         return self._list("/stackyard/images")
 
-    def pushed_blob(self, digest: str, image: str = "") -> Json:
+    def pushed_blob(self, digest: str, image: str = "", push: str = "") -> Json:
         """Return how much of an image's blob the server has: Received (bytes) and Complete.
 
         If it is the manifest of an image, PushedBy names who has pushed that last.
@@ -138,11 +138,12 @@ class EngineClient(Connection):
         Raises:
             EngineError: the deploy token may not push an image of that name.
         """
-        return self.request("GET", f"/stackyard/images/blobs/{digest}", {"name": image or None})
+        query = {"name": image or None, "push": push or None}
+        return self.request("GET", f"/stackyard/images/blobs/{digest}", query)
 
-    def push_blob(self, digest: str, offset: int, size: int, data: bytes) -> Json:
-        """Send a part of a blob; returns the same as `pushed_blob`."""
-        query = {"offset": offset, "size": size}
+    def push_blob(self, digest: str, offset: int, size: int, data: bytes, push: str) -> Json:
+        """Send a part of a blob for the push of an ID; returns the same as `pushed_blob`."""
+        query = {"offset": offset, "size": size, "push": push}
         return self.request("POST", f"/stackyard/images/blobs/{digest}", query, data)
 
     def push_image(self, name: str, digest: str) -> Json:

@@ -35,6 +35,7 @@ from cluster.task_group import TaskGroup
 ROUTES = Routes()
 
 _MAX_DIGITS: Final = 15
+_LONGEST_PUSH_ID: Final = 32
 _PARALLEL_LOOKUPS: Final = 8
 _REGISTRIES_TIMEOUT_S: Final = 8.0
 _JUST_PUSHED_NS: Final = 600 * SECOND_NS
@@ -74,7 +75,7 @@ async def blob_state(api: RequestContext, request: ApiRequest) -> web.StreamResp
     digest, images = request.parameter("digest"), api.node.images()
     pushed = [one for one in images.images if one.digest == digest]
     newest = max(pushed, key=lambda one: one.pushed_at, default=None)
-    state = await images.blob_state(digest, _token_name(api))
+    state = await images.blob_state(digest, _token_name(api), _push_id(request))
     return _state(state, newest.author if newest is not None else "")
 
 
@@ -82,12 +83,15 @@ async def blob_state(api: RequestContext, request: ApiRequest) -> web.StreamResp
     "POST", "/stackyard/images/blobs/{digest}", owner="node", audit=NOT_AUDITED, tokens="engine"
 )
 async def write_blob(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Take a chunk of a blob; the response says where the next one begins."""
+    """Take a chunk of a blob; the response says where the next one begins.
+
+    ``push`` is the same in all requests of one push, so that a refusal removes only its blobs.
+    """
     images = api.node.images()
     offset, size = _number(request, "offset"), _number(request, "size")
     digest = check_digest(request.parameter("digest"))
     body = await request.body(is_json=False)
-    work = images.write_blob(digest, offset, size, body, _token_name(api))
+    work = images.write_blob(digest, offset, size, body, _token_name(api), _push_id(request))
     return _state(await api.run_to_completion(work))
 
 
@@ -190,6 +194,10 @@ def _check_name(api: RequestContext, name: str) -> None:
     if api.caller.token is not None:
         state, images = api.node.replica().view(), api.node.images().images
         check_push(api.caller.token, state, images, name)
+
+
+def _push_id(request: ApiRequest) -> str:
+    return request.query.get("push", "")[:_LONGEST_PUSH_ID]
 
 
 def _token_name(api: RequestContext) -> str:

@@ -349,10 +349,10 @@ async def test_a_push_without_space_leaves_nothing(store: ImageStore) -> None:
     await fill(store, blobs.values())
     await store.add("base", digest, "ann")
     await store.write(digest_of(b"of a token"), 0, 10, b"of a token", "ci")
-    await store.write(digest_of(b"first"), 0, 5, b"first")
-    await store.write(DIGEST, 0, 10, DATA[:4])
+    await store.write(digest_of(b"first"), 0, 5, b"first", push="a")
+    await store.write(DIGEST, 0, 10, DATA[:4], push="a")
     with pytest.raises(FailedPrecondition, match="no space"):
-        await store.write(digest_of(b"large"), 0, 1 << 60, DATA)
+        await store.write(digest_of(b"large"), 0, 1 << 60, DATA, push="a")
     assert not (await store.blob(digest_of(b"first"))).received_bytes
     assert not (await store.blob(DIGEST)).received_bytes
     assert (await store.blob(digest_of(b"of a token"))).is_complete
@@ -368,3 +368,32 @@ async def test_a_prune_removes_pushes_that_broke_off(
     clock.advance(601)
     assert await store.sweep() == 0
     assert await store.sweep(600 * 10**9) == 4
+
+
+@pytest.mark.parametrize(("refused", "other"), [("a", "b"), ("a", ""), ("", "")])
+async def test_a_push_without_space_leaves_the_layers_of_others(
+    store: ImageStore, refused: str, other: str
+) -> None:
+    shared = digest_of(b"shared")
+    await store.write(shared, 0, 6, b"shared", push=refused)
+    await store.blob(shared, push=other)
+    await store.write(DIGEST, 0, 10, DATA, push=other)
+    with pytest.raises(FailedPrecondition, match="no space"):
+        await store.write(digest_of(b"large"), 0, 1 << 60, DATA, push=refused)
+    assert (await store.blob(shared)).is_complete
+    assert (await store.blob(DIGEST)).is_complete
+
+
+async def test_a_prune_leaves_old_layers_of_a_push_that_runs(
+    tmp_path: Path, store: ImageStore, clock: ManualClock
+) -> None:
+    await store.write(DIGEST, 0, 10, DATA, push="slow")
+    await store.write(digest_of(b"left"), 0, 4, b"left", push="broken")
+    clock.advance(601)
+    await store.write(digest_of(b"next"), 0, 4, b"ne", push="slow")
+    for path in (tmp_path / "images/blobs").iterdir():
+        at = clock.now() - (0 if path.suffix else 601 * 10**9)
+        os.utime(path, ns=(at, at))
+    assert await store.sweep(600 * 10**9) == len(b"left")
+    clock.advance(601)
+    assert await store.sweep(600 * 10**9) == len(DATA + b"ne")

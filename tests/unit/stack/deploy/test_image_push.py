@@ -139,17 +139,20 @@ class Cluster:
     def close(self) -> None:
         pass
 
-    def pushed_blob(self, digest: str) -> dict[str, Any]:
+    def pushed_blob(self, digest: str, push: str) -> dict[str, Any]:
+        assert push
         return {"Received": len(self.content), "Complete": digest == digest_of(self.content)}
 
-    def push_blob(self, digest: str, offset: int, size: int, data: bytes) -> dict[str, Any]:
+    def push_blob(
+        self, digest: str, offset: int, size: int, data: bytes, push: str
+    ) -> dict[str, Any]:
         self.offsets.append(offset)
         if offset == len(self.content):
             self.content += data
         if self.breaks:
             self.breaks = False
             raise EngineUnreachable("broken")
-        return self.pushed_blob(digest)
+        return self.pushed_blob(digest, push)
 
 
 def test_an_upload_continues_after_a_lost_connection() -> None:

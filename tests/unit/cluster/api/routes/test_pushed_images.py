@@ -87,6 +87,19 @@ async def test_an_interrupted_push_is_continued(api: Client) -> None:
     assert await api.send(digest, content, 4) == (200, {"Received": 10, "Complete": True})
 
 
+async def test_a_refused_push_removes_only_its_own_blobs(api: Client) -> None:
+    def path(content: bytes, push: str, size: int = 3) -> str:
+        return f"/stackyard/images/blobs/{digest_of(content)}?offset=0&size={size}&push={push}"
+
+    for content, push in ((b"own", "a"), (b"two", "a"), (b"its", "b")):
+        async with api._session.post(f"http://d{path(content, push)}", data=content):
+            pass
+    await api("GET", path(b"two", "b"))
+    assert "no space" in (await api("POST", path(b"big", "a", 10**15 - 1), {}))[1]["message"]
+    left = [(await api("GET", path(one, "b")))[1]["Complete"] for one in (b"own", b"two", b"its")]
+    assert left == [False, True, True]
+
+
 @pytest.mark.parametrize(
     ("path", "problem"),
     [
