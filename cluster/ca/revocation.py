@@ -104,6 +104,11 @@ def check_not_revoked(caller: NodeIdentity, chain_pem: str, state: ClusterState)
         raise not_a_manager(caller.node_id)
 
 
+def is_revoked(digest: str, cluster: Cluster) -> bool:
+    """Return whether a demotion or a new generation has revoked a manager's certificate."""
+    return any(one.id in (digest, digest + _OLDER_GENERATION) for one in cluster.removed_nodes)
+
+
 def not_a_member(node_id: NodeId) -> PermissionDenied:
     """Return the error for a removed node."""
     return PermissionDenied(

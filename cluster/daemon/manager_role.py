@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing
 from functools import partial
@@ -60,6 +61,7 @@ from cluster.model.generation import FIRST_RAFT_ID
 from cluster.model.ids import NodeId
 from cluster.model.manager_lag import ManagerLag
 from cluster.model.node import Node
+from cluster.model.units import Timestamp
 from cluster.raft.quorum import majority
 from cluster.replication.bootstrap import open_store
 from cluster.replication.peers import RaftPeers
@@ -67,7 +69,7 @@ from cluster.replication.replicated_store import ReplicatedStore
 from cluster.replication.role_changes import quorum_refusal
 from cluster.replication.role_manager import RoleManager, group_of
 from cluster.rpc import methods
-from cluster.rpc.authorization import check_membership
+from cluster.rpc.authorization import check_membership, is_manager
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.cluster_clock import ClusterClock
 from cluster.rpc.error_status import NotConnected
@@ -140,7 +142,7 @@ class ManagerRole:
             clock=clock,
             leader_addr=self.leader_addr,
             check_member=self._check_member,
-            on_clock=clock.hear,
+            on_clock=self._hear_clock,
             judge_former=self.rivals.judge,
         )
         self._peers.serve_on(self.server)
@@ -179,7 +181,7 @@ class ManagerRole:
         self.server.handle(methods.LEAVE, LeaveHandler(self.store, self.check_demotion).release)
         ForwardedRequests(context.config.socket, lambda: self.store.is_leader).serve_on(self.server)
         roles = RoleManager(self.store, self.raft, next_raft_id)
-        hand_over = partial(hand_over_if_wrong, clock, self.store, self.raft)
+        hand_over = partial(hand_over_if_wrong, clock, self.store, self.raft, itertools.count())
         streams = (self.dispatcher.run, self.logs.run, self.volumes.run, hand_over)
         self._duties = leader_duties(self.store, streams, roles, clock, new_id)
         self.counts = ChangeCounts()
@@ -467,16 +469,25 @@ class ManagerRole:
         """Update the accepted root certificates; end streams of removed and demoted nodes."""
         async with self.store.subscribe() as feed:
             self._accept_roots(feed.start)
+            before = feed.start
             async for committed in feed:
                 for change in committed.changes:
                     if isinstance(change.item, Node):
+                        self.rivals.note_change(change.item, before)
                         if isinstance(change, Deleted):
                             self.server.end_streams_of(change.item.id)
                             self.clock.forget(change.item.id)
                         elif change.item.role != "manager":
                             self.server.end_streams_of(change.item.id, as_manager=True)
+                            self.clock.forget(change.item.id, as_manager=True)
                     elif isinstance(change.item, Cluster):
                         self._accept_roots(committed.state)
+                before = committed.state
+
+    def _hear_clock(self, caller: NodeIdentity, certificate_pem: str, time: Timestamp) -> None:
+        if caller.role == "manager" and not is_manager(caller, certificate_pem, self.store.view()):
+            caller = msgspec.structs.replace(caller, role="worker")
+        self.clock.hear(caller, time)
 
     def _check_member(self, caller: NodeIdentity, chain_pem: str, method: Method[Any, Any]) -> None:
         state, is_leader = self.store.view(), self.store.is_leader

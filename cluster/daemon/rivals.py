@@ -10,12 +10,15 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from cluster.ca.revocation import fork_of
+from cluster.ca.chain import digest_of
+from cluster.ca.revocation import fork_of, is_revoked
 from cluster.clock import Clock
 from cluster.errors import ClusterError, Contested, Superseded, Unavailable
 from cluster.log import log
 from cluster.model.diagnosis import Finding
 from cluster.model.ids import NodeId
+from cluster.model.node import Node
+from cluster.model.units import SECOND_NS
 from cluster.raft.messages import AppendEntries, Heartbeat, VoteRequest
 from cluster.rpc.messages import RaftBatch
 from cluster.store.state import ClusterState
@@ -44,13 +47,17 @@ class Rivals:
         self._clock = clock
         self._until_s: dict[NodeId | None, float] = {}  # by node
         self._leads_until_s = 0.0
+        self._registered: dict[NodeId, int] = {}  # the generation of each node's last session
         self._problem = self._remedy = ""
 
-    def judge(self, caller: NodeId, batch: RaftBatch, error: Superseded) -> ClusterError:
-        """Return the response to messages of a former manager; `error` makes it step down."""
+    def judge(self, caller: NodeId, pem: str, batch: RaftBatch, error: Superseded) -> ClusterError:
+        """Return the response to messages of a former manager; `error` makes it step down.
+
+        `pem` is the certificate that it has called with.
+        """
         cluster, now_s = self._view().cluster, self._clock.monotonic_s()
         fork = None if cluster is None else fork_of(cluster)
-        if fork is None:
+        if fork is None or self._has_stepped_down(caller, pem):
             return error
         if any(isinstance(message, AppendEntries | Heartbeat) for message in batch.messages):
             self._leads_until_s = now_s + SILENCE_S
@@ -68,15 +75,21 @@ class Rivals:
         """Note that a manager of a newer generation, None if unknown, has refused this one."""
         self._record(new, new=new, old=self._own)
 
+    def note_change(self, node: Node, before: ClusterState) -> None:
+        """Note whether a change of the state `before` has given a node a session."""
+        old = before.node(node.id)
+        if before.cluster and old and old.status.state != "ready" and node.status.state == "ready":
+            self._registered[node.id] = before.cluster.generation
+
     def check_session(self, caller: NodeId) -> None:
         """Keep nodes of the other side from following this one: they would never go back.
 
         Raises:
             Unavailable: it is such a node.
         """
-        node, now_s = self._view().node(caller), self._clock.monotonic_s()
-        is_away = node is not None and node.status.state == "down" and caller != self._own
-        if now_s < self._until_s.get(caller, 0.0) or (is_away and now_s < self._leads_until_s):
+        now_s = self._clock.monotonic_s()
+        is_away = now_s < self._leads_until_s and self._is_away(caller)
+        if is_away or now_s < self._until_s.get(caller, 0.0):
             raise Unavailable(f"{self._problem}; {self._remedy}")
 
     @property
@@ -97,6 +110,21 @@ class Rivals:
             remedy=self._remedy,
         )
         return [finding]
+
+    def _has_stepped_down(self, caller: NodeId, pem: str) -> bool:
+        """Return whether this generation has replaced the revoked certificate `pem`."""
+        node, cluster = self._view().node(caller), self._view().cluster
+        if node is None or cluster is None or not is_revoked(digest_of(pem), cluster):
+            return False
+        return not is_revoked(node.certificates[0].digest, cluster)
+
+    def _is_away(self, caller: NodeId) -> bool:
+        """Return whether a node is down, and has neither joined nor served this generation."""
+        node, cluster = self._view().node(caller), self._view().cluster
+        if node is None or cluster is None or node.status.state != "down" or caller == self._own:
+            return False
+        is_new = node.meta.created_at // SECOND_NS > cluster.generation
+        return not is_new and self._registered.get(caller) != cluster.generation
 
     def _record(self, rival: NodeId | None, *, new: NodeId | None, old: NodeId) -> None:
         self._problem = _PROBLEM.format(new=self._name(new), old=self._name(old))

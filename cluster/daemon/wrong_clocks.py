@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from msgspec.structs import replace
@@ -22,12 +22,15 @@ HAND_OVER_EVERY_S: Final = 5.0
 """Writes wait while the leader hands over, so an attempt that failed is not repeated at once."""
 
 
-async def hand_over_if_wrong(clock: ClusterClock, store: ClusterStore, raft: Driver) -> None:
+async def hand_over_if_wrong(
+    clock: ClusterClock, store: ClusterStore, raft: Driver, attempts: Iterator[int]
+) -> None:
     """Let another manager lead while this host's clock is wrong; a duty of the leader.
 
-    Its decisions have the right time, but its TLS may refuse every new connection.
+    Its decisions have the right time, but its TLS may refuse every new connection. `attempts`
+    counts across terms, so that the others take turns: one with a slow disk hands back.
     """
-    was_wrong, attempts = False, 0
+    was_wrong = False
     while True:
         ahead_s = clock.host_ahead_s()
         if ahead_s and not was_wrong:
@@ -36,11 +39,10 @@ async def hand_over_if_wrong(clock: ClusterClock, store: ClusterStore, raft: Dri
                 ahead_s=round(ahead_s),
             )
         was_wrong = bool(ahead_s)
-        successors = _successors(clock, store.view(), raft) if ahead_s else []
+        successors = await _successors(clock, store.view(), raft) if ahead_s else []
         if successors:
-            attempts += 1
             with contextlib.suppress(FailedPrecondition):  # it does not lead any more
-                raft.transfer_leadership(successors[attempts % len(successors)])
+                raft.transfer_leadership(successors[next(attempts) % len(successors)])
         await asyncio.sleep(HAND_OVER_EVERY_S if successors else LOOK_EVERY_S)
 
 
@@ -84,8 +86,9 @@ def with_clocks(
     ]
 
 
-def _successors(clock: ClusterClock, state: ClusterState, raft: Driver) -> list[int]:
-    able = raft.reachable().intersection(raft.conf.voters) - {raft.raft_id}
+async def _successors(clock: ClusterClock, state: ClusterState, raft: Driver) -> list[int]:
+    # A new leader has heard only the nearest so far.
+    able = (await raft.responding()).intersection(raft.conf.voters) - {raft.raft_id}
     return [
         node.manager_status.raft_id
         for node in state.nodes

@@ -47,7 +47,13 @@ from typing import Protocol, TypeVar
 
 import msgspec
 
-from cluster.errors import FailedPrecondition, FatalStorageError, NotLeader, Unavailable
+from cluster.errors import (
+    FailedPrecondition,
+    FatalStorageError,
+    NotLeader,
+    Unavailable,
+    lacks_files,
+)
 from cluster.log import log
 from cluster.metrics.histogram import Histogram
 from cluster.model.manager_lag import ManagerLag
@@ -396,7 +402,7 @@ class Driver:
         """Save a snapshot from the leader, then handle its message.
 
         Raises:
-            Unavailable: this member has stopped, or stops now because its disk failed.
+            Unavailable: this member has stopped, lacks open files, or stops as its disk failed.
         """
         if self._is_stopped:
             raise Unavailable(_SHUTTING_DOWN)
@@ -408,7 +414,7 @@ class Driver:
         """Return the state of a snapshot.
 
         Raises:
-            Unavailable: this member has stopped, or stops now because the file is damaged.
+            Unavailable: this member has stopped, lacks open files, or stops as the file is damaged.
         """
         return await self._use_snapshots(lambda: self._storage.load_snapshot(snapshot))
 
@@ -667,6 +673,8 @@ class Driver:
             try:
                 return work()
             except FatalStorageError as error:
+                if error.__cause__ and lacks_files(error.__cause__):  # the leader tries again
+                    raise Unavailable(f"{error.__cause__}: allow more (LimitNOFILE=)") from error
                 loop.call_soon_threadsafe(self._fail, error)
                 raise Unavailable(f"this manager stops: {error}") from error
 

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from cluster.ca.chain import digest_of
 from cluster.ca.identity import NodeIdentity
-from cluster.ca.revocation import check_listed, check_member, check_not_revoked
+from cluster.ca.revocation import check_listed, check_member, check_not_revoked, is_revoked
 from cluster.errors import NotLeader, PermissionDenied, Unauthenticated
 from cluster.model.ids import ClusterId
 from cluster.model.units import Timestamp
@@ -79,3 +80,11 @@ def check_membership(
         check_listed(caller, state, as_manager=method.is_for_managers)
     elif method.is_for_managers:
         raise NotLeader("this manager is not the leader")
+
+
+def is_manager(caller: NodeIdentity, chain_pem: str, state: ClusterState) -> bool:
+    """Return whether both the state and a certificate that is not revoked name it a manager."""
+    node, cluster = state.node(caller.node_id), state.cluster
+    if node is None or cluster is None or not caller.role == node.role == "manager":
+        return False
+    return not is_revoked(digest_of(chain_pem), cluster)

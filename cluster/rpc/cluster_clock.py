@@ -6,11 +6,12 @@ all that it stores.
 
 That time is the host's, unless other nodes contradict it. Managers can outvote it with a time of
 their own. Workers are not trusted with that: they only confirm a time that a manager has, such as
-the one that this host had before its clock jumped.
+the one that this host had before its clock jumped, and behind the host's only for a while.
 """
 
 from __future__ import annotations
 
+import math
 from typing import Final, NamedTuple
 
 from cluster.ca.identity import NodeIdentity
@@ -23,6 +24,9 @@ TOLERANCE_NS: Final = 60 * SECOND_NS
 
 VOTE_S: Final = 3600.0
 """A node's clock counts for so long after its last call."""
+
+HOLD_S: Final = 3600.0
+"""So long workers alone can keep the time behind the host's, which delays every expiry."""
 
 SETTING_S: Final = 900.0
 """How long a host may take to set its clock, if a manager starts with an invalid certificate."""
@@ -54,6 +58,7 @@ class ClusterClock:
         self._callers: dict[NodeId, _Caller] = {}
         self._decided_s = host.monotonic_s()
         self._origin_ns = self._host_origin_ns = self._origin_of(host.now())
+        self._held_until_s = math.inf
         self.is_doubtful = not _is_valid(own, host.now())
         self._set_by_s = self._decided_s + (SETTING_S if self.is_doubtful else 0.0)
 
@@ -76,9 +81,11 @@ class ClusterClock:
         if caller.role == "manager" and (before is None or not _agree(before.origin_ns, origin_ns)):
             self._decided_s = -_DECIDE_EVERY_S  # at once: this manager may just have been elected
 
-    def forget(self, node_id: NodeId) -> None:
-        """Stop counting the clock of a node that was removed."""
-        self._callers.pop(node_id, None)
+    def forget(self, node_id: NodeId, *, as_manager: bool = False) -> None:
+        """Stop counting the clock of a removed node; with `as_manager` only a manager's vote."""
+        caller = self._callers.get(node_id)
+        if caller is not None and (caller.identity.role == "manager" or not as_manager):
+            del self._callers[node_id]
 
     def host_ahead_s(self) -> float:
         """Return how far the host's clock is ahead, negative if behind, 0 if it agrees."""
@@ -118,8 +125,6 @@ class ClusterClock:
         ]
         managers = [caller.origin_ns for caller in voters if caller.identity.role == "manager"]
         others = [one for one in (self._origin_ns, *managers) if not _agree(one, host_ns)]
-        if not others:
-            return host_ns
         nodes = [host_ns, *(caller.origin_ns for caller in voters)]
         if managers:  # the only manager would always outvote its workers
             managers.append(host_ns)
@@ -131,7 +136,10 @@ class ClusterClock:
                 _agree(origin_ns, self._origin_ns),
             )
 
-        return max((host_ns, *others), key=support)
+        elected, now_s = max((host_ns, *others), key=support), self.monotonic_s()
+        is_held = elected < host_ns and not any(_agree(elected, one) for one in managers)
+        self._held_until_s = min(self._held_until_s, now_s + HOLD_S) if is_held else math.inf
+        return elected if now_s < self._held_until_s else host_ns
 
     def _origin_of(self, time: Timestamp) -> int:
         return time - round(self.monotonic_s() * SECOND_NS)

@@ -96,8 +96,8 @@ class RpcServer:
         clock: Clock,
         leader_addr: Callable[[], str],
         check_member: Callable[[NodeIdentity, str, Method[Any, Any]], None] | None = None,
-        on_clock: Callable[[NodeIdentity, Timestamp], None] = lambda _caller, _time: None,
-        judge_former: Callable[[NodeId, RaftBatch, Superseded], ClusterError] | None = None,
+        on_clock: Callable[[NodeIdentity, str, Timestamp], None] = lambda *_: None,
+        judge_former: Callable[[NodeId, str, RaftBatch, Superseded], ClusterError] | None = None,
     ) -> None:
         """Serve as the node of `credentials`.
 
@@ -108,7 +108,7 @@ class RpcServer:
             check_member: raises a `ClusterError` if the caller may not call the method according to
                 the cluster's state. It gets the caller's identity, its certificate with the chain
                 (PEM), and the method. Without it the certificate alone decides.
-            on_clock: gets the wall clock of each caller that is accepted, if it tells it.
+            on_clock: gets identity, certificate and wall clock of accepted callers that tell it.
             judge_former: returns the error for Raft messages that are refused as `Superseded`.
         """
         self._cluster_id = credentials.identity.cluster_id
@@ -299,9 +299,6 @@ class RpcServer:
         except (PermissionDenied, Unauthenticated) as error:
             self._refusals.refused(_address_of(context), str(error))
             raise
-        for key, value in context.invocation_metadata() or ():
-            if key == CLOCK_KEY and value.isdigit() and len(value) <= _CLOCK_DIGITS:
-                self._on_clock(caller, Timestamp(int(value)))
         if self._unauthenticated:
             client = self._unauthenticated.pop(context.peer(), None)
             if client is not None:
@@ -318,6 +315,9 @@ class RpcServer:
             # on a server the chain does not include the client's own certificate
             chain = tuple(context.auth_context().get("x509_pem_cert_chain", ()))
             self._check_member(caller, b"".join((certificates[0], *chain)).decode(), method)
+        for key, value in context.invocation_metadata() or ():
+            if key == CLOCK_KEY and value.isdigit() and len(value) <= _CLOCK_DIGITS:
+                self._on_clock(caller, certificates[0].decode(), Timestamp(int(value)))
         return caller
 
     @contextmanager
@@ -352,9 +352,10 @@ class RpcServer:
     ) -> ClusterError:
         if self._judge_former is None or method is not RAFT_MESSAGES:
             return error
-        caller = _cached_identity_of(next(iter(context.auth_context()["x509_pem_cert"])))
+        pem = next(iter(context.auth_context()["x509_pem_cert"]))
+        caller = _cached_identity_of(pem).node_id
         try:
-            return self._judge_former(caller.node_id, _decoded(RAFT_MESSAGES, body), error)
+            return self._judge_former(caller, pem.decode(), _decoded(RAFT_MESSAGES, body), error)
         except InvalidArgument as invalid:
             return invalid
 

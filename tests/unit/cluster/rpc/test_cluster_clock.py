@@ -7,7 +7,7 @@ import pytest
 from cluster.ca.identity import NodeIdentity
 from cluster.model.ids import ClusterId, NodeId
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.rpc.cluster_clock import RETURN_S, SETTING_S, VOTE_S, ClusterClock
+from cluster.rpc.cluster_clock import HOLD_S, RETURN_S, SETTING_S, VOTE_S, ClusterClock
 from tests.support.manual_clock import START, ManualClock
 
 DAY_NS = 86_400 * SECOND_NS
@@ -89,6 +89,22 @@ def test_a_jump_that_all_make_is_followed(others: list[str]) -> None:
     manager.host.days = 5
     manager.hears(**dict.fromkeys(others, 5))
     assert manager.days == 5
+
+
+@pytest.mark.parametrize(("other", "expected"), [("w1", 0), ("m2", -30)])
+def test_only_a_manager_keeps_the_time_behind_the_hosts_for_good(other: str, expected: int) -> None:
+    manager = Manager(-30)
+    for _ in range(2):  # each jump has its own time
+        manager.host.days = -30
+        manager.hears(**{other: -30})
+        assert manager.days == -30
+        manager.host.days = 0
+        seen = []
+        for _ in range(4):
+            manager.hears(**{other: -30})
+            seen.append(manager.days)
+            manager.host.advance(HOLD_S * 0.6)
+        assert seen == [-30, -30, expected, expected]
 
 
 def test_nodes_that_are_gone_lose_their_vote() -> None:
