@@ -52,12 +52,16 @@ Blocks = list[tuple[int, int]]
 
 
 class Patch(msgspec.Struct, array_like=True, frozen=True):
-    """New data for a file by offset, with its new size and time; without a size it is removed."""
+    """New data for a file by offset, with its new size and time.
+
+    Without a size the file is removed, or with `former` is the one that had that name.
+    """
 
     name: bytes
     size: int = _REMOVED
     mtime_ns: int = 0
     blocks: list[tuple[int, bytes]] = []
+    former: bytes = b""
 
 
 class Mirror:
@@ -71,6 +75,7 @@ class Mirror:
         self._notes_changes = notes_changes
         self._unchanged: set[int] = set()
         self._changes: dict[bytes, Blocks | None] = {}
+        self._renames: list[Patch] = []
         self._busy = Lock()
         self._is_removed = Event()
 
@@ -98,6 +103,7 @@ class Mirror:
             if not os.path.samestat(before, self._root.stat()):
                 raise Unavailable("the volume was replaced meanwhile: run the command again")
             self._unchanged, self._changes = update.unchanged, update.changes
+            self._renames = update.renames
 
     def tidy(self) -> None:
         """Free the room of the directories that updates have taken out."""
@@ -118,6 +124,7 @@ class Mirror:
             yield msgspec.msgpack.encode(batch)
 
     def _patches(self) -> Iterator[Patch]:
+        yield from self._renames
         for name, blocks in self._changes.items():
             if blocks is None:
                 yield Patch(name)
@@ -152,8 +159,11 @@ def apply_patches(folder: int, batch: bytes) -> None:
     try:
         for patch in msgspec.msgpack.decode(batch, type=list[Patch]):
             name = b"./" + patch.name
-            if b".." in name.split(b"/"):
+            if b".." in (*name.split(b"/"), *patch.former.split(b"/")):
                 raise ValueError("a name leads upwards")
+            if patch.former:
+                os.rename(b"./" + patch.former, name, src_dir_fd=folder, dst_dir_fd=folder)
+                continue
             if patch.size == _REMOVED:
                 os.unlink(name, dir_fd=folder)
                 continue
@@ -183,6 +193,7 @@ class _Update:
     def __init__(self, volume: bytes, folder: bytes, known: set[int], is_removed: Event) -> None:
         self.unchanged: set[int] = set()  # a hash for each file: volumes may have millions
         self.changes: dict[bytes, Blocks | None] = {}  # None: there is a new file in its place
+        self.renames: list[Patch] = []
         self._volume = volume + b"/"
         self._mirror = folder + b"/files/"
         self._folder = Path(os.fsdecode(folder))
@@ -221,8 +232,11 @@ class _Update:
         """Update what is in a directory; those below it are `waiting`."""
         _check_wanted(self._is_removed)
         names = os.listdir(self._volume + name)  # noqa: PTH208 - names are bytes
-        for gone in set(os.listdir(self._mirror + name)).difference(names):  # noqa: PTH208
-            self._remove(name + b"/" + gone)
+        had = set(os.listdir(self._mirror + name))  # noqa: PTH208
+        if gone := [name + b"/" + one for one in had.difference(names)]:
+            self._follow_renames(gone, (name + b"/" + one for one in names if one not in had))
+            for one in gone:
+                self._remove(one)
         for one in names:
             try:
                 self._entry(name + b"/" + one, waiting)
@@ -231,6 +245,26 @@ class _Update:
         status = os.lstat(self._volume + name)
         if stat.S_ISDIR(status.st_mode):
             self._set_attributes(name, status)
+
+    def _follow_renames(self, gone: list[bytes], new: Iterator[bytes]) -> None:
+        """Rename large files of a directory that look renamed, such as the logs of a database.
+
+        They are compared afterwards, so a wrong guess costs nothing.
+        """
+        large: dict[tuple[int, int], list[bytes]] = {}
+        for name in gone:
+            had = os.lstat(self._mirror + name)
+            if stat.S_ISREG(had.st_mode) and had.st_size >= _CHUNK_BYTES:
+                large.setdefault((had.st_size, had.st_mtime_ns), []).append(name)
+        for name in new if large else ():
+            try:
+                status = os.lstat(self._volume + name)
+            except FileNotFoundError:
+                continue
+            if alike := large.get((status.st_size, status.st_mtime_ns)):
+                former = alike.pop()
+                os.rename(self._mirror + former, self._mirror + name)  # noqa: PTH104
+                self.renames.append(Patch(name, former=former))
 
     def _entry(self, name: bytes, waiting: list[bytes]) -> None:
         status = os.lstat(self._volume + name)

@@ -150,6 +150,19 @@ def test_only_changed_files_are_read_and_only_their_changed_blocks_travel(root):
     assert [(offset, len(data)) for offset, data in found.blocks] == [(3 * MIB, 8192)]
 
 
+async def test_a_large_file_that_was_renamed_does_not_travel_again(root):
+    (root / "1").write_bytes(os.urandom(2 * MIB))
+    mirror, far = mirror_of(root), root.with_name("far")
+    far.mkdir()
+    for former, name in ("11", "12"):
+        (root / former).rename(root / name)
+        mirror.update(is_quiet=False)
+        patch(far, mirror.patches())
+        size = await by_rsync(mirror.files, far)
+    assert size + sum(map(len, mirror.patches())) < 10_000
+    assert digest(far) == digest(root)
+
+
 @pytest.mark.usefixtures("trusting")
 def test_a_change_through_shared_memory_is_found(root):
     (root / "file").write_bytes(bytes(4096))
