@@ -64,6 +64,9 @@ CLIENT_TIMEOUT_S: Final = 300.0
 STOP_TIMEOUT_S: Final = 180.0
 """How long tasks may take to stop, beyond their grace period."""
 
+REGISTERING_S: Final = 5.0
+"""How long a move waits for nodes that have not found a new leader yet."""
+
 SMALL_BYTES: Final = 32 * 1024 * 1024
 """So little data is left to the pass while the service is stopped."""
 
@@ -207,6 +210,11 @@ class VolumeCopies:
 
     async def _choose(self, name: str, target: Node | None, *, is_mirrored: bool) -> Move:
         """Return the best move for which the nodes have room."""
+        deadline_s = self._clock.monotonic_s() + REGISTERING_S
+        while self._clock.monotonic_s() < deadline_s and any(  # noqa: ASYNC110
+            node.status.state == "unknown" for node in self._store.view().nodes
+        ):
+            await asyncio.sleep(_POLL_S)
         moves, refusals = plan_moves(self._store.view(), name, target, self._clock.now())
         measure = partial(self._measure, is_move=True)
         known: dict[tuple[str, ...], Measures] = {}

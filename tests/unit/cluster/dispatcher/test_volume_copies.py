@@ -719,6 +719,12 @@ async def test_a_volume_does_not_move_where_its_service_could_not_start(lab: Lab
     )
 
 
+async def test_a_move_waits_for_nodes_to_find_a_new_leader(lab: Lab) -> None:
+    lab.a.mark("unknown")
+    asyncio.get_running_loop().call_later(0.1, lab.a.mark, "ready")
+    assert not (await lab.move()).error
+
+
 async def test_a_shared_volume_is_not_moved(lab: Lab) -> None:
     shared = (NodeVolume(name="nas", options={"device": "/srv"}),)
     lab.store.put(*(replace(lab.node(name), volumes=shared) for name in "ab"))
