@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.engine.engine import Engine
-from cluster.errors import ClusterError, FailedPrecondition, Unavailable
+from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
 from cluster.executor.child_process import ChildProcess
 from cluster.log import log
 
@@ -23,6 +23,7 @@ UNUSED_TRIES: Final = 50
 UNUSED_PAUSE_S: Final = 0.1
 """How often and with which pause to look whether containers with a volume have ended."""
 
+_LIVE: Final = ["running", "paused", "restarting"]
 _GUARD: Final = (sys.executable, "-I", "-S", str(Path(__file__).with_name("pause_guard.py")))
 
 
@@ -126,12 +127,19 @@ class ContainerPauses:
                 )
 
     async def _users(self, volumes: Collection[str]) -> list[dict[str, Any]]:
-        filters = {"volume": list(volumes), "status": ["running", "paused", "restarting"]}
-        return [  # the filter also finds paths in containers
-            one
-            for one in await self._engine.list_containers(filters)
-            if any(mount.get("Name") in volumes for mount in one.get("Mounts") or ())
-        ]
+        """Return the containers that can write to the volumes, as the engine lists them.
+
+        Their state is inspected: the list keeps the one that it had when the disk was full.
+        """
+        users = []
+        for one in await self._engine.list_containers({"volume": list(volumes), "status": _LIVE}):
+            # the filter also finds paths in containers
+            if any(mount.get("Name") in volumes for mount in one.get("Mounts") or ()):
+                with contextlib.suppress(NotFound):
+                    state = (await self._engine.inspect(one["Id"]))["State"]["Status"]
+                    if state in _LIVE:
+                        users.append({**one, "State": state})
+        return users
 
     def _write_file(self, beginning: Iterable[str] = ()) -> None:
         self._guards = {one: ids for one, ids in self._guards.items() if not one.has_ended}

@@ -98,6 +98,10 @@ class FakeEngine:
     async def list_containers(self, filters: object) -> list[dict[str, Any]]:
         return self.users
 
+    async def inspect(self, container_id: str) -> dict[str, Any]:
+        user = next(one for one in self.users if one["Id"] == container_id)
+        return {"State": {"Status": user.get("TrueState") or user.get("State", "running")}}
+
     async def serve(self) -> None:
         """Pause containers for the guard."""
 
@@ -343,6 +347,13 @@ async def test_a_volume_in_use_by_a_plain_container_is_not_moved(lab: Lab) -> No
     assert lab.home.node_id == "a"
 
 
+async def test_a_container_that_ended_on_a_full_disk_prevents_no_copy(lab: Lab) -> None:
+    lab.a.engine.run("1")
+    lab.a.engine.users[0]["TrueState"] = "exited"  # the engine could not update its list
+    assert await lab.save()
+    assert not (await lab.move()).error
+
+
 async def test_a_saved_archive_can_be_loaded(lab: Lab) -> None:
     before = digest(lab.a.data())
     whole = await lab.save(when="stopped")
@@ -562,7 +573,9 @@ from cluster.executor.container_pauses import ContainerPauses
 class Engine:
     socket, states = {str(engine.socket)!r}, ["running", "paused"]
     async def list_containers(self, _):
-        return [dict(Id="1", State=self.states.pop(0), Mounts=[dict(Name="data")])]
+        return [dict(Id="1", Mounts=[dict(Name="data")])]
+    async def inspect(self, _):
+        return dict(State=dict(Status=self.states.pop(0)))
 async def work():
     os.kill(os.getpid(), {int(fate)})
 pauses = ContainerPauses(Engine(), pathlib.Path({str(engine.root.parent / "paused")!r}))
