@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import math
 from collections import deque
 from collections.abc import Callable
 from typing import Final
@@ -149,6 +150,7 @@ class MemberLink:
         self._failures = 0
         self._is_failing = False
         self._last_reply_s = 0.0
+        self._overdue_at_s = math.inf
         self._round_trips_s: deque[float] = deque(maxlen=KEPT_ROUND_TRIPS)
         self._silence_s = 0.0
         self._open_calls = 0  # calls from the other member that wait for replies
@@ -157,8 +159,11 @@ class MemberLink:
 
     @property
     def is_failing(self) -> bool:
-        """Whether the last message did not reach the member."""
-        return self._failures > 0
+        """Whether the last message did not reach the member, or its reply is overdue.
+
+        After slow round trips a call lasts longer than users wait to hear who is missing.
+        """
+        return self._failures > 0 or asyncio.get_running_loop().time() > self._overdue_at_s
 
     async def run(self) -> None:
         """Deliver messages until cancelled."""
@@ -237,6 +242,7 @@ class MemberLink:
     async def _call(self, batch: tuple[Message, ...], timeout_s: float) -> bool:
         """Deliver a small batch; return whether it has arrived."""
         began_s = asyncio.get_running_loop().time()
+        self._overdue_at_s = min(self._overdue_at_s, began_s + CALL_TIMEOUT_S)
         channel: NodeChannel | None = None
         try:
             channel = self._connection.get()
@@ -254,7 +260,7 @@ class MemberLink:
                 self._record_failure(str(error))
                 self._drop_entries()
             return False
-        self._last_reply_s = asyncio.get_running_loop().time()
+        self._last_reply_s, self._overdue_at_s = asyncio.get_running_loop().time(), math.inf
         if self._failures:
             self._failures = 0
             log.info("raft member reached", member=self._raft_id)
