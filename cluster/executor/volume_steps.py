@@ -30,6 +30,7 @@ place    makes the directory the volume's data
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -43,6 +44,7 @@ from cluster.engine.engine import Engine
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unavailable, Unimplemented
 from cluster.executor.closed_folder import closed_folder
 from cluster.executor.container_pauses import ContainerPauses
+from cluster.executor.disks import measure, wait_full
 from cluster.executor.volume_files import (
     digest,
     disk_usage,
@@ -60,8 +62,6 @@ from cluster.task_group import run_beside
 from stack.engine_api.well_known import TASK_ID_LABEL
 
 RETRY_S: Final = 1.0
-ROOM_EVERY_S: Final = 0.02
-"""No disk takes its reserve in so little time."""
 
 LIVE_UPDATES: Final = 4
 QUICK_S: Final = 0.1
@@ -178,10 +178,13 @@ class VolumeSteps:
 
     async def _remove(self, volume: str) -> None:
         """Remove a volume, and the ended containers of tasks that had it."""
-        filters = {"volume": [volume], "status": ["exited", "dead"], "label": [TASK_ID_LABEL]}
+        filters = {"volume": [volume], "label": [TASK_ID_LABEL]}
         for container in await self._engine.list_containers(filters):
             if any(mount.get("Name") == volume for mount in container.get("Mounts") or ()):
-                await self._engine.remove(str(container["Id"]))
+                with contextlib.suppress(NotFound):  # the list is wrong after a full disk
+                    state = (await self._engine.inspect(container["Id"]))["State"]["Status"]
+                    if state in ("exited", "dead"):
+                        await self._engine.remove(str(container["Id"]))
         await self._engine.remove_volume(volume)
 
     async def _digest(self, step: VolumeStep) -> str:
@@ -381,11 +384,9 @@ async def _patch(staged: Path, batches: Received) -> None:
 
 
 async def _watch_room(folder: Path, volume: str) -> None:
-    while await in_thread(room_at, folder):  # noqa: ASYNC110 - disks have no events
-        await asyncio.sleep(ROOM_EVERY_S)
+    disk = await wait_full(await in_thread(measure, [str(folder)]), slack_bytes=0)
     raise FailedPrecondition(
-        f"the disk has no room for volume {volume} beside its reserve: free some, or take another"
-        " node"
+        f"the disk has no room for volume {volume} ({disk}): free some, or take another node"
     )
 
 

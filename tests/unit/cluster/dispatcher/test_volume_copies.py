@@ -18,7 +18,7 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import msgspec
 import pytest
@@ -352,6 +352,10 @@ async def test_a_container_that_ended_on_a_full_disk_prevents_no_copy(lab: Lab) 
     lab.a.engine.users[0]["TrueState"] = "exited"  # the engine could not update its list
     assert await lab.save()
     assert not (await lab.move()).error
+    lab.a.engine.run("2")
+    lab.a.engine.remove = lab.a.engine.remove_volume = removed = AsyncMock()
+    await lab.control.remove("data", lab.node("a"))
+    assert [call.args for call in removed.mock_calls] == [("1",), ("data",)]
 
 
 async def test_a_saved_archive_can_be_loaded(lab: Lab) -> None:
