@@ -43,6 +43,7 @@ Times of files are coarse, and a write sets them before its data is there.
 _CHANGED_MEANWHILE: Final = frozenset(
     {errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.EINVAL, errno.ENODATA, errno.ENXIO}
     | {errno.EACCES, errno.EAGAIN, errno.ESTALE}  # a device, a lease, a removed directory
+    | {errno.EPERM, errno.EOPNOTSUPP}  # attributes of a file of another kind
 )
 _SHARED_MAPPING: Final = re.compile(rb"^\S+ .w.s \S+ \S+ (\d+) ", re.MULTILINE)
 _REMOVED: Final = -1
@@ -309,7 +310,8 @@ class _Update:
                 _opened(source, os.O_RDONLY | os.O_NOATIME) as original,
                 _opened(target, os.O_RDWR | os.O_CREAT) as copy,
             ):
-                if not os.path.samestat(status, os.fstat(original)):
+                opened = os.fstat(original)  # ext4 gives the number of an inode away at once
+                if not (os.path.samestat(status, opened) and stat.S_ISREG(opened.st_mode)):
                     raise FileNotFoundError(errno.ENOENT, "replaced meanwhile", source)
                 blocks: Blocks | None = None
                 if self._notes_changes and not is_new:
