@@ -147,7 +147,11 @@ class FakeNode:
     def files(self, name: str = "data") -> set[str]:
         """The paths of everything that belongs to a volume."""
         folder = self.engine.root / name
-        return {str(one.relative_to(folder)) for one in folder.rglob("*")}
+        return {  # os.walk passes over what is removed meanwhile
+            os.path.relpath(f"{parent}/{name}", folder)
+            for parent, folders, files in os.walk(folder)
+            for name in (*folders, *files)
+        }
 
     async def carry_out(self, step: VolumeStep, sent: AsyncIterator[bytes], send: Any) -> None:
         self.actions.append(step.action)
