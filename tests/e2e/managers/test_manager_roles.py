@@ -255,9 +255,17 @@ def test_a_cluster_can_be_recovered_after_the_loss_of_its_quorum(
         for worker in WORKERS:
             group.wait_for_node(worker, "ready")
         assert group.container_ids() == before
-        # The lost managers come back as workers, and report that.
+        # The lost managers come back as workers, and report that. In turn: together they are a
+        # majority, which might elect a leader first.
         for host in lost:
             group.lab.start_stackd(host)
+            wait_for(
+                "the node to name the way back",
+                lambda host=host: (
+                    "'stack node promote' makes it one again"
+                    in group.answer(host, "GET", "/nodes")[1]
+                ),
+            )
     for host in lost:
         group.wait_role(host, "worker")
         wait_for(
@@ -267,7 +275,6 @@ def test_a_cluster_can_be_recovered_after_the_loss_of_its_quorum(
                 in group.stack("node", "ls", host=saved).stderr
             ),
         )
-        assert "'stack node promote' makes it one again" in group.answer(host, "GET", "/nodes")[1]
         assert list((group.lab.host(host).folder / "stackd/former").glob("*/raft/*"))
     assert {name, after} <= set(group.written(saved))
     group.stack("node", "promote", *(f"h{host}" for host in lost), host=saved)

@@ -144,6 +144,7 @@ async def three_managers(folder: Path) -> AsyncIterator[tuple[list[Host], asynci
     async with asyncio.timeout(120), asyncio.TaskGroup() as group, AsyncExitStack() as stack:
         hosts = [Host(folder / "first", membership, credentials, state)]
         await hosts[0].start(group)
+        await hosts[0].manager.store.wait_leader()
         for name in ("second", "third"):
             hosts.append(await joined(folder / name, membership, state.cluster.manager_token))
             await hosts[-1].start(group)
@@ -161,6 +162,7 @@ async def test_a_manager_that_was_demoted_just_now_continues_until_it_is_notifie
     async with asyncio.timeout(60), asyncio.TaskGroup() as group:
         first = Host(tmp_path / "first", membership, credentials, state)
         await first.start(group)
+        await first.manager.store.wait_leader()
         second = await joined(tmp_path / "second", membership, state.cluster.manager_token)
         await second.start(group)
         await until(lambda: len(first.manager.raft.conf.voters) == 2)
@@ -190,6 +192,7 @@ async def test_managers_of_an_older_generation_neither_depose_nor_join_the_new_o
     async with asyncio.timeout(60), asyncio.TaskGroup() as group, AsyncExitStack() as stack:
         first = Host(tmp_path / "first", membership, credentials, state)
         await first.start(group)
+        await first.manager.store.wait_leader()
         hosts = [first]
         for name in ("second", "third"):
             host = await joined(tmp_path / name, membership, token)
@@ -218,14 +221,10 @@ async def test_managers_of_an_older_generation_neither_depose_nor_join_the_new_o
         await alone.start(group)
         await alone.write("after")
 
-        for host in lost:
+        for host in lost:  # in turn: together they are a majority, which might elect a leader first
             await host.start(group)
-        remaining = set(lost)
-        while remaining:  # each hears it when it turns to the one that they know as a member
-            for host in [one for one in remaining if one.is_superseded.is_set()]:
-                await host.end()
-                remaining.remove(host)
-            await asyncio.sleep(0.02)
+            await host.is_superseded.wait()
+            await host.end()
         await alone.write("later")
         assert all(alone.holds(name) for name in ("before", "after", "later"))
         assert alone.manager.raft.conf.members == (now_alone.raft_id,)
