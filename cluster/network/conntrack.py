@@ -10,20 +10,25 @@ were received, so zones and all protocols work without code for them.
 
 from __future__ import annotations
 
-import errno
-import os
 import socket
 import struct
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
+from contextlib import suppress
 
 import msgspec
 
-NETLINK_NETFILTER = 12
+from cluster.network.netlink_socket import (
+    NESTED,
+    NETLINK_NETFILTER,
+    NetlinkSocket,
+    attribute,
+    attributes,
+    netfilter_header,
+)
+
 SUBSYSTEM = 1 << 8
-NEW, GET, DELETE, GET_STATISTICS = (SUBSYSTEM | n for n in (0, 1, 2, 5))
-REQUEST, ACK, DUMP = 0x1, 0x4, 0x300
-NLMSG_ERROR, NLMSG_DONE = 2, 3
-TYPE_MASK = 0x3FFF
+GET, DELETE, GET_STATISTICS = (SUBSYSTEM | n for n in (1, 2, 5))
+HEADER = netfilter_header()
 
 TUPLE_ORIG, TUPLE_REPLY, STATUS, PROTOCOL_INFO, ID, ZONE, STATUS_MASK = 1, 2, 3, 4, 12, 18, 26
 ASSURED = struct.pack(">I", 4)
@@ -33,8 +38,6 @@ STATISTICS_ENTRIES = 1
 TUPLE_IP, TUPLE_PROTO = 1, 2
 IP_V4_SRC, IP_V4_DST = 1, 2
 PROTO_NUM, PROTO_SRC_PORT, PROTO_DST_PORT = 1, 2, 3
-NESTED = 0x8000
-RECEIVE_BYTES = 1 << 18
 
 
 class Connection(msgspec.Struct, frozen=True, kw_only=True):
@@ -60,9 +63,7 @@ class Conntrack:
     """A conntrack socket in the namespace of the thread that creates it."""
 
     def __init__(self) -> None:
-        self._socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETLINK_NETFILTER)
-        self._socket.bind((0, 0))
-        self._sequence = 0
+        self._socket = NetlinkSocket(NETLINK_NETFILTER)
 
     def close(self) -> None:
         """Close the socket."""
@@ -79,28 +80,13 @@ class Conntrack:
         return [o for o in self._listing(unconfirmed) if o.state in {SYN_SENT, SYN_RECEIVED}]
 
     def _listing(self, filters: bytes) -> list[Connection]:
-        self._send(GET, REQUEST | DUMP, filters)
-        found: list[Connection] = []
-        while True:
-            data = self._socket.recv(RECEIVE_BYTES)
-            for kind, body in messages(data):
-                if kind == NLMSG_DONE:
-                    return found
-                if kind == NLMSG_ERROR:
-                    _raise(body)
-                elif kind == NEW and (connection := _connection(body[4:])) is not None:
-                    found.append(connection)
+        listed = map(_connection, self._socket.dump(GET, HEADER + filters))
+        return [connection for connection in listed if connection is not None]
 
     def count(self) -> int:
         """Return how many connections this namespace has."""
-        self._send(GET_STATISTICS, REQUEST, b"")
-        for kind, body in messages(self._socket.recv(RECEIVE_BYTES)):
-            if kind == NLMSG_ERROR:
-                _raise(body)
-            entries = dict(_attributes(body[4:])).get(STATISTICS_ENTRIES)
-            if entries is not None:
-                return int.from_bytes(entries, "big")
-        return 0
+        (found,) = self._socket.request(GET_STATISTICS, HEADER)
+        return int.from_bytes(attributes(found, len(HEADER)).get(STATISTICS_ENTRIES, b""), "big")
 
     def delete_if(self, matches: Callable[[Connection], bool]) -> int:
         """Delete the connections for which `matches` is true, and return their number.
@@ -122,24 +108,18 @@ class Conntrack:
             body += attribute(ID, connection.id)
         if connection.zone:
             body += attribute(ZONE, connection.zone)
-        self._send(DELETE, REQUEST | ACK, body)
-        for kind, reply in messages(self._socket.recv(RECEIVE_BYTES)):
-            if kind == NLMSG_ERROR:
-                _raise(reply, ignored=errno.ENOENT)
-
-    def _send(self, kind: int, flags: int, body: bytes) -> None:
-        self._sequence += 1
-        self._socket.send(message(kind, flags, body, sequence=self._sequence))
+        with suppress(FileNotFoundError):
+            self._socket.request(DELETE, HEADER + body)
 
 
 def _connection(body: bytes) -> Connection | None:
-    top = dict(_attributes(body))
+    top = attributes(body, len(HEADER))
     original, reply = top.get(TUPLE_ORIG), top.get(TUPLE_REPLY)
     if original is None or reply is None:
         return None
-    parts, back = dict(_attributes(original)), dict(_attributes(reply))
-    ips, reply_source = dict(_attributes(parts[TUPLE_IP])), dict(_attributes(back[TUPLE_IP]))
-    protocol = dict(_attributes(parts[TUPLE_PROTO]))
+    parts, back = attributes(original), attributes(reply)
+    ips, reply_source = attributes(parts[TUPLE_IP]), attributes(back[TUPLE_IP])
+    protocol = attributes(parts[TUPLE_PROTO])
     if IP_V4_DST not in ips or IP_V4_SRC not in reply_source:
         return None
     port = protocol.get(PROTO_DST_PORT, b"\0\0")
@@ -157,49 +137,5 @@ def _connection(body: bytes) -> Connection | None:
 
 
 def _tcp_state(protocol_info: bytes) -> int:
-    tcp = dict(_attributes(protocol_info)).get(INFO_TCP, b"")
-    return int.from_bytes(dict(_attributes(tcp)).get(TCP_STATE, b""), "big")
-
-
-def message(
-    kind: int,
-    flags: int,
-    body: bytes,
-    *,
-    family: int = socket.AF_INET,
-    resource: int = 0,
-    sequence: int = 0,
-) -> bytes:
-    """Return a message of nfnetlink."""
-    header = struct.pack("=IHHII", 20 + len(body), kind, flags, sequence, 0)
-    return header + struct.pack("!BBH", family, 0, resource) + body
-
-
-def messages(data: bytes) -> Iterator[tuple[int, bytes]]:
-    """Yield kind and content of each received message."""
-    position = 0
-    while position + 16 <= len(data):
-        length, kind = struct.unpack_from("=IH", data, position)
-        yield kind, data[position + 16 : position + length]
-        position += (length + 3) & ~3
-
-
-def _attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
-    position = 0
-    while position + 4 <= len(data):
-        length, kind = struct.unpack_from("=HH", data, position)
-        if length < 4:
-            return
-        yield kind & TYPE_MASK, data[position + 4 : position + length]
-        position += (length + 3) & ~3
-
-
-def attribute(kind: int, value: bytes) -> bytes:
-    """Return an attribute of a message."""
-    return struct.pack("=HH", 4 + len(value), kind) + value + b"\0" * (-len(value) % 4)
-
-
-def _raise(body: bytes, *, ignored: int = 0) -> None:
-    code = -struct.unpack_from("=i", body)[0]
-    if code and code != ignored:
-        raise OSError(code, os.strerror(code))
+    tcp = attributes(protocol_info).get(INFO_TCP, b"")
+    return int.from_bytes(attributes(tcp).get(TCP_STATE, b""), "big")

@@ -17,7 +17,6 @@ from cluster.network.device_names import ROUTER_MAC, tunnel_mac
 from cluster.network.netlink import Netlink
 from cluster.network.nftables import Nftables, RulesError
 from cluster.network.overlay_plan import Tunnel
-from cluster.network.pyroute2_subset import NetlinkError
 
 NAMESPACE: Final = "stackyard-check"
 _REMEDY: Final = (
@@ -51,7 +50,7 @@ def _check_all() -> list[str]:
             check()
         except FailedPrecondition as error:  # the library is missing
             found.append(str(error))
-        except (NetlinkError, RulesError, OSError) as error:
+        except (RulesError, OSError) as error:
             reason = str(error).splitlines()[0]
             found.append(f"the kernel lacks {feature} ({reason}): {_REMEDY}")
     return found

@@ -1,25 +1,34 @@
-"""Reads and changes links, addresses, routes and tunnel entries, through pyroute2.
+"""Reads and changes links, addresses, routes and tunnel entries, through rtnetlink(7).
 
-`overlay` and `ingress` use it. A pyroute2 socket is lazy and bound to its thread: opened in one
-namespace and first used in another, it would silently use the wrong one. So every socket is
-used once where it is created, and all of this module is for the network thread only.
+`overlay` and `ingress` use it, in the network thread only. Names and numbers are those of
+linux/rtnetlink.h, if_link.h, if_addr.h, neighbour.h and fib_rules.h.
 """
 
 from __future__ import annotations
 
-import asyncio
 import errno
+import functools
 import socket
-import threading
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+import struct
+import sys
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, nullcontext
 from itertools import chain
-from typing import Any, Final, Literal
+from socket import AF_BRIDGE, AF_INET, AF_INET6
+from typing import Final
 
 import msgspec
 
 from cluster.network import namespaces
 from cluster.network.device_names import TUNNEL
+from cluster.network.netlink_socket import (
+    CREATE,
+    EXCLUSIVE,
+    REPLACE,
+    NetlinkSocket,
+    attribute,
+    attributes,
+)
 from cluster.network.overlay_plan import (
     RETURN_TABLE_BASE,
     Address,
@@ -31,18 +40,26 @@ from cluster.network.overlay_plan import (
     Tunnel,
     TunnelEntry,
 )
-from cluster.network.pyroute2_subset import IPRoute, NetlinkError
 
-NUD_PERMANENT: Final = 0x80
-FDB_STATE: Final = 0xC0  # permanent, and not learned
-NTF_SELF: Final = 0x02
-ONLINK: Final = 4
-AF_INET: Final = 2
-AF_BRIDGE: Final = 7
-UNREACHABLE: Final = 7
 RULE_PRIORITY: Final = 10_000
 PROTOCOL: Final = 200
 """The RTA_PROTOCOL of our routes; lower values are the kernel's and known routing daemons'."""
+
+RTM_LINK, RTM_ADDR, RTM_ROUTE, RTM_NEIGH, RTM_RULE = 16, 20, 24, 28, 32
+NEW, DEL, GET, SET = range(4)  # added to one of these
+IFLA_ADDRESS, IFLA_IFNAME, IFLA_MTU, IFLA_LINKINFO, IFLA_NET_NS_FD = 1, 3, 4, 18, 28
+IFLA_CARRIER, IFLA_INFO_KIND, IFLA_INFO_DATA, VETH_INFO_PEER, IFF_UP = 33, 1, 2, 1, 1
+VXLAN_ID, VXLAN_LOCAL, VXLAN_LEARNING, VXLAN_PORT, VXLAN_LOCAL6 = 1, 4, 7, 15, 17
+IFA_ADDRESS, IFA_LOCAL = 1, 2
+RTA_DST, RTA_OIF, RTA_GATEWAY, RTA_PREFSRC, RTA_TABLE = 1, 4, 5, 7, 15
+RTN_UNICAST, RTN_UNREACHABLE, RT_SCOPE_LINK, RTNH_F_ONLINK = 1, 7, 253, 4
+NDA_DST, NDA_LLADDR, NUD_NOARP, NUD_PERMANENT, NTF_SELF = 1, 2, 0x40, 0x80, 2
+FRA_PRIORITY, FRA_FWMARK, FRA_TABLE, FR_ACT_TO_TBL = 6, 10, 15, 1
+
+IFINFOMSG: Final = struct.Struct("=4xiII")  # index, flags, which of them to change
+IFADDRMSG: Final = struct.Struct("=BB2xi")  # family, prefix, index
+RTMSG: Final = struct.Struct("=BB3xBBBI")  # family, prefix, protocol, scope, type or action, flags
+NDMSG: Final = struct.Struct("=B3xiHBx")  # family, index, state, flags
 
 _LINK, _NEIGHBOUR, _IPV4_ADDRESS, _IPV4_ROUTE, _IPV4_RULE, _IPV4_SETTING = 1, 3, 5, 7, 8, 24
 _GROUPS: Final = sum(
@@ -62,277 +79,202 @@ class Link(msgspec.Struct, frozen=True, kw_only=True):
     has_carrier: bool
 
 
-class _Loop:
-    """The event loop in which pyroute2 waits for responses, shared by all sockets of a thread.
-
-    By default pyroute2 has a loop for each socket, with three descriptors each.
-    """
-
-    _own = threading.local()
-
-    def __init__(self) -> None:
-        self._loop: asyncio.AbstractEventLoop | None = None
-        self._users = 0
-
-    @classmethod
-    def of_thread(cls) -> _Loop:
-        """Return the loop of the calling thread."""
-        found: _Loop | None = getattr(cls._own, "loop", None)
-        if found is None:
-            found = cls._own.loop = cls()
-        return found
-
-    def acquire(self) -> asyncio.AbstractEventLoop:
-        """Return the loop for one more socket."""
-        if self._loop is None:
-            self._loop = asyncio.new_event_loop()
-        self._users += 1
-        return self._loop
-
-    def release(self) -> None:
-        """Close the loop if this was its last socket."""
-        self._users -= 1
-        if self._loop is not None and not self._users:
-            self._loop.run_until_complete(self._loop.shutdown_asyncgens())
-            self._loop.close()
-            self._loop = None
-
-
 class Netlink:
-    """An rtnetlink socket in one namespace."""
+    """An rtnetlink socket in one namespace; methods raise `OSError` if the kernel refuses."""
 
     def __init__(self, namespace: str = "") -> None:
-        """Open the socket; "" is the namespace of the process."""
+        """Open the socket; "" is the namespace of the calling thread."""
         self.namespace = namespace
-        self._loop = _Loop.of_thread()
-        if namespace:
-            with namespaces.inside(namespace):
-                self._socket = self._open()
-        else:
-            self._socket = self._open()
-        self._indexes: dict[str, int] = {}
-        self._is_closed = False
-
-    def _open(self) -> Any:
-        opened = IPRoute(use_event_loop=self._loop.acquire())
-        opened.link_lookup(ifname="lo")  # opens the socket here
-        return opened
+        with namespaces.inside(namespace) if namespace else nullcontext():
+            self._socket = NetlinkSocket(socket.NETLINK_ROUTE)
 
     def close(self) -> None:
         """Close the socket."""
-        if not self._is_closed:
-            self._is_closed = True
-            self._socket.close()
-            self._loop.release()
+        self._socket.close()
 
     # ---- links
 
     def links(self) -> dict[str, Link]:
         """Return all devices by name."""
         found = {}
-        for message in self._socket.get_links():
-            name = message.get_attr("IFLA_IFNAME")
+        for (index, flags, _), has in self._dump(RTM_LINK, IFINFOMSG, 0):
+            name = has[IFLA_IFNAME].rstrip(b"\0").decode(errors="replace")
             found[name] = Link(
                 name=name,
-                index=message["index"],
-                mtu=message.get_attr("IFLA_MTU") or 0,
-                is_up=bool(message["flags"] & 1),
-                has_carrier=bool(message.get_attr("IFLA_CARRIER")),
+                index=index,
+                mtu=_number(has, IFLA_MTU),
+                is_up=bool(flags & IFF_UP),
+                has_carrier=bool(_number(has, IFLA_CARRIER)),
             )
-        self._indexes = {name: link.index for name, link in found.items()}
         return found
 
     def index(self, name: str) -> int | None:
         """Return the index of a device, None if it does not exist."""
-        found = self._socket.link_lookup(ifname=name)
-        return int(found[0]) if found else None
+        found: list[bytes] = []
+        with _ignoring(errno.ENODEV):
+            found = self._socket.request(RTM_LINK + GET, _link(name))
+        return IFINFOMSG.unpack_from(found[0])[0] if found else None
 
     def add_tunnel(self, tunnel: Tunnel, inside: Netlink) -> None:
-        """Create a vxlan device here and move it into a namespace under the name `TUNNEL`.
-
-        Its UDP socket stays in this namespace.
-        """
-        temporary = f"stkx{tunnel.vni}"
+        """Create a vxlan device named `TUNNEL` in another namespace, with its UDP socket here."""
+        temporary = f"stkx{tunnel.vni}"  # older kernels want the name to be free here, too
         self.delete_link(temporary)
-        self._socket.link(
-            "add",
-            ifname=temporary,
-            kind="vxlan",
-            vxlan_learning=False,
-            vxlan_id=tunnel.vni,
-            vxlan_port=tunnel.port,
-            address=tunnel.mac,
-            **{"vxlan_local6" if ":" in tunnel.own_address else "vxlan_local": tunnel.own_address},
+        inside.delete_link(temporary)
+        local = VXLAN_LOCAL6 if ":" in tunnel.own_address else VXLAN_LOCAL
+        settings = (
+            _u32(VXLAN_ID, tunnel.vni)
+            + _ip(local, tunnel.own_address)
+            + attribute(VXLAN_LEARNING, b"\0")
+            + attribute(VXLAN_PORT, struct.pack("!H", tunnel.port))
         )
         with _open_namespace(inside.namespace) as descriptor:
-            self._socket.link("set", index=self.index(temporary), net_ns_fd=descriptor)
-        index = inside.index(temporary)
-        inside._socket.link("set", index=index, ifname=TUNNEL, mtu=tunnel.mtu, state="up")
-        inside._indexes[TUNNEL] = index or 0
+            placed = _mac(IFLA_ADDRESS, tunnel.mac) + _u32(IFLA_NET_NS_FD, descriptor)
+            self._add_link(_link(temporary) + placed, b"vxlan", settings)
+        renamed = _link(TUNNEL, inside._known(temporary), IFF_UP) + _u32(IFLA_MTU, tunnel.mtu)
+        inside._socket.request(RTM_LINK + SET, renamed)
 
     def tunnel(self) -> Tunnel | None:
         """Return the tunnel device in this namespace."""
         index = self.index(TUNNEL)
         if index is None:
             return None
-        (message,) = self._socket.get_links(index)
-        data = message.get_attr("IFLA_LINKINFO").get_attr("IFLA_INFO_DATA")
+        has = self._link_attributes(index)
+        data = attributes(attributes(has[IFLA_LINKINFO])[IFLA_INFO_DATA])
         return Tunnel(
-            vni=data.get_attr("IFLA_VXLAN_ID"),
-            own_address=data.get_attr("IFLA_VXLAN_LOCAL") or data.get_attr("IFLA_VXLAN_LOCAL6"),
-            port=data.get_attr("IFLA_VXLAN_PORT"),
-            mac=message.get_attr("IFLA_ADDRESS"),
-            mtu=message.get_attr("IFLA_MTU"),
+            vni=_number(data, VXLAN_ID),
+            own_address=_address(data, VXLAN_LOCAL) or _address(data, VXLAN_LOCAL6),
+            port=int.from_bytes(data[VXLAN_PORT], "big"),
+            mac=has[IFLA_ADDRESS].hex(":"),
+            mtu=_number(has, IFLA_MTU),
         )
 
     def add_veth_pair(
         self, name: str, peer: str, peer_namespace: str, mtu: int, *, peer_mac: str
     ) -> None:
         """Create a veth pair, with the peer in another namespace."""
+        size = _u32(IFLA_MTU, mtu)
         with _open_namespace(peer_namespace) as descriptor:
-            self._socket.link(
-                "add",
-                ifname=name,
-                kind="veth",
-                mtu=mtu,
-                peer={"ifname": peer, "net_ns_fd": descriptor, "mtu": mtu, "address": peer_mac},
-            )
+            placed = _mac(IFLA_ADDRESS, peer_mac) + _u32(IFLA_NET_NS_FD, descriptor)
+            settings = attribute(VETH_INFO_PEER, _link(peer) + size + placed)
+            self._add_link(_link(name) + size, b"veth", settings)
 
     def set_up(self, name: str, *, mtu: int = 0) -> None:
         """Bring a device up."""
-        more = {"mtu": mtu} if mtu else {}
-        self._socket.link("set", index=self._known(name), state="up", **more)
+        size = _u32(IFLA_MTU, mtu) if mtu else b""
+        self._socket.request(RTM_LINK + SET, _link(name, self._known(name), IFF_UP) + size)
 
-    def delete_link(self, name: str) -> bool:
-        """Remove a device; return whether it existed."""
-        index = self.index(name)
-        self._indexes.pop(name, None)
-        if index is None:
-            return False
+    def delete_link(self, name: str) -> None:
+        """Remove a device, if it exists."""
         with _ignoring(errno.ENODEV):
-            self._socket.link("del", index=index)
-        return True
+            self._socket.request(RTM_LINK + DEL, _link(name))
 
     def add_address(self, device: str, address: str, prefix: int) -> None:
         """Add an address to a device, unless it has it."""
         with _ignoring(errno.EEXIST):
-            self._socket.addr("add", index=self._known(device), address=address, prefixlen=prefix)
+            body = _own_address(self._known(device), address, prefix)
+            self._socket.request(RTM_ADDR + NEW, body, CREATE | EXCLUSIVE)
 
     def mtu_at(self, address: str) -> int | None:
         """Return the MTU in bytes of the device with an address, None if no device has it."""
-        family = 10 if ":" in address else AF_INET
-        for message in self._socket.get_addr(family=family):
-            if address in {message.get_attr("IFA_LOCAL"), message.get_attr("IFA_ADDRESS")}:
-                (link,) = self._socket.get_links(message["index"])
-                return int(link.get_attr("IFLA_MTU"))
+        for (_, _, index), has in self._dump(RTM_ADDR, IFADDRMSG, _family(address)):
+            if address in {_address(has, IFA_LOCAL), _address(has, IFA_ADDRESS)}:
+                return _number(self._link_attributes(index), IFLA_MTU)
         return None
 
     def source_address_to(self, address: str) -> str:
         """Return the source address of packets to an address, "" if there is no route."""
         try:
-            (message,) = self._socket.route("get", dst=address)
-        except NetlinkError:
+            body = RTMSG.pack(_family(address), 0, 0, 0, 0, 0) + _ip(RTA_DST, address)
+            (found,) = self._socket.request(RTM_ROUTE + GET, body)
+        except OSError:
             return ""
-        return message.get_attr("RTA_PREFSRC") or ""
+        return _address(attributes(found, RTMSG.size), RTA_PREFSRC)
 
     def addresses(self) -> frozenset[str]:
         """Return all IPv4 addresses of all devices."""
-        return frozenset(
-            str(message.get_attr("IFA_LOCAL")) for message in self._socket.get_addr(family=AF_INET)
-        )
+        listed = self._dump(RTM_ADDR, IFADDRMSG, AF_INET)
+        return frozenset(_address(has, IFA_LOCAL) for _, has in listed)
 
     def add_container_route(self, address: str, device: str, mac: str) -> None:
         """Add the route to a local container."""
         index = self._known(device)
-        self._socket.route("replace", dst=f"{address}/32", oif=index, scope=253, proto=PROTOCOL)
-        self._socket.neigh("replace", dst=address, lladdr=mac, ifindex=index, state=NUD_PERMANENT)
+        route = RTMSG.pack(AF_INET, 32, PROTOCOL, RT_SCOPE_LINK, RTN_UNICAST, 0)
+        route += _ip(RTA_DST, address) + _u32(RTA_OIF, index)
+        self._socket.request(RTM_ROUTE + NEW, route, CREATE | REPLACE)
+        self._socket.request(RTM_NEIGH + NEW, _neighbour(index, address, mac), CREATE | REPLACE)
 
     # ---- plans
 
     def apply(self, add: Iterable[Setting], remove: Iterable[Setting]) -> None:
         """Make a difference, additions first, so that nothing is missing in between."""
+        indexes = functools.cache(self._known)
         for setting in add:
+            kind, body = _encoded(setting, indexes)
+            # the others have one value in a place
+            how = EXCLUSIVE if kind in {RTM_ADDR, RTM_RULE} else REPLACE
             with _ignoring(errno.EEXIST):
-                self._change("add", setting)
+                self._socket.request(kind + NEW, body, CREATE | how)
         for setting in remove:
+            kind, body = _encoded(setting, indexes)
             with _ignoring(errno.ENOENT, errno.ESRCH, errno.EADDRNOTAVAIL):
-                self._change("del", setting)
+                self._socket.request(kind + DEL, body)
 
     def read(self) -> OverlayPlan:
         """Return the current settings of the namespace as a plan."""
         names = {link.index: name for name, link in self.links().items()}
         return OverlayPlan(
-            chain(
-                self._read_devices(names, self._indexes.get(TUNNEL)),
-                self._read_routes(names),
-                self._read_rules(),
-            )
+            chain(self._read_devices(names), self._read_routes(names), self._read_rules())
         )
 
-    def _read_devices(self, names: dict[int, str], tunnel: int | None) -> Iterator[Setting]:
-        for message in self._socket.get_addr(family=AF_INET):
-            name, address = names[message["index"]], message.get_attr("IFA_LOCAL")
+    def _read_devices(self, names: dict[int, str]) -> Iterator[Setting]:
+        for (_, _, index), has in self._dump(RTM_ADDR, IFADDRMSG, AF_INET):
+            name, address = names.get(index), _address(has, IFA_LOCAL)
             if name in {"lo", TUNNEL} and address != "127.0.0.1":
                 yield Address(name, address)
-        for message in self._socket.get_neighbours(family=AF_INET):
-            if message["ifindex"] == tunnel and message["state"] & NUD_PERMANENT:
-                yield Neighbour(message.get_attr("NDA_DST"), message.get_attr("NDA_LLADDR"))
-        for message in self._socket.get_neighbours(family=AF_BRIDGE):
-            address = message.get_attr("NDA_DST")
-            if message["ifindex"] == tunnel and address:
-                yield TunnelEntry(message.get_attr("NDA_LLADDR"), address)
+        for (_, index, state, _), has in self._dump(RTM_NEIGH, NDMSG, AF_INET):
+            if names.get(index) == TUNNEL and state & NUD_PERMANENT:
+                yield Neighbour(_address(has, NDA_DST), has[NDA_LLADDR].hex(":"))
+        for (_, index, _, _), has in self._dump(RTM_NEIGH, NDMSG, AF_BRIDGE):
+            if names.get(index) == TUNNEL and NDA_DST in has:
+                yield TunnelEntry(has[NDA_LLADDR].hex(":"), _address(has, NDA_DST))
 
     def _read_routes(self, names: dict[int, str]) -> Iterator[Route]:
-        for message in self._socket.get_routes(family=AF_INET):
-            if message["proto"] != PROTOCOL:
+        for (_, prefix, protocol, _, kind, _), has in self._dump(RTM_ROUTE, RTMSG, AF_INET):
+            if protocol != PROTOCOL:
                 continue
-            destination = f"{message.get_attr('RTA_DST') or '0.0.0.0'}/{message['dst_len']}"  # noqa: S104 - a route
-            table = message.get_attr("RTA_TABLE") or message["table"]
-            if message["type"] == UNREACHABLE:
+            destination = f"{_address(has, RTA_DST) or '0.0.0.0'}/{prefix}"  # noqa: S104 - a route
+            table = _number(has, RTA_TABLE)
+            if kind == RTN_UNREACHABLE:
                 yield Route(destination, table=table)
-            elif gateway := message.get_attr("RTA_GATEWAY"):
-                device = names.get(message.get_attr("RTA_OIF"), "")
-                yield Route(destination, gateway, device, table)
+            elif gateway := _address(has, RTA_GATEWAY):
+                yield Route(destination, gateway, names.get(_number(has, RTA_OIF), ""), table)
 
     def _read_rules(self) -> Iterator[ReturnRule]:
-        for message in self._socket.get_rules(family=AF_INET):
-            mark, table = message.get_attr("FRA_FWMARK"), message.get_attr("FRA_TABLE")
-            if mark and table and table >= RETURN_TABLE_BASE:
+        for _, has in self._dump(RTM_RULE, RTMSG, AF_INET):
+            mark, table = _number(has, FRA_FWMARK), _number(has, FRA_TABLE)
+            if mark and table >= RETURN_TABLE_BASE:
                 yield ReturnRule(mark, table)
 
-    def _change(self, verb: Literal["add", "del"], setting: Setting) -> None:
-        put = "replace" if verb == "add" else verb  # for what has one value in a place
-        match setting:
-            case Address(device, address):
-                index = self._known(device)
-                self._socket.addr(verb, index=index, address=address, prefixlen=32)
-            case Neighbour(address, mac):
-                index = self._known(TUNNEL)
-                self._socket.neigh(put, dst=address, lladdr=mac, ifindex=index, state=NUD_PERMANENT)
-            case TunnelEntry(mac, node_address):
-                self._socket.fdb(
-                    put,
-                    ifindex=self._known(TUNNEL),
-                    lladdr=mac,
-                    dst=node_address,
-                    state=FDB_STATE,
-                    flags=NTF_SELF,  # pyroute2 adds it to "add" only
-                )
-            case Route(destination, gateway, device, table):
-                options: dict[str, Any] = {"type": "unreachable"}
-                if gateway:
-                    options = {"gateway": gateway, "oif": self._known(device), "flags": ONLINK}
-                self._socket.route(put, dst=destination, table=table, proto=PROTOCOL, **options)
-            case ReturnRule(mark, table):
-                self._socket.rule(
-                    verb, fwmark=mark, table=table, priority=RULE_PRIORITY, family=AF_INET
-                )
+    def _dump(
+        self, kind: int, header: struct.Struct, family: int
+    ) -> list[tuple[tuple[int, ...], dict[int, bytes]]]:
+        """Return the values of the header and the attributes of all objects of a kind."""
+        listed = self._socket.dump(kind + GET, bytes([family]).ljust(header.size, b"\0"))
+        return [(header.unpack_from(one), attributes(one, header.size)) for one in listed]
+
+    def _link_attributes(self, index: int) -> dict[int, bytes]:
+        (found,) = self._socket.request(RTM_LINK + GET, IFINFOMSG.pack(index, 0, 0))
+        return attributes(found, IFINFOMSG.size)
+
+    def _add_link(self, link: bytes, kind: bytes, settings: bytes) -> None:
+        info = attribute(IFLA_INFO_KIND, kind) + attribute(IFLA_INFO_DATA, settings)
+        body = link + attribute(IFLA_LINKINFO, info)
+        self._socket.request(RTM_LINK + NEW, body, CREATE | EXCLUSIVE)
 
     def _known(self, name: str) -> int:
-        index = self._indexes.get(name) or self.index(name)
+        index = self.index(name)
         if index is None:
             raise OSError(errno.ENODEV, f"no device {name} in {self.namespace or 'the host'}")
-        self._indexes[name] = index
         return index
 
 
@@ -369,6 +311,67 @@ class KernelChanges:
         self._socket.close()
 
 
+def _encoded(setting: Setting, index_of: Callable[[str], int]) -> tuple[int, bytes]:
+    """Return the kind and the content of the messages that add and delete a setting."""
+    match setting:
+        case Address(device, address):
+            return RTM_ADDR, _own_address(index_of(device), address, 32)
+        case Neighbour(address, mac):
+            return RTM_NEIGH, _neighbour(index_of(TUNNEL), address, mac)
+        case TunnelEntry(mac, node_address):
+            entry = NDMSG.pack(AF_BRIDGE, index_of(TUNNEL), NUD_PERMANENT | NUD_NOARP, NTF_SELF)
+            return RTM_NEIGH, entry + _ip(NDA_DST, node_address) + _mac(NDA_LLADDR, mac)
+        case Route(destination, gateway, device, table):
+            address, _, prefix = destination.partition("/")
+            kind, flags = (RTN_UNICAST, RTNH_F_ONLINK) if gateway else (RTN_UNREACHABLE, 0)
+            route = RTMSG.pack(AF_INET, int(prefix), PROTOCOL, 0, kind, flags)
+            way = _ip(RTA_GATEWAY, gateway) + _u32(RTA_OIF, index_of(device)) if gateway else b""
+            return RTM_ROUTE, route + _ip(RTA_DST, address) + _u32(RTA_TABLE, table) + way
+        case ReturnRule(mark, table):
+            rule = RTMSG.pack(AF_INET, 0, 0, 0, FR_ACT_TO_TBL, 0) + _u32(FRA_FWMARK, mark)
+            return RTM_RULE, rule + _u32(FRA_TABLE, table) + _u32(FRA_PRIORITY, RULE_PRIORITY)
+
+
+def _link(name: str, index: int = 0, flags: int = 0) -> bytes:
+    """Select a device by its name, or give the name to the one with an index."""
+    return IFINFOMSG.pack(index, flags, flags) + attribute(IFLA_IFNAME, name.encode() + b"\0")
+
+
+def _own_address(index: int, address: str, prefix: int) -> bytes:
+    header = IFADDRMSG.pack(AF_INET, prefix, index)
+    return header + _ip(IFA_LOCAL, address) + _ip(IFA_ADDRESS, address)
+
+
+def _neighbour(index: int, address: str, mac: str) -> bytes:
+    header = NDMSG.pack(AF_INET, index, NUD_PERMANENT, 0)
+    return header + _ip(NDA_DST, address) + _mac(NDA_LLADDR, mac)
+
+
+def _u32(kind: int, value: int) -> bytes:
+    return attribute(kind, struct.pack("=I", value))
+
+
+def _ip(kind: int, address: str) -> bytes:
+    return attribute(kind, socket.inet_pton(_family(address), address))
+
+
+def _mac(kind: int, mac: str) -> bytes:
+    return attribute(kind, bytes.fromhex(mac.replace(":", "")))
+
+
+def _family(address: str) -> int:
+    return AF_INET6 if ":" in address else AF_INET
+
+
+def _number(has: dict[int, bytes], kind: int) -> int:
+    return int.from_bytes(has.get(kind, b""), sys.byteorder)
+
+
+def _address(has: dict[int, bytes], kind: int) -> str:
+    value = has.get(kind)
+    return socket.inet_ntop(AF_INET if len(value) == 4 else AF_INET6, value) if value else ""
+
+
 @contextmanager
 def _open_namespace(name: str) -> Iterator[int]:
     with (namespaces.NAMESPACES / name).open() as file:
@@ -380,6 +383,6 @@ def _ignoring(*codes: int) -> Iterator[None]:
     """Ignore the errors of a change that was already made."""
     try:
         yield
-    except NetlinkError as error:
-        if error.code not in codes:
+    except OSError as error:
+        if error.errno not in codes:
             raise

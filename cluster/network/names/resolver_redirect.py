@@ -19,17 +19,20 @@ import socket
 import struct
 from typing import Final
 
-from cluster.network.conntrack import (
+from cluster.network.device_names import TABLE
+from cluster.network.netlink_socket import (
     ACK,
+    APPEND,
+    CREATE,
     NESTED,
     NETLINK_NETFILTER,
-    NLMSG_ERROR,
     REQUEST,
     attribute,
+    error_code,
     message,
     messages,
+    netfilter_header,
 )
-from cluster.network.device_names import TABLE
 
 ENGINE_RESOLVER: Final = "127.0.0.11"
 """Where containers send their queries, on port 53 of their own namespace."""
@@ -38,7 +41,6 @@ DNS_PORT: Final = 53
 
 BATCH_BEGIN, BATCH_END, NEW_TABLE, NEW_CHAIN, NEW_RULE = 0x10, 0x11, 0xA00, 0xA03, 0xA06
 SUBSYSTEM: Final = 10
-CREATE, APPEND = 0x400, 0x800
 OWNER_FLAG: Final = 2
 HOOK_OUTPUT: Final = 3
 RAW_PRIORITY: Final = -300
@@ -93,11 +95,10 @@ class Redirect:
                 data = self._socket.recv(1 << 16)
             except BlockingIOError:
                 return
-            for kind, body in messages(data):
-                code = struct.unpack_from("=i", body)[0] if kind == NLMSG_ERROR else 0
-                if code:
-                    kind_of_error = RedirectUnsupported if -code in UNSUPPORTED else OSError
-                    raise kind_of_error(-code, f"nftables: {os.strerror(-code)}")
+            for kind, _, body in messages(data):
+                if code := error_code(kind, body):
+                    kind_of_error = RedirectUnsupported if code in UNSUPPORTED else OSError
+                    raise kind_of_error(code, f"nftables: {os.strerror(code)}")
 
 
 def _open_netlink() -> socket.socket:
@@ -196,4 +197,4 @@ def _nested(kind: int, data: bytes) -> bytes:
 def _message(kind: int, flags: int, data: bytes, resource: int = 0) -> bytes:
     flags |= REQUEST | (ACK if flags else 0)
     family = 0 if resource else socket.AF_INET
-    return message(kind, flags, data, family=family, resource=resource)
+    return message(kind, flags, netfilter_header(family, resource) + data)

@@ -19,7 +19,7 @@ from stack.lean_imports import lazy_patterns
 
 WHOLE = """
 import contextlib, sys
-import aiohttp, asyncio, docker, msgspec, pyroute2, ssl, unittest.mock, yaml
+import aiohttp, asyncio, docker, msgspec, ssl, unittest.mock, yaml
 from stack import lean_imports
 lean_imports.lazy_patterns = contextlib.nullcontext
 """
@@ -181,7 +181,6 @@ print(msgspec.msgpack.decode(msgspec.msgpack.encode(1)), yaml.safe_load("a: !!bi
     ("script", "left_out"),
     [
         ("from cluster.engine.sdk_calls import _load_sdk; _load_sdk()", "charset_normalizer"),
-        ("from cluster.network import netlink", "unittest"),
         (
             (
                 "import contextlib, sys; from cluster.daemon.netd import main\n"
@@ -199,7 +198,7 @@ def test_daemons_load_libraries_without_unused_parts(script: str, left_out: str)
 def test_importing_a_module_leaves_asyncio_with_tls() -> None:
     script = """
 import sys
-import cluster.daemon.netd, cluster.network.pyroute2_subset
+import cluster.daemon.netd, cluster.network.netd_process
 import asyncio.sslproto
 print(asyncio.sslproto.ssl.__name__)
 """

@@ -34,8 +34,6 @@ LATER = {
         "aiohttp",
         "cryptography",
         "cluster.daemon.process",
-        "pyroute2.ndb",
-        "pyroute2.nftables",
     },
 }
 

@@ -1,0 +1,106 @@
+"""Sends requests to the kernel through netlink(7), and reads its responses.
+
+`netlink` speaks rtnetlink with it, `conntrack` and `names.resolver_redirect` nfnetlink.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+import struct
+from collections.abc import Iterator
+from typing import Final
+
+NETLINK_NETFILTER: Final = 12
+REQUEST, ACK, DUMP = 0x1, 0x4, 0x300
+REPLACE, EXCLUSIVE, CREATE, APPEND = 0x100, 0x200, 0x400, 0x800
+NESTED: Final = 0x8000
+
+_ERROR, _DONE = 2, 3
+_INTERRUPTED: Final = 0x10
+_TYPE_MASK: Final = 0x3FFF
+_RECEIVE_BYTES: Final = 1 << 16  # the kernel sends at most half of that at once
+_DUMP_ATTEMPTS: Final = 5
+
+
+class NetlinkSocket:
+    """A socket in the namespace of the thread that creates it, for one request at a time."""
+
+    def __init__(self, protocol: int) -> None:
+        self._socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, protocol)
+        self._socket.bind((0, 0))
+
+    def close(self) -> None:
+        """Close the socket."""
+        self._socket.close()
+
+    def request(self, kind: int, body: bytes, flags: int = 0) -> list[bytes]:
+        """Send a request, and return the content of its responses once it is acknowledged.
+
+        Raises:
+            OSError: the kernel refused it.
+        """
+        return self._exchange(message(kind, REQUEST | ACK | flags, body))[0]
+
+    def dump(self, kind: int, body: bytes) -> list[bytes]:
+        """List objects; again if the kernel says that a change meanwhile may have hidden some."""
+        request, found = message(kind, REQUEST | DUMP, body), list[bytes]()
+        for _ in range(_DUMP_ATTEMPTS):
+            found, is_interrupted = self._exchange(request)
+            if not is_interrupted:
+                break
+        return found
+
+    def _exchange(self, request: bytes) -> tuple[list[bytes], bool]:
+        self._socket.send(request)
+        found: list[bytes] = []
+        seen = 0
+        while True:
+            for kind, flags, body in messages(self._socket.recv(_RECEIVE_BYTES)):
+                seen |= flags
+                if code := error_code(kind, body):
+                    raise OSError(code, os.strerror(code))
+                if kind in {_ERROR, _DONE}:
+                    return found, bool(seen & _INTERRUPTED)
+                found.append(body)
+
+
+def message(kind: int, flags: int, body: bytes) -> bytes:
+    """Return a message to the kernel."""
+    return struct.pack("=IHHII", 16 + len(body), kind, flags, 0, 0) + body
+
+
+def messages(data: bytes) -> Iterator[tuple[int, int, bytes]]:
+    """Yield kind, flags and content of each received message."""
+    position = 0
+    while position + 16 <= len(data):
+        length, kind, flags = struct.unpack_from("=IHH", data, position)
+        yield kind, flags, data[position + 16 : position + length]
+        position += (length + 3) & ~3
+
+
+def error_code(kind: int, body: bytes) -> int:
+    """Return the errno that a message reports, 0 if none."""
+    return -int(struct.unpack_from("=i", body)[0]) if kind in {_ERROR, _DONE} else 0
+
+
+def netfilter_header(family: int = socket.AF_INET, resource: int = 0) -> bytes:
+    """Return what a message of nfnetlink has before its attributes."""
+    return struct.pack("!BBH", family, 0, resource)
+
+
+def attribute(kind: int, value: bytes) -> bytes:
+    """Return an attribute of a message."""
+    return struct.pack("=HH", 4 + len(value), kind) + value + b"\0" * (-len(value) % 4)
+
+
+def attributes(data: bytes, position: int = 0) -> dict[int, bytes]:
+    """Return the attributes from a position on, by their kinds."""
+    found = {}
+    while position + 4 <= len(data):
+        length, kind = struct.unpack_from("=HH", data, position)
+        if length < 4:
+            break
+        found[kind & _TYPE_MASK] = data[position + 4 : position + length]
+        position += (length + 3) & ~3
+    return found
