@@ -59,6 +59,7 @@ class Balancer:
 
     def verify(self) -> bool:
         """Return whether the rules still exist; if not, the next `apply` loads them again."""
+        self._nftables.drop_cache()
         if self._applied is None or self._nftables.has_table("ip", TABLE):
             return True
         self._applied = None

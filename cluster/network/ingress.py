@@ -145,6 +145,7 @@ class Ingress:
     def verify(self) -> None:
         """Restore the uplink, and check the rules: if they are gone, `apply` loads them again."""
         self.ensure_uplink()
+        self._rules.drop_cache()
         if not self._rules.has_table("ip", TABLE):
             self._applied = None
         if not self._host_rules.has_table("ip", TABLE):

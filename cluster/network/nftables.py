@@ -8,12 +8,22 @@ from __future__ import annotations
 
 import ctypes
 import re
-from contextlib import nullcontext
+from contextlib import AbstractContextManager, closing, nullcontext
 from ctypes.util import find_library
 from typing import Any, Final
 
 from cluster.errors import FailedPrecondition
-from cluster.network.namespaces import inside
+from cluster.network.namespaces import identity, inside
+from cluster.network.netlink_socket import (
+    NETLINK_NETFILTER,
+    NetlinkSocket,
+    attribute,
+    netfilter_header,
+)
+
+# of linux/netfilter/nf_tables.h
+_GET_TABLE, _TABLE_NAME = 10 << 8 | 1, 1
+_FAMILIES: Final = {"inet": 1, "ip": 2}
 
 
 class RulesError(Exception):
@@ -31,14 +41,23 @@ class Nftables:
         """
         self._library = _load()
         self._namespace = namespace
+        self._identity = identity(namespace)
         self._context: int | None = None
         self._open()
 
     def _open(self) -> None:
-        with inside(self._namespace) if self._namespace else nullcontext():
+        with self._inside():
+            self.close()
             self._context = self._library.nft_ctx_new(0)
+        self._has_cache = False
         self._library.nft_ctx_buffer_error(self._context)
         self._library.nft_ctx_buffer_output(self._context)
+
+    def _inside(self) -> AbstractContextManager[None]:
+        return inside(self._namespace) if self._namespace else nullcontext()
+
+    def _is_namespace_gone(self) -> bool:
+        return bool(self._namespace) and identity(self._namespace) != self._identity
 
     def run(self, text: str) -> str:
         """Run commands of `nft` as one transaction and return their output.
@@ -47,23 +66,35 @@ class Nftables:
             RulesError: the transaction was refused; nothing has changed.
         """
         assert self._context is not None, "closed"
+        self._has_cache = True
         failed = self._library.nft_run_cmd_from_buffer(self._context, text.encode())
         output: bytes = self._library.nft_ctx_get_output_buffer(self._context)
         if failed:
             message: bytes = self._library.nft_ctx_get_error_buffer(self._context)
             text = message.decode(errors="replace").strip()
             # The context would continue as if the refused transaction had succeeded.
-            self.close()
             self._open()
             raise RulesError(text)
         return output.decode(errors="replace")
 
     def has_table(self, family: str, name: str) -> bool:
-        """Return whether a table exists; another program may have flushed the ruleset."""
-        try:
-            return f"table {family} {name}" in self.run(f"list tables {family}").splitlines()
-        except RulesError:
+        """Return whether a table exists; another program may have flushed the ruleset.
+
+        The kernel is asked directly, as the library would fill its cache.
+        """
+        if self._is_namespace_gone():
             return False
+        named = netfilter_header(_FAMILIES[family]) + attribute(_TABLE_NAME, f"{name}\0".encode())
+        with self._inside(), closing(NetlinkSocket(NETLINK_NETFILTER)) as kernel:
+            try:
+                return bool(kernel.request(_GET_TABLE, named))
+            except OSError:
+                return False
+
+    def drop_cache(self) -> None:
+        """Free what the library keeps after a command: half a MiB for each table, others' too."""
+        if self._has_cache and not self._is_namespace_gone():
+            self._open()
 
     def counters(self, family: str, table: str) -> dict[str, int]:
         """Return the packets of each named counter of a table; none if the table does not exist."""

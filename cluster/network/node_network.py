@@ -164,6 +164,7 @@ class NodeNetwork:
                 problems = self.reconcile()
         if thoroughly and self._is_complete:
             self._remove_orphans()
+        self._host_rules.drop_cache()
         return problems
 
     def status(self) -> dict[str, Any]:

@@ -294,3 +294,28 @@ def test_many_networks_need_few_open_files(tmp_path: Path) -> None:
         assert descriptors() == before
 
     in_own_world(tmp_path, act)
+
+
+class HeapInfo(ctypes.Structure):
+    """`struct mallinfo2` of glibc."""
+
+    _fields_ = [("numbers", ctypes.c_size_t * 10)]
+
+
+def allocated_bytes() -> int:
+    LIBC.mallinfo2.restype = HeapInfo
+    numbers = LIBC.mallinfo2().numbers
+    return numbers[4] + numbers[7]  # in mappings of their own, and on the heap
+
+
+def test_a_verification_frees_the_caches_of_libnftables(tmp_path: Path) -> None:
+    def act(network: NodeNetwork) -> None:
+        foreign = ";".join(f"add table ip foreign{number}" for number in range(20))
+        subprocess.run(["nft", foreign], check=True, timeout=60)
+        before = allocated_bytes()
+        network.set_view(msgspec.structs.replace(WITH_FRONT, ingress=ingress("ingress0", 2)))
+        for thoroughly in (True, False):
+            assert network.verify(thoroughly=thoroughly) == {}
+            assert allocated_bytes() - before < 4 << 20  # the caches take more than 10 MiB
+
+    in_own_world(tmp_path, act)
