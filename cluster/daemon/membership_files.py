@@ -43,13 +43,14 @@ def write_member(
             f"{state_dir.root}: this node is in a cluster already, and failed to start:"
             " restart stackd to see why"
         )
-    from cluster.replication.bootstrap import create_cluster, create_joiner  # managers need it
-
     try:
-        if initial is not None:
-            create_cluster(state_dir.raft, initial, membership.raft_id)
-        elif membership.role == "manager":
-            create_joiner(state_dir.raft)
+        if membership.role == "manager":
+            from cluster.replication.bootstrap import create_cluster, create_joiner  # not workers
+
+            if initial is None:
+                create_joiner(state_dir.raft)
+            else:
+                create_cluster(state_dir.raft, initial, membership.raft_id)
         CredentialsFile(state_dir.certificates, lock).save(credentials)
         state_dir.save(membership)
     except BaseException:

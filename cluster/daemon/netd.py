@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+from cluster.daemon.quick_imports import quick_imports
 from stack.lean_imports import stand_ins
 
 
 def main() -> None:
     """Run the command without TLS, which is of no use here: all sockets are of this machine."""
-    with stand_ins({"ssl": None}):
-        import asyncio  # noqa: F401
-    from cluster.daemon.netd_command import netd
+    with quick_imports():
+        with stand_ins({"ssl": None}):
+            import asyncio  # noqa: F401
+        from cluster.daemon.netd_command import netd
 
     netd()
 

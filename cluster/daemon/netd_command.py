@@ -19,11 +19,14 @@ from cluster.daemon.command_line import (
 from cluster.daemon.config import DEFAULT_ENGINE, DEFAULT_NETWORK_SOCKET
 from cluster.daemon.ending import Ending
 from cluster.daemon.old_python import mend_timeouts
-from cluster.daemon.process_settings import quick_imports, raise_file_limit, share_heap
+from cluster.daemon.process_settings import raise_file_limit, return_free_memory, share_heap
+from cluster.daemon.quick_imports import quick_imports
 from cluster.log import configure_logging
+from cluster.task_group import TaskGroup
 
 DEFAULT_STATE_DIR = Path("/var/lib/stackyard/netd")
 DEFAULT_PLUGIN_SOCKET = Path("/run/docker/plugins/stackyard.sock")
+TRIM_INTERVAL_S = 20.0
 
 _option = partial(option_of, "stack-netd")
 
@@ -76,7 +79,10 @@ def netd(
         from cluster.network.netd_process import NetworkProcess
 
     async def run() -> None:
-        await process.run(Ending().stop)
+        async with TaskGroup() as group:
+            trimming = group.create_task(return_free_memory(TRIM_INTERVAL_S))
+            await process.run(Ending().stop)
+            trimming.cancel()
 
     with errors_printed("stack-netd"):
         process = NetworkProcess(

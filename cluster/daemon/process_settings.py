@@ -1,17 +1,12 @@
-"""Saves a daemon's process time and memory: quick imports, one heap, and enough open files."""
+"""Saves a daemon's memory with one heap that shrinks again, and allows it enough open files."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 import ctypes
-import gc
-import os
 import resource
-from collections.abc import Iterator
 from typing import Final
-
-from stack.lean_imports import lazy_patterns
 
 _ARENA_MAX: Final = -8
 """``M_ARENA_MAX`` of ``malloc.h``."""
@@ -19,33 +14,7 @@ _ARENA_MAX: Final = -8
 _MMAP_THRESHOLD: Final = -3
 """``M_MMAP_THRESHOLD``."""
 
-_ROOTS_VARIABLE: Final = "SSL_CERT_FILE"
-"""The environment variable in which OpenSSL finds the root certificates of the machine."""
-
 _LARGE_BYTES: Final = 128 << 10
-_TRIM_INTERVAL_S: Final = 5.0
-
-
-@contextlib.contextmanager
-def quick_imports() -> Iterator[None]:
-    """Import large libraries without work that is of no use to a daemon.
-
-    The garbage collector would visit every module several times, now and in each full collection
-    later. aiohttp reads all root certificates of the machine, twice, for servers of the web; ours
-    only speaks to sockets of this machine.
-    """
-    before = os.environ.get(_ROOTS_VARIABLE)
-    gc.disable()
-    os.environ[_ROOTS_VARIABLE] = os.devnull
-    try:
-        with lazy_patterns():
-            yield
-    finally:
-        del os.environ[_ROOTS_VARIABLE]
-        if before is not None:
-            os.environ[_ROOTS_VARIABLE] = before
-        gc.freeze()
-        gc.enable()
 
 
 def raise_file_limit() -> None:
@@ -77,12 +46,12 @@ def return_large_blocks() -> None:
         ctypes.CDLL(None).mallopt(_MMAP_THRESHOLD, _LARGE_BYTES)
 
 
-async def return_free_memory() -> None:
+async def return_free_memory(interval_s: float) -> None:
     """Give the system back what is free between other things on the heap, until cancelled.
 
     The C library does that only at the heap's end, so a process would stay as large as it ever was.
     """
     trim = getattr(ctypes.CDLL(None), "malloc_trim", None)  # other C libraries have none
     while trim is not None:
-        await asyncio.sleep(_TRIM_INTERVAL_S)
+        await asyncio.sleep(interval_s)
         trim(0)

@@ -1,8 +1,8 @@
 """Runs calls of the docker SDK in a few threads, in the API version of the engine that runs now.
 
 `engine` makes its calls on containers, networks and images through it.  The SDK blocks, so streams
-are left to `client`, which also knows the version.  The import of the SDK takes long: the first
-call does it in its thread.
+are left to `client`, which also knows the version.  The import of the SDK takes long: `stackd`
+does it at its start, and in other programs the first call does it in its thread.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ class SdkCalls:
             raise
 
     def _run(self, work: Callable[[docker.APIClient], T], version: str) -> T:
-        _load_sdk()
+        load_sdk()
         import requests
         from docker.errors import APIError, DockerException
 
@@ -115,7 +115,8 @@ class SdkCalls:
 
 
 @functools.cache
-def _load_sdk() -> None:
+def load_sdk() -> None:
+    """Import the SDK, unless that is done."""
     # `requests` guesses the encoding of text with these two and warns if both are missing; they
     # take 1.5 MB, and the engine writes UTF-8
     without_guesses = stand_ins({"charset_normalizer": None, "chardet": None})

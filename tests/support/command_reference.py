@@ -13,8 +13,8 @@ from unittest.mock import patch
 
 import click
 
-from cluster.daemon.main import main as stackd
 from cluster.daemon.netd_command import netd
+from cluster.daemon.stackd_command import stackd
 from stack.cli.root_command import cli as stack
 
 WIDTH = 100

@@ -40,9 +40,9 @@ from cluster.clock import SystemClock
 from cluster.daemon.addresses import NodeAddresses
 from cluster.daemon.cluster_init import join_cluster
 from cluster.daemon.config import DaemonConfig
-from cluster.daemon.main import SWITCH_INTERVAL_S
 from cluster.daemon.manager_role import ManagerRole
 from cluster.daemon.process import new_id
+from cluster.daemon.stackd_command import SWITCH_INTERVAL_S
 from cluster.daemon.state_dir import Membership, StateDir
 from cluster.daemon.worker_role import RoleContext
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unavailable

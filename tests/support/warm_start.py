@@ -93,19 +93,20 @@ class WarmStarts:
 
 def load(what: str) -> Callable[[], object]:
     """Import what a daemon imports at its start, in its way; returns its `main`."""
-    from cluster.daemon.process_settings import quick_imports
-
-    if what == "stackd":
-        from cluster.daemon.main import main as stackd
-
-        with quick_imports():
-            import cluster.daemon.process
-        return stackd
-    from cluster.daemon.netd_command import netd
+    from cluster.daemon.quick_imports import quick_imports
 
     with quick_imports():
+        if what == "stackd":
+            import cluster.daemon.process
+            from cluster.daemon.stackd_command import stackd
+            from cluster.engine.sdk_calls import load_sdk
+
+            load_sdk()
+            return stackd
         import cluster.network.netd_process  # noqa: F401
-    return netd
+        from cluster.daemon.netd_command import netd
+
+        return netd
 
 
 def serve() -> None:

@@ -180,7 +180,7 @@ print(msgspec.msgpack.decode(msgspec.msgpack.encode(1)), yaml.safe_load("a: !!bi
 @pytest.mark.parametrize(
     ("script", "left_out"),
     [
-        ("from cluster.engine.sdk_calls import _load_sdk; _load_sdk()", "charset_normalizer"),
+        ("from cluster.engine.sdk_calls import load_sdk; load_sdk()", "charset_normalizer"),
         (
             (
                 "import contextlib, sys; from cluster.daemon.netd import main\n"

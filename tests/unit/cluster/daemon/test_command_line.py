@@ -18,7 +18,7 @@ def test_each_fatal_error_is_printed_as_one_line(capsys: pytest.CaptureFixture[s
     assert capsys.readouterr().err == "stack-netd: no socket\nstack-netd: no disk\n"
 
 
-@pytest.mark.parametrize("program", ["main import main", "netd_command import netd"])
+@pytest.mark.parametrize("program", ["stackd_command import stackd", "netd_command import netd"])
 def test_a_process_raises_its_limit_for_open_files(program: str) -> None:
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     few = 64

@@ -4,11 +4,11 @@ from pathlib import Path
 
 from click.testing import CliRunner
 
-from cluster.daemon.main import main
+from cluster.daemon.stackd_command import stackd
 
 
 def test_a_remote_engine_is_rejected_with_the_reason() -> None:
-    result = CliRunner().invoke(main, ["--engine", "tcp://10.0.0.1:2375"])
+    result = CliRunner().invoke(stackd, ["--engine", "tcp://10.0.0.1:2375"])
     assert result.exit_code == 2
     assert "is not unix:///PATH" in result.output
 

@@ -6,8 +6,8 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from cluster.daemon.main import main
 from cluster.daemon.options import command_arguments, config_of, parse_settings
+from cluster.daemon.stackd_command import stackd
 
 
 def test_only_given_options_are_kept_with_absolute_paths(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -40,6 +40,6 @@ def test_invalid_options_are_rejected() -> None:
 
 
 def test_options_before_a_subcommand_are_rejected() -> None:
-    result = CliRunner().invoke(main, ["--log-level", "debug", "install"])
+    result = CliRunner().invoke(stackd, ["--log-level", "debug", "install"])
     assert result.exit_code == 2
     assert "--log-level: write options behind 'install'" in result.output

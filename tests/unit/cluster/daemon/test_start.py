@@ -8,21 +8,25 @@ import pytest
 
 TRACE = """
 import sys
-from cluster.daemon.process_settings import quick_imports
-import cluster.daemon.{program}
+from cluster.daemon.quick_imports import quick_imports
 with quick_imports():
+    import cluster.daemon.{program}
     import {process}
 print(*sys.modules)
 """
 
-NEVER = {"structlog", "rich", "pygments", "yaml", "jsonschema", "tabulate", "click.testing"}
+NEVER = {
+    "structlog",
+    "rich",
+    "pygments",
+    "yaml",
+    "jsonschema",
+    "tabulate",
+    "click.testing",
+    "_decimal",
+}
 LATER = {
-    # the engine's SDK comes with the first call, in its thread
-    "main": {
-        "docker",
-        "requests",
-        "urllib3",
-        "charset_normalizer",
+    "stackd_command": {
         "cluster.daemon.manager_role",
         "cluster.replication.storage",
         "cluster.raft.core",
@@ -40,7 +44,10 @@ LATER = {
 
 @pytest.mark.parametrize(
     ("program", "process"),
-    [("main", "cluster.daemon.process"), ("netd_command", "cluster.network.netd_process")],
+    [
+        ("stackd_command", "cluster.daemon.process"),
+        ("netd_command", "cluster.network.netd_process"),
+    ],
 )
 def test_a_daemon_starts_without_modules_that_it_may_not_need(program: str, process: str) -> None:
     script = TRACE.format(program=program, process=process)
@@ -56,7 +63,7 @@ def test_a_daemon_starts_without_modules_that_it_may_not_need(program: str, proc
 def test_root_certificates_are_not_loaded_at_the_start(before: str | None) -> None:
     script = """
 import gc, os
-from cluster.daemon.process_settings import quick_imports
+from cluster.daemon.quick_imports import quick_imports
 with quick_imports():
     from aiohttp import connector
     assert not gc.isenabled()

@@ -1,0 +1,89 @@
+"""Runs `process` with the `options` of the command `stackd`."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import sys
+from typing import Any
+
+import click
+from click.core import ParameterSource
+
+from cluster.daemon.command_line import errors_printed, version_option
+from cluster.daemon.config import DaemonConfig
+from cluster.daemon.ending import Ending
+from cluster.daemon.install.commands import install, uninstall
+from cluster.daemon.old_python import mend_timeouts
+from cluster.daemon.options import daemon_config, daemon_options
+from cluster.daemon.process_settings import (
+    raise_file_limit,
+    return_free_memory,
+    return_large_blocks,
+    share_heap,
+)
+from cluster.daemon.quick_imports import quick_imports
+from cluster.log import configure_logging
+from cluster.task_group import TaskGroup
+
+TRIM_INTERVAL_S = 5.0
+SWITCH_INTERVAL_S = 0.0005
+"""A busy thread must not hold up the event loop for Python's default of 5 ms a time."""
+
+
+@click.group(
+    "stackd", invoke_without_command=True, context_settings={"help_option_names": ["-h", "--help"]}
+)
+@daemon_options
+@version_option("stackd")
+@click.pass_context
+def stackd(ctx: click.Context, /, *, log_level: str, **options: Any) -> None:
+    """Run a node of the cluster beside its local Docker Engine.
+
+    A new node belongs to no cluster and serves the engine's own API; `stack cluster init` or
+    `stack cluster join` (or `docker swarm init` and `join`) on its socket make it a member.  It
+    remembers that in the state folder.  SIGTERM and SIGINT stop the process and leave the
+    containers running; when the whole machine shuts down, their tasks move to other nodes.
+
+    `stackd install` makes it a service that starts with the machine.
+
+    Exit codes: 0 stopped by a signal, 1 it could not start or go on, 2 bad usage.
+    """
+    if ctx.invoked_subcommand is not None:
+        _refuse_options(ctx, ctx.invoked_subcommand)
+        return
+    config = daemon_config(**options)
+    configure_logging(log_level)
+    raise_file_limit()
+    share_heap()
+    return_large_blocks()
+    mend_timeouts()
+    sys.setswitchinterval(SWITCH_INTERVAL_S)
+    with errors_printed("stackd"):
+        asyncio.run(_run(config))
+
+
+def _refuse_options(ctx: click.Context, command: str) -> None:
+    """Refuse options before a subcommand, where they would have no effect."""
+    for option in ctx.command.params:
+        name = option.name or ""
+        if ctx.get_parameter_source(name) is ParameterSource.COMMANDLINE:
+            raise click.UsageError(f"{option.opts[0]}: write options behind '{command}'", ctx)
+
+
+async def _run(config: DaemonConfig) -> None:
+    os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
+    with quick_imports():  # heavy ones; --help needs none of it
+        from cluster.daemon.process import NodeProcess
+        from cluster.engine.sdk_calls import load_sdk
+
+        load_sdk()
+
+    async with TaskGroup() as group:
+        trimming = group.create_task(return_free_memory(TRIM_INTERVAL_S))
+        await NodeProcess(config).run(Ending().stop)
+        trimming.cancel()
+
+
+for _command in (install, uninstall):
+    stackd.add_command(_command)
