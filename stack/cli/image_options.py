@@ -84,12 +84,14 @@ class StackPinning:
         self._choice = choice
         self._client = client
         self._lookup: Lookup | None = None
+        self._local = engine_lookup(client)
         self._who = pusher_lookup(client)
         self._printed: set[str] = set()
 
     def refresh(self) -> None:
         """Clear the cached digests, as tags may have moved."""
         self._lookup = None
+        self._local = engine_lookup(self._client)
 
     def pinned(self, wanted: StackSpec, observed: ObservedStack) -> StackSpec:
         """Return the stack with pinned images, and say which come from elsewhere than before.
@@ -113,7 +115,7 @@ class StackPinning:
             choice.resolve,
             choice.logins(specs),
             self._lookup,
-            engine_lookup(self._client),
+            self._local,
         )
         choice.report(resolved, self._printed)
         self._printed.update(resolved.warnings)

@@ -135,13 +135,15 @@ def registry_lookup(open_client: Callable[[], EngineClient], stack: str) -> Look
 
 
 def engine_lookup(client: EngineClient) -> Local:
-    """Return a lookup in the engine of the manager to which `client` is connected."""
+    """Return a lookup in the engine of the manager of `client`, which asks once for each image."""
+    info = functools.cache(client.info)
 
+    @functools.cache
     def local(image: str) -> tuple[str, ...] | None:
         try:
             shown = client.image(image)
             digests = tuple(shown.get("RepoDigests") or ())
-            if digests and _gives_all_a_digest(client.info()):
+            if digests and _gives_all_a_digest(info()):
                 pulls = (shown.get("Identity") or {}).get("Pull") or ()
                 origins = {_short(pull["Repository"]) for pull in pulls}
                 return tuple(one for one in digests if _short(one) in origins)
