@@ -72,6 +72,7 @@ class NodeNetworks:
         self._applied: NodeView | None = None
         self._problems: Mapping[str, str] = {}  # of the applied view, by network or place
         self._removal_due = asyncio.Event()
+        self._has_lost_networks = True  # so that the engine may have unused ones
         self._was_available = False  # a process that has run before is only restarting
         self._is_unsent = False  # no process has run yet to apply the view
         # the newest revision applied since `run` began, and the networks that failed
@@ -96,7 +97,9 @@ class NodeNetworks:
 
     def update_view(self, change: ViewChange) -> None:
         """Apply a change of the view."""
-        self._view = merge(self._view, change)
+        before, self._view = self._view, merge(self._view, change)
+        if before is None or _ids(before) - _ids(self._view):
+            self._has_lost_networks = True
         self._changed.set()
 
     def forget(self, task_id: TaskId) -> None:
@@ -215,7 +218,8 @@ class NodeNetworks:
             self._carried_out = view.revision, failed
             self._settling_due.set()
             self._progress.set()
-            if is_available:
+            if is_available and self._has_lost_networks:
+                self._has_lost_networks = view is not self._view
                 self._removal_due.set()
 
     async def _settle(self) -> None:
@@ -303,7 +307,7 @@ class NodeNetworks:
         return True
 
     async def _remove_when_due(self) -> None:
-        """Remove unused networks from the engine after each view; containers may still use some.
+        """Remove networks from the engine that have left the view; containers may still use some.
 
         This runs beside `_apply_changes`, so that a hanging engine does not delay the next view.
         """
@@ -332,6 +336,10 @@ class NodeNetworks:
 
     def _drain_event(self, task_id: TaskId) -> asyncio.Event:
         return self._drained.setdefault(task_id, asyncio.Event())
+
+
+def _ids(view: NodeView) -> set[str]:
+    return {network.id for network in _all_networks(view)}
 
 
 def _all_networks(view: NodeView) -> tuple[NetworkView, ...]:

@@ -77,6 +77,7 @@ class PlainContainers:
 
     def confirm(self, attachment_id: TaskId) -> None:
         self._created.add(attachment_id)
+        self._engine.note_change()
 
     async def run(self) -> None:
         """Report the endpoints to the managers until cancelled."""
@@ -136,6 +137,8 @@ class PlainContainerMonitor:
         self._engine = engine
         self.create_network = create_network
         self._changed = asyncio.Event()
+        self._tasks: set[str] = set()  # containers, until they are removed
+        self._members: set[str] = set()  # the same, plain ones that have been in a network
         # The engine reports a connection before its listing contains it.
         self._connected: set[str] = set()
 
@@ -145,6 +148,8 @@ class PlainContainerMonitor:
         while True:
             try:
                 async with self._engine.events(filters) as events:
+                    self._tasks.clear()
+                    self._members.clear()
                     self._changed.set()
                     async for event in events:
                         self._on_event(event)
@@ -152,8 +157,25 @@ class PlainContainerMonitor:
                 await asyncio.sleep(RETRY_PAUSE_S)
 
     def _on_event(self, event: dict[str, Any]) -> None:
-        if event.get("Action") == "connect":
-            self._connected.add(event["Actor"]["Attributes"].get("container", ""))
+        """Notice what changes a plain container in a network of the cluster, and nothing else."""
+        action, container = event.get("Action"), event["Actor"]["ID"]
+        attributes = event["Actor"].get("Attributes") or {}
+        if event.get("Type") == "network":
+            container = attributes.get("container")
+            if container and attributes.get("type") == DRIVER_NAME and container not in self._tasks:
+                self._connected.add(container)
+                self._changed.set()
+            return
+        if container in self._members:
+            self._changed.set()
+        if action == "destroy":
+            self._tasks.discard(container)
+            self._members.discard(container)
+        elif TASK_ID_LABEL in attributes:
+            self._tasks.add(container)
+
+    def note_change(self) -> None:
+        """Note that a container got an endpoint; the engine has no event for a stopped one."""
         self._changed.set()
 
     async def wait_plain_change(self) -> None:
@@ -170,16 +192,15 @@ class PlainContainerMonitor:
         connected = frozenset(self._connected)
         networks = await self._engine.list_networks({"driver": [DRIVER_NAME]})
         ids = {n["Name"]: (n.get("Options") or {}).get(NETWORK_OPTION, "") for n in networks}
+        listed = await self._engine.list_containers({"network": list(ids)}) if ids else ()
+        tasks = {one["Id"] for one in listed if TASK_ID_LABEL in (one.get("Labels") or {})}
         found: list[PlainEndpoint] = []
-        for listed in await self._engine.list_containers({}) if ids else ():
-            joined = ((listed.get("NetworkSettings") or {}).get("Networks") or {}).keys()
-            is_joined = ids.keys() & joined or listed["Id"] in connected
-            if TASK_ID_LABEL in (listed.get("Labels") or {}) or not is_joined:
-                continue
+        for container in ({one["Id"] for one in listed} | connected) - tasks:
+            self._members.add(container)  # first, so that no event after the inspection is missed
             try:
-                found += endpoints_of(await self._engine.inspect(listed["Id"]), ids)
+                found += endpoints_of(await self._engine.inspect(container), ids)
             except NotFound:
-                continue
+                self._members.discard(container)
         self._connected -= connected
         return tuple(sorted(found, key=lambda endpoint: endpoint.id))
 

@@ -157,8 +157,12 @@ class EngineClient:
             except InvalidArgument as error:
                 raise Unavailable(f"the local Docker Engine at {self.socket}: {error}") from None
             undo.pop_all()
-        if self._running is not None:
-            self._running.forget()
+        known = self._running
+        if known is not None and not known.has_ended() and known[1:] == running[1:]:
+            running.forget()  # what others remember of this run stays valid
+            return content
+        if known is not None:
+            known.forget()
         self._running = running
         return content
 

@@ -17,7 +17,7 @@ from urllib.parse import quote, urlencode
 
 import msgspec
 
-from cluster.engine.api_version import ApiVersion, parse_version
+from cluster.engine.api_version import ApiVersion
 from cluster.engine.client import EngineClient, RunningEngine
 from cluster.engine.errors import EngineFailure, response_error
 from cluster.engine.log_reader import LogReader
@@ -25,7 +25,7 @@ from cluster.engine.sdk_calls import CALL_TIMEOUT_S, SdkCalls
 from cluster.errors import InvalidArgument, NotFound, Unavailable
 from cluster.log import log
 from cluster.model.ids import TaskId
-from cluster.model.image_origin import ImageOrigin, image_origin
+from cluster.model.image_origin import ImageOrigin, OriginSource, image_origin, origin_source
 from cluster.model.logs import ALL_LINES, LogLine, LogOptions
 from cluster.model.registry_login import decode_registry_auth
 from cluster.model.units import SECOND_NS
@@ -66,6 +66,7 @@ class Engine:
         self._client = EngineClient(socket_path)
         self._sdk = SdkCalls(self._client)
         self._pulls = asyncio.Semaphore(PULLS)
+        self._origins: tuple[RunningEngine, OriginSource] | None = None
 
     async def __aenter__(self) -> Engine:
         await self._client.__aenter__()
@@ -90,10 +91,12 @@ class Engine:
         Raises:
             Unavailable: the engine cannot be reached, or does not respond in time.
         """
+        running = await self._client.running(timeout_s)
         response = await self._client.request("GET", "/info", timeout_s=timeout_s)
         if response.status != _OK:
             raise response_error(response.status, response.body)
         info: Json = response.json()
+        self._origins = running, origin_source(info, running.newest)
         return info
 
     # ---- containers
@@ -264,15 +267,21 @@ class Engine:
 
     async def image_origin(self, image: str) -> ImageOrigin | None:
         """Return where an image comes from, None if the engine does not have it."""
-
-        def work(sdk: docker.APIClient) -> ImageOrigin:
-            inspected = sdk.inspect_image(image)  # type: ignore[no-untyped-call]
-            return image_origin(inspected, sdk.info(), parse_version(str(sdk.api_version)))
-
         try:
-            return await self._sdk.call(work)
+            inspected = await self._sdk.call(lambda sdk: sdk.inspect_image(image))  # type: ignore[no-untyped-call]
         except NotFound:
             return None
+        return image_origin(inspected, await self.origin_source())
+
+    async def origin_source(self) -> OriginSource:
+        """Return how the engine tells where images come from.
+
+        It is asked once per start, as it runs three programs for its answer.
+        """
+        if self._origins is None or self._origins[0].has_ended():
+            await self.info()
+        assert self._origins is not None
+        return self._origins[1]
 
     async def list_images(self) -> list[Json]:
         """Return all images but intermediate ones."""

@@ -16,7 +16,7 @@ from typing import Final, TypeVar
 
 import msgspec
 
-from cluster.engine.client import EngineClient
+from cluster.engine.single_request import single_request
 from cluster.errors import ClusterError, Unavailable
 from cluster.model.diagnosis import DiagnosisOrder, NetworkDiagnosis
 from cluster.model.network_counters import NodeCounters
@@ -144,23 +144,22 @@ class NetworkProcessClient:
 
     async def _request(self, method: str, path: str, content: object = None) -> bytes:
         """Return the body of a response with status 200; any other status is a failure."""
+        sent = b"" if content is None else msgspec.json.encode(content)
         try:
-            async with EngineClient(self._socket) as client:
-                response = await client.request(method, path, content=content, timeout_s=TIMEOUT_S)
-        except Unavailable as error:
-            cause = error.__cause__
-            if isinstance(cause, TimeoutError):
-                reason = f"no response within {TIMEOUT_S:.0f} s"
-            else:
-                text = getattr(cause, "strerror", None) or str(cause) or type(cause).__name__
-                reason = f"cannot reach the network process: {text}"
-            raise Unavailable(f"{self._socket}: {reason}") from error
-        if response.status != _OK:
-            text = response.body.decode(errors="replace").strip()[:500]
-            raise NetworkProcessFailure(
-                f"the network process returned HTTP status {response.status}: {text}"
+            status, body = await single_request(
+                self._socket, method, path, sent, timeout_s=TIMEOUT_S
             )
-        return response.body
+        except TimeoutError as error:
+            raise Unavailable(f"{self._socket}: no response within {TIMEOUT_S:.0f} s") from error
+        except OSError as error:
+            reason = f"cannot reach the network process: {error.strerror or error}"
+            raise Unavailable(f"{self._socket}: {reason}") from error
+        if status != _OK:
+            text = body.decode(errors="replace").strip()[:500]
+            raise NetworkProcessFailure(
+                f"the network process returned HTTP status {status}: {text}"
+            )
+        return body
 
 
 def _decoded(body: bytes, kind: type[T], what: str) -> T:

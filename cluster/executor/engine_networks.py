@@ -20,6 +20,7 @@ from cluster.errors import (
 )
 from cluster.executor.create_payload import CLUSTER_LABEL
 from cluster.executor.network_payload import network_request
+from cluster.executor.shared_calls import SharedCalls
 from cluster.log import log
 from cluster.model.ids import ClusterId, NetworkId
 from cluster.model.network_view import DRIVER_NAME, NETWORK_OPTION, NetworkView
@@ -65,6 +66,7 @@ class EngineNetworks:
         self._engine = engine
         self._cluster_id = cluster_id
         self._lock = asyncio.Lock()
+        self._ensuring: SharedCalls[str] = SharedCalls()
 
     async def ensure(self, network: NetworkView) -> str:
         """Create the engine's network unless it exists.
@@ -77,6 +79,9 @@ class EngineNetworks:
             Unavailable: a removed network had the name, and its last container is still stopping.
             ClusterError: the engine rejects the request.
         """
+        return await self._ensuring.call(network.id, lambda: self._ensure(network))
+
+    async def _ensure(self, network: NetworkView) -> str:
         async with self._lock:
             listed = await self._engine.list_networks({"name": [network.name]})
             for found in listed:

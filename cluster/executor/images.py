@@ -26,16 +26,16 @@ from cluster.durable_files import replace_file
 from cluster.engine.engine import Engine
 from cluster.errors import ClusterError, NotFound, Unavailable
 from cluster.executor.image_pulls import ImagePulls, NoRoom
+from cluster.executor.shared_calls import SharedCalls
 from cluster.log import log
 from cluster.model.hooks import is_step
 from cluster.model.ids import ServiceId
-from cluster.model.image_origin import registry_host, repository, tagged_name
+from cluster.model.image_origin import ImageOrigin, registry_host, repository, tagged_name
 from cluster.model.registry_login import RegistryAuth
 from cluster.model.task import Task
 
 _IS_ID: Final = re.compile(r"(sha256:)?[0-9a-f]{64}")
 
-_Pull = tuple[str, int]  # image, hash of the credentials
 _MAX_SERVICES = 10_000  # whose refreshed version is remembered
 
 FILE_NAME: Final = "pulled-images.json"
@@ -81,8 +81,8 @@ class Images:
         self.pulls = ImagePulls(engine, directories)
         self._pushed = pushed
         self._records = pulled
-        self._pulling: dict[_Pull, asyncio.Lock] = {}
-        self._pulled: dict[_Pull, int] = {}  # count of pulls that succeeded
+        self._pulling: SharedCalls[str] = SharedCalls()
+        self._origins: SharedCalls[ImageOrigin | None] = SharedCalls()
         self._refreshing: dict[ServiceId, asyncio.Lock] = {}
         self._refreshed: dict[ServiceId, int] = {}  # for which version of its spec
 
@@ -125,7 +125,9 @@ class Images:
         self._refreshed[service_id] = spec_version
 
     async def _came_from_its_registry(self, image: str) -> bool:
-        origin = await self._engine.image_origin(image)
+        if await self._engine.origin_source() == "nothing" and not self._records.has_name(image):
+            return False  # the inspection of an image is slow with containerd's store
+        origin = await self._origins.call(image, lambda: self._engine.image_origin(image))
         if origin is None:
             return False
         if origin.repositories is None:
@@ -145,23 +147,18 @@ class Images:
             NoRoom: it does not fit.
             Unavailable: the engine cannot be reached.
         """
-        if pushed := await self._pull_pushed(image):
-            return pushed
-        key = (image, hash(auth))
-        before = self._pulled.get(key, 0)
-        lock = self._pulling.setdefault(key, asyncio.Lock())
-        async with lock:
-            if self._pulled.get(key, 0) != before:
-                return image
-            log.info("pulling image", image=image)
-            try:
-                await self.pulls.pull(image, None if auth is None else auth.encoded, image=image)
-            except (Unavailable, NoRoom):
-                raise
-            except ClusterError as error:
-                raise NotFound(f"No such image: {image} (pull failed: {error})") from error
-            self._pulled[key] = before + 1
-            await self._record(image)
+        pushed = await self._pulling.call(image, lambda: self._pull_pushed(image))
+        return pushed or await self._pulling.call((image, auth), lambda: self._pull(image, auth))
+
+    async def _pull(self, image: str, auth: RegistryAuth | None) -> str:
+        log.info("pulling image", image=image)
+        try:
+            await self.pulls.pull(image, None if auth is None else auth.encoded, image=image)
+        except (Unavailable, NoRoom):
+            raise
+        except ClusterError as error:
+            raise NotFound(f"No such image: {image} (pull failed: {error})") from error
+        await self._record(image)
         return image
 
     async def _pull_pushed(self, image: str) -> str:
@@ -174,24 +171,23 @@ class Images:
         name = self._pushed.name_of(image) if self._pushed is not None else ""
         if not name or self._pushed is None:
             return ""
-        async with self._pulling.setdefault((name, 0), asyncio.Lock()):
-            if await self._engine.image_origin(name) is not None:
-                return name
-            try:
-                if not await self._pushed.has(image):
-                    return ""
-            except Unavailable as error:  # a registry may have it
-                log.info("cannot look for an image on the managers", image=image, error=str(error))
-                return ""
-            log.info("pulling image from the managers", image=image)
-            try:
-                await self.pulls.pull(name, self._pushed.login, image=image)
-            except (Unavailable, NoRoom):
-                raise
-            except ClusterError as error:
-                reason = f"cannot get it from the managers: {error}"
-                raise NotFound(f"No such image: {image} ({reason})") from error
+        if await self._engine.image_origin(name) is not None:
             return name
+        try:
+            if not await self._pushed.has(image):
+                return ""
+        except Unavailable as error:  # a registry may have it
+            log.info("cannot look for an image on the managers", image=image, error=str(error))
+            return ""
+        log.info("pulling image from the managers", image=image)
+        try:
+            await self.pulls.pull(name, self._pushed.login, image=image)
+        except (Unavailable, NoRoom):
+            raise
+        except ClusterError as error:
+            reason = f"cannot get it from the managers: {error}"
+            raise NotFound(f"No such image: {image} ({reason})") from error
+        return name
 
     async def _record(self, image: str) -> None:
         """Record that an image was pulled, if the engine does not."""
@@ -226,6 +222,10 @@ class PulledImages:
     def has(self, image: str, image_id: str) -> bool:
         """Whether the image of this ID was pulled as `image`."""
         return self._ids.get(tagged_name(image)) == image_id
+
+    def has_name(self, image: str) -> bool:
+        """Whether any image was pulled as `image`."""
+        return tagged_name(image) in self._ids
 
     async def add(self, image: str, image_id: str) -> None:
         """Record that `image` was pulled and has this ID."""

@@ -12,10 +12,10 @@ import math
 import os
 import re
 from collections import deque
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -40,6 +40,15 @@ WRITER_PERIOD_S: Final = 600.0
 _SINCE_FILE: Final = "volumes-compared"  # empty; the time of its last change counts
 _ANONYMOUS: Final = re.compile("[0-9a-f]{64}")
 _STACK_LABEL: Final = "com.docker.stack.namespace"
+_EVENTS: Final = {
+    "type": ["volume", "container"],
+    "event": ["create", "destroy", "start", "die", "rename"],
+}
+
+
+class _Writer(NamedTuple):
+    name: str
+    volumes: frozenset[str]
 
 
 class NodeVolumes:
@@ -48,7 +57,7 @@ class NodeVolumes:
     def __init__(self, engine: Engine) -> None:
         """Read them from `engine`, which the caller opens."""
         self._engine = engine
-        self._writers: dict[str, tuple[str, ...]] = {}  # as they were listed last
+        self._writing: dict[str, _Writer] | None = None  # by container; events keep it current
         self._changed_s: deque[float] = deque(maxlen=WRITER_CHANGES)
 
     async def list(self) -> tuple[NodeVolume, ...]:
@@ -59,8 +68,9 @@ class NodeVolumes:
         """
         listed = await self._engine.list_volumes()
         named = [described(one) for one in listed if not _ANONYMOUS.fullmatch(one["Name"])]
-        self._writers = await self._find_writers()
-        named = [replace(one, writers=self._writers.get(one.name, ())) for one in named]
+        writing = await self._list_writers() if self._writing is None else self._writing
+        writers = _by_volume(writing.values())
+        named = [replace(one, writers=writers.get(one.name, ())) for one in named]
         named.sort(key=lambda one: (_STACK_LABEL not in one.labels, one.name))
         return tuple(sorted(named[:MAX_VOLUMES], key=lambda one: one.name))
 
@@ -71,46 +81,72 @@ class NodeVolumes:
         Raises:
             Unavailable: the engine ended the stream.
         """
-        filters = {"type": ["volume", "container"], "event": ["create", "destroy", "start", "die"]}
-        async with self._engine.events(filters) as events:
-            yield self._changes(events)
+        async with self._engine.events(_EVENTS) as events:
+            self._writing = await self._list_writers()
+            try:
+                yield self._changes(events, self._writing)
+            finally:
+                self._writing = None
 
-    async def _changes(self, events: AsyncIterator[dict[str, Any]]) -> AsyncIterator[str]:
+    async def _changes(
+        self, events: AsyncIterator[dict[str, Any]], writing: dict[str, _Writer]
+    ) -> AsyncIterator[str]:
         async for event in events:
             actor, action = event.get("Actor") or {}, event.get("Action")
             name = str(actor.get("ID", ""))
-            if event.get("Type") == "container":
-                is_plain = CLUSTER_LABEL not in (actor.get("Attributes") or {})
-                if is_plain and action in {"start", "die"} and await self._has_other_writers(name):
-                    yield ""
-            elif not _ANONYMOUS.fullmatch(name):
-                yield name if action == "destroy" else ""
+            if event.get("Type") != "container":
+                if not _ANONYMOUS.fullmatch(name):
+                    yield name if action == "destroy" else ""
+                continue
+            is_plain = CLUSTER_LABEL not in (actor.get("Attributes") or {})
+            if not is_plain or (action != "start" and name not in writing):
+                continue
+            before, now = writing.get(name), await self._inspect_writer(name)
+            if now is None or action in {"die", "destroy"}:
+                writing.pop(name, None)
+            else:
+                writing[name] = now
+            if writing.get(name) != before and self._counts():
+                yield ""
 
-    async def _has_other_writers(self, container: str) -> bool:
-        """Whether a container has changed the writers, unless they change all the time."""
+    def _counts(self) -> bool:
+        """Whether a change of the writers is reported at once: not if they change all the time."""
         now_s = asyncio.get_running_loop().time()
         is_often = len(self._changed_s) == WRITER_CHANGES
         if is_often and now_s - self._changed_s[0] < WRITER_PERIOD_S:
             return False
-        with contextlib.suppress(NotFound):
-            await self._engine.inspect(container)  # it waits until lists have the new state
-        if await self._find_writers() == self._writers:
-            return False
         self._changed_s.append(now_s)
         return True
 
-    async def _find_writers(self) -> dict[str, tuple[str, ...]]:
-        """Return by volume the plain containers that run with it and may write."""
-        found: dict[str, set[str]] = {}
-        for container in await self._engine.list_containers({"status": ["running", "paused"]}):
-            if CLUSTER_LABEL in (container.get("Labels") or {}):
-                continue
-            name = min(container.get("Names") or [container["Id"]], key=len).removeprefix("/")
-            for mount in container.get("Mounts") or ():
-                volume = mount.get("Name") or ""
-                if volume and mount.get("RW") and not _ANONYMOUS.fullmatch(volume):
-                    found.setdefault(volume, set()).add(name)
-        return {volume: tuple(sorted(names)[:MAX_WRITERS]) for volume, names in found.items()}
+    async def _inspect_writer(self, container: str) -> _Writer | None:
+        try:
+            found = await self._engine.inspect(container)
+        except NotFound:
+            return None
+        return _writer(found["Name"], found)
+
+    async def _list_writers(self) -> dict[str, _Writer]:
+        """Return the plain containers that run with named volumes and may write, by their IDs."""
+        return {
+            one["Id"]: writer
+            for one in await self._engine.list_containers({"status": ["running", "paused"]})
+            if CLUSTER_LABEL not in (one.get("Labels") or {})
+            and (writer := _writer(min(one.get("Names") or [one["Id"]], key=len), one))
+        }
+
+
+def _writer(name: str, container: Mapping[str, Any]) -> _Writer | None:
+    written = (one.get("Name") for one in container.get("Mounts") or () if one.get("RW"))
+    volumes = frozenset(one for one in written if one and not _ANONYMOUS.fullmatch(one))
+    return _Writer(name.removeprefix("/"), volumes) if volumes else None
+
+
+def _by_volume(writers: Iterable[_Writer]) -> dict[str, tuple[str, ...]]:
+    found: dict[str, list[str]] = {}
+    for writer in writers:
+        for volume in writer.volumes:
+            found.setdefault(volume, []).append(writer.name)
+    return {volume: tuple(sorted(names)[:MAX_WRITERS]) for volume, names in found.items()}
 
 
 def compared_since_s(state_dir: Path) -> float:

@@ -9,7 +9,7 @@ before, the two cases look the same.
 from __future__ import annotations
 
 import re
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 import msgspec
 
@@ -28,6 +28,8 @@ IMAGE: Final = re.compile(
 CONTAINERD_STORE: Final = "io.containerd.snapshotter.v1"
 PULLS_REPORTED_SINCE: Final = (1, 53)
 
+OriginSource = Literal["digests", "pulls", "nothing"]
+
 
 class ImageOrigin(msgspec.Struct, frozen=True):
     """An image of the local engine."""
@@ -37,16 +39,20 @@ class ImageOrigin(msgspec.Struct, frozen=True):
     digests: tuple[str, ...] = ()  # there: "name@sha256:…"
 
 
-def image_origin(shown: Json, info: Json, api_version: tuple[int, int]) -> ImageOrigin:
-    """Return the origin of an image.
+def origin_source(info: Json, api_version: tuple[int, int]) -> OriginSource:
+    """Return what tells the origin of an engine's images; `info` is its ``GET /info``."""
+    if CONTAINERD_STORE not in {value for _, value in info.get("DriverStatus") or ()}:
+        return "digests"
+    return "pulls" if api_version >= PULLS_REPORTED_SINCE else "nothing"
 
-    `shown` is the engine's response to ``GET /images/NAME/json``, `info` that to ``GET /info``.
-    """
+
+def image_origin(shown: Json, source: OriginSource) -> ImageOrigin:
+    """Return the origin of an image from the engine's response to ``GET /images/NAME/json``."""
     digests = shown.get("RepoDigests") or ()
     found: frozenset[str] | None
-    if CONTAINERD_STORE not in {value for _, value in info.get("DriverStatus") or ()}:
+    if source == "digests":
         found = frozenset(map(repository, digests))
-    elif api_version >= PULLS_REPORTED_SINCE:
+    elif source == "pulls":
         pulls = (shown.get("Identity") or {}).get("Pull") or ()
         found = frozenset(repository(pull["Repository"]) for pull in pulls)
     else:

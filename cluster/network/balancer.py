@@ -15,6 +15,7 @@ from cluster.model.network_view import NetworkView
 from cluster.network import namespaces
 from cluster.network.balancer_rules import (
     SERVICE,
+    UNSERVED,
     Balancing,
     plan_balancing,
     render_change,
@@ -46,13 +47,16 @@ class Balancer:
         if self._applied is None:
             # without virtual addresses there is no table, which would cost connection tracking
             if wanted.chains or self._nftables.has_table("ip", TABLE):
-                self._nftables.run(render_table(wanted, turn))
+                self._nftables.run(render_table(wanted, network.gateway, turn))
                 self._applied = wanted
+                vips = {service.vip for service in network.services}  # the counter starts anew
+                self._conntrack.delete_if(lambda flow: was_refused(flow, vips))
         elif text := render_change(self._applied, wanted, turn):
             self._applied = None  # until the change has succeeded
             self._nftables.run(text)
             self._applied = wanted
-        if added:
+        # The counter saves a listing, for which the kernel walks through all namespaces' entries.
+        if added and self._nftables.counter("ip", TABLE, UNSERVED):
             self._conntrack.delete_if(lambda flow: was_refused(flow, added))
         if self.half_open.follow(network.tasks):
             self._conntrack.delete_if(self._is_stale)

@@ -27,6 +27,9 @@ from cluster.network.device_names import TABLE
 SERVICE: Final = "s_"
 """Begins the names of the chains of services, before the ID."""
 
+UNSERVED: Final = "unserved"
+"""Counts datagrams to virtual addresses without backends."""
+
 
 class Chain(msgspec.Struct, frozen=True, kw_only=True):
     """Selects one of the backends, with `port` also a port there.
@@ -74,12 +77,17 @@ def plan_balancing(network: NetworkView, own_index: int) -> Balancing:
     )
 
 
-def render_table(wanted: Balancing, turn: str) -> str:
+def render_table(wanted: Balancing, gateway: str, turn: str) -> str:
     """Return the commands that replace the whole table in one transaction."""
     table = new_table(
         "ip",
         "  map vips { type ipv4_addr : verdict; }",
         "  set own { type ipv4_addr . ipv4_addr; }",
+        f"  counter {UNSERVED} {{ }}",
+        "  chain input {",
+        "    type filter hook input priority filter;",
+        f'    ip daddr != {gateway} meta l4proto udp counter name "{UNSERVED}"',
+        "  }",
         "  chain prerouting {",
         "    type nat hook prerouting priority dstnat;",
         "    ip daddr vmap @vips",

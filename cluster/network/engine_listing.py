@@ -7,36 +7,37 @@ firewall the engine uses. Never call this while handling a call of the engine: i
 that a listing needs.
 
 ``stack-netd`` starts before the engine and stays small, so it does without `cluster.engine.client`
-and its aiohttp, and shares only the texts of errors.
+and its aiohttp.
 """
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import ipaddress
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final, TypeVar
+from urllib.parse import quote
 
 import msgspec
 
 from cluster.engine.errors import response_message, unreachable
+from cluster.engine.single_request import single_request
 from cluster.errors import NotFound, Unavailable
 from cluster.model.network_view import ADDRESS_OPTION, DRIVER_NAME, GATEWAY_OPTION, NETWORK_OPTION
 from cluster.network.device_names import INTERFACE_OPTION
 from cluster.network.stored_state import EngineEndpoint, EnginePort, StoredState
 
 TIMEOUT_S: Final = 20.0
-_OK: Final = b"200"
-_NOT_FOUND: Final = b"404"
+_OK: Final = 200
+_NOT_FOUND: Final = 404
 _MAY_BE_STARTING: Final = ("created", "restarting")
 
 Found = TypeVar("Found")
 
 
 class Listing(msgspec.Struct, frozen=True):
-    """IDs of the engine's networks, and of the endpoints of all containers, running or not.
+    """IDs of the engine's networks, and of the endpoints of containers in those of this driver.
 
     The endpoints of a container are listed once it has started, which takes minutes on a busy host.
     `awaiting` has the networks of containers that may be starting.
@@ -76,8 +77,8 @@ async def engine_listing(engine_socket: Path) -> Listing:
     Raises:
         Unavailable: the engine cannot be reached, or its response is not as expected.
     """
-    containers = await _get(engine_socket, "/containers/json?all=1", list[_Container])
     networks = await _get(engine_socket, "/networks", list[_Network])
+    containers = await _members(engine_socket, networks)
     awaited = {  # engines list a network by ID, or by the name given when the container was created
         key
         for container in containers
@@ -103,19 +104,27 @@ async def read_engine_state(engine_socket: Path) -> StoredState:
     Raises:
         Unavailable: the engine cannot be reached, or its response is not as expected.
     """
+    listed = await _get(engine_socket, "/networks", list[_Network])
     networks = {
         network.Id: (network.Options or {})[NETWORK_OPTION]
-        for network in await _get(engine_socket, "/networks", list[_Network])
+        for network in listed
         if network.Driver == DRIVER_NAME and NETWORK_OPTION in (network.Options or {})
     }
     endpoints: dict[str, EngineEndpoint] = {}
-    for container in await _get(engine_socket, "/containers/json?all=1", list[_Container]):
-        if all(e.NetworkID not in networks for e in container.NetworkSettings.Networks.values()):
-            continue
+    for container in await _members(engine_socket, listed):
         with contextlib.suppress(NotFound):  # removed since the listing
             path = f"/containers/{container.Id}/json"
             endpoints.update(_endpoints(await _get(engine_socket, path, _Container), networks))
     return StoredState(engine_networks=networks, endpoints=endpoints)
+
+
+async def _members(engine_socket: Path, networks: list[_Network]) -> list[_Container]:
+    """Return the containers in those of the networks that have this driver."""
+    ours = [key for one in networks if one.Driver == DRIVER_NAME for key in (one.Id, one.Name)]
+    if not ours:
+        return []
+    filters = quote(msgspec.json.encode({"network": ours}))
+    return await _get(engine_socket, f"/containers/json?all=1&filters={filters}", list[_Container])
 
 
 def _endpoints(container: _Container, networks: dict[str, str]) -> dict[str, EngineEndpoint]:
@@ -160,32 +169,19 @@ def _ports(config: _HostConfig) -> tuple[EnginePort, ...]:
 
 
 async def _get(engine_socket: Path, path: str, kind: type[Found]) -> Found:
-    """Return the decoded response to a GET request.
-
-    The request is HTTP/1.0, so that the engine sends the body unchunked and ends it by closing.
-    """
+    """Return the decoded response to a GET request."""
+    place = f"{engine_socket}: {path.partition('?')[0]}"
     try:
-        async with asyncio.timeout(TIMEOUT_S):
-            reader, writer = await asyncio.open_unix_connection(engine_socket)
-            try:
-                request = f"GET {path} HTTP/1.0\r\nHost: engine\r\nConnection: close\r\n\r\n"
-                writer.write(request.encode())
-                response = await reader.read(-1)
-            finally:
-                writer.close()
-    except (OSError, TimeoutError) as error:
+        status, body = await single_request(engine_socket, "GET", path, timeout_s=TIMEOUT_S)
+    except OSError as error:
         raise unreachable(str(engine_socket), error) from error
-    head, _, body = response.partition(b"\r\n\r\n")
-    status = head[len("HTTP/1.0 ") :][:3]
-    if not status.isdigit():
-        raise unreachable(str(engine_socket), EOFError("it closed the connection"))
     if status != _OK:
-        message = f"{engine_socket}: {path}: {response_message(int(status), body)}"
+        message = f"{place}: {response_message(status, body)}"
         raise (NotFound if status == _NOT_FOUND else Unavailable)(message)
     try:
         return msgspec.json.decode(body, type=kind)
     except msgspec.DecodeError as error:
-        raise Unavailable(f"{engine_socket}: {path}: {error}") from error
+        raise Unavailable(f"{place}: {error}") from error
 
 
 class _Endpoint(msgspec.Struct):

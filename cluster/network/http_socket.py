@@ -1,8 +1,8 @@
 """Serves HTTP/1.1 on a unix socket, for the engine's plugin calls and the node's agent.
 
-`cluster.network.netd_process` has one server for each. Both clients send small JSON requests over
-persistent connections. Requests of one connection are handled in order, and connections are
-independent. A library would delay the start of `stack-netd`, for which the engine waits at boot.
+`cluster.network.netd_process` has one server for each. Both clients send small JSON requests.
+Those of one connection are handled in order, and connections are independent.
+A library would delay the start of `stack-netd`, for which the engine waits at boot.
 """
 
 from __future__ import annotations

@@ -72,6 +72,8 @@ class Ingress:
         self.half_open = HalfOpenConnections(self._conntrack)
         self._host_conntrack = Conntrack()
         self._published: set[tuple[int, int]] | None = None  # protocol and port
+        if host.index(UPLINK_HOST) is None and not host_rules.has_table("ip", TABLE):
+            self._published = set()  # no earlier process has any: that saves a slow listing
         self._retired: set[tuple[int, int]] = set()  # not published any more, but possibly in use
         self._applied: IngressRules | None = None
         self._applied_host: str | None = None
@@ -86,8 +88,8 @@ class Ingress:
 
     @property
     def is_outdated(self) -> bool:
-        """Whether `apply` has to load the rules again."""
-        return self._applied is None or self._applied_host is None
+        """Whether `apply` has work without a new view: rules to load, or ports to try again."""
+        return self._applied is None or self._applied_host is None or bool(self._port_problems)
 
     def ensure_uplink(self) -> None:
         """Create the uplink between the host and the namespace, unless it exists."""

@@ -71,4 +71,4 @@ def _load_rules() -> None:
     chain = Chain(entries=(("vips", "10.0.0.2"),), backends=("10.0.0.3", "10.0.0.4"))
     balancing = Balancing(chains={"check": chain}, own=frozenset({"10.0.0.3"}))
     with closing(Nftables(NAMESPACE)) as rules:
-        rules.run(render_table(balancing, ""))
+        rules.run(render_table(balancing, "10.0.0.1", ""))

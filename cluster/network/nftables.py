@@ -103,6 +103,10 @@ class Nftables:
         except RulesError:
             return {}
 
+    def counter(self, family: str, table: str, name: str) -> int:
+        """Return the packets of one named counter."""
+        return parse_counters(self.run(f"list counter {family} {table} {name}"))[name]
+
     def close(self) -> None:
         """Free the context."""
         if self._context is not None:

@@ -32,6 +32,7 @@ leaves all of this in place, so containers stay connected while `stack-netd` res
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
@@ -49,7 +50,7 @@ from cluster.network.device_names import TABLE, TUNNEL, router_link
 from cluster.network.firewall_check import findings, read_host_rules
 from cluster.network.host_firewall import HostFirewall
 from cluster.network.ingress import Ingress, host_mode_ports
-from cluster.network.ingress_rules import REFUSED, render_tunnel_filter
+from cluster.network.ingress_rules import REFUSED, PortRule, render_tunnel_filter
 from cluster.network.kernel_counters import network_counters
 from cluster.network.netlink import Netlink
 from cluster.network.nftables import Nftables
@@ -83,7 +84,7 @@ class NodeNetwork:
         self._probe: ProbeNetwork | None = None
         self._problems: dict[str, str] = {}
         self._surroundings: tuple[NodeView, int] | None = None  # the view without networks; the MTU
-        self._settled: dict[str, NetworkView] = {}  # applied as they are, in these surroundings
+        self._settled: dict[str, object] = {}  # what is applied as it is, in these surroundings
 
     # ---- calls of the agent
 
@@ -393,6 +394,15 @@ class NodeNetwork:
         self._settled[network.id] = network
 
     def _apply_ingress(self, ingress: IngressView, view: NodeView, mtu: int) -> None:
+        host_mode = host_mode_ports(self._state.endpoints)
+        is_current = self._ingress is not None and not self._ingress.is_outdated
+        if self._settled.pop(ingress.network.id, None) != (ingress, host_mode) or not is_current:
+            self._change_ingress(ingress, host_mode, view, mtu)
+        self._settled[ingress.network.id] = ingress, host_mode
+
+    def _change_ingress(
+        self, ingress: IngressView, host_mode: Mapping[str, PortRule], view: NodeView, mtu: int
+    ) -> None:
         overlay = self._ensure_overlay(ingress.network)
         if self._ingress is not None and self._ingress.network_id != ingress.network.id:
             self._ingress.remove()  # the network was replaced by a new one
@@ -404,7 +414,7 @@ class NodeNetwork:
         overlay.apply(
             plan_ingress(ingress, view), plan_tunnel(ingress.network, view, mtu), strict=False
         )
-        self._ingress.apply(ingress, view, host_mode_ports(self._state.endpoints))
+        self._ingress.apply(ingress, view, host_mode)
 
     def _ensure_overlay(self, network: NetworkView) -> Overlay:
         found = self._overlays.get(network.id)

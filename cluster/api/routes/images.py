@@ -22,7 +22,12 @@ from cluster.api.versions import OLDEST
 from cluster.commands.image_scope import check_image_name, newest_for
 from cluster.commands.token_scope import denied
 from cluster.errors import NotFound, NotManager
-from cluster.model.image_origin import image_origin, registry_host, tagged_name
+from cluster.model.image_origin import (
+    image_origin,
+    origin_source,
+    registry_host,
+    tagged_name,
+)
 from cluster.model.placement import Platform
 from cluster.model.pushed_image import PushedImage
 from cluster.model.token import DeployToken
@@ -146,7 +151,8 @@ async def local_digests(api: RequestContext, request: ApiRequest) -> web.StreamR
         raise NotFound(f"No such image: {image}")
     info = await api.engine.request("GET", "/info")
     version = await api.engine.newest_version() or OLDEST
-    return json_response({"RepoDigests": image_origin(answer.json(), info.json(), version).digests})
+    origin = image_origin(answer.json(), origin_source(info.json(), version))
+    return json_response({"RepoDigests": origin.digests})
 
 
 def _check_registry(token: DeployToken, state: ClusterState, image: str) -> None:

@@ -6,6 +6,7 @@ import ctypes
 import subprocess
 import sys
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 from types import FrameType
 from typing import Any
@@ -32,9 +33,9 @@ from cluster.network.device_names import (
     UPLINK_INSIDE,
     namespace_name,
 )
-from cluster.network.netlink import KernelChanges
+from cluster.network.netlink import KernelChanges, Netlink
 from cluster.network.node_network import NodeNetwork
-from cluster.network.overlay_plan import plan_overlay
+from cluster.network.overlay_plan import plan_ingress, plan_overlay, plan_tunnel
 from cluster.network.stored_state import EngineEndpoint, StoredState
 
 CLONE_NEWNS = 0x20000
@@ -264,6 +265,27 @@ def test_only_changed_networks_are_applied(tmp_path: Path) -> None:
         assert not planned_by(lambda: network.verify(thoroughly=False))
         assert not change(FRONT, nodes=peers)
         assert change(FRONT, back, nodes=peers) == {back.id}
+        entry = ingress("ingress0", 3)
+        assert change(FRONT, back, nodes=peers, ingress=entry) == {entry.network.id}
+        assert change(FRONT, busy_back, nodes=peers, ingress=entry) == {back.id}
+        assert not planned_by(network.publish)
+
+    in_own_world(tmp_path, act)
+
+
+@pytest.mark.parametrize("peer", ["127.0.0.2", "fd00::2"])
+def test_what_is_applied_is_read_back(tmp_path: Path, peer: str) -> None:
+    entry = ingress("ingress0", 3)
+    alone = NodeView(own_index=1, own_address="::1" if ":" in peer else "127.0.0.1", ingress=entry)
+    peers = (PeerNode(index=2, address=peer, node_id=NodeId("n2")),)
+
+    def act(network: NodeNetwork) -> None:
+        for view in (msgspec.structs.replace(alone, nodes=peers), alone):
+            assert not network.set_view(view)
+            with closing(Netlink(namespace_name(entry.network.id))) as inside:
+                assert inside.read() == plan_ingress(entry, view)
+                mtu = 65535 - (70 if ":" in peer else 50)
+                assert inside.tunnel() == plan_tunnel(entry.network, view, mtu)
 
     in_own_world(tmp_path, act)
 

@@ -325,3 +325,21 @@ async def test_removal_of_unused_networks_is_retried() -> None:
         await asyncio.sleep(0.05)
         assert tries.qsize() == 3
         work.cancel()
+
+
+@in_virtual_time
+async def test_the_engine_is_searched_for_unused_networks_only_when_one_has_left() -> None:
+    searches = []
+
+    async def search(is_wanted: IsWanted) -> None:
+        searches.append(is_wanted(FRONT.id))
+
+    networks = NodeNetworks(FakeNetworkProcess(), search)
+    views = [EMPTY, WITH_FRONT, replace(WITH_FRONT, revision=5), replace(EMPTY, revision=6)]
+    async with asyncio.TaskGroup() as group:
+        work = group.create_task(networks.run())
+        for before, view in zip([None, *views], views, strict=False):
+            networks.update_view(difference(before, view))
+            await asyncio.sleep(1)
+        work.cancel()
+    assert searches == [False, False]

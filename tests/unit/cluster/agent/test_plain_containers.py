@@ -33,6 +33,9 @@ class Engine:
         await self.changed.wait()
         self.changed.clear()
 
+    def note_change(self) -> None:
+        self.changed.set()
+
     async def create_network(self, network: NetworkView) -> None:
         raise AssertionError(network)
 
@@ -69,7 +72,6 @@ async def test_an_attachment_without_a_container_is_reported_once() -> None:
     engine, manager = Engine(), Manager()
     async with at_work(engine, manager) as plain:
         plain.confirm(TaskId("p1"))
-        engine.changed.set()
         assert await manager.next() == ((), (TaskId("p1"),))
         engine.changed.set()  # it is not reported again
         await asyncio.sleep(0.05)
@@ -81,7 +83,6 @@ async def test_containers_are_reported_until_they_are_removed() -> None:
     async with at_work(engine, manager) as plain:
         engine.places = (BOX,)
         plain.confirm(BOX.id)
-        engine.changed.set()
         assert await manager.next() == ((BOX,), ())
         engine.places = ()
         engine.changed.set()

@@ -54,8 +54,8 @@ class NamedEngine:
     async def running(self) -> Run:
         return self.run
 
-    async def image_origin(self, image: str) -> None:
-        del image
+    async def origin_source(self) -> str:
+        return "nothing"
 
     async def create(self, name: str, payload: dict[str, Any], version: ApiVersion) -> str:
         del name, version

@@ -24,6 +24,9 @@ class Puller:
         self.origin: ImageOrigin | None = None
         self.pulled: ImageOrigin | None = None  # what is here after the next pull
 
+    async def origin_source(self) -> str:
+        return "nothing" if self.origin and self.origin.repositories is None else "digests"
+
     async def image_origin(self, image: str) -> ImageOrigin | None:
         del image
         return self.origin

@@ -7,6 +7,7 @@ import pytest
 from cluster.model.image_origin import (
     ImageOrigin,
     image_origin,
+    origin_source,
     registry_host,
     repository,
     tagged_name,
@@ -43,12 +44,14 @@ def test_digests_show_which_registries_have_an_image(
 ) -> None:
     shown = {"Id": "sha256:1", "RepoDigests": [WEB, APP], **more}
     known = None if repositories is None else frozenset(repositories)
-    assert image_origin(shown, info, version) == ImageOrigin("sha256:1", known, digests)
+    assert image_origin(shown, origin_source(info, version)) == ImageOrigin(
+        "sha256:1", known, digests
+    )
 
 
 def test_an_image_without_digests_is_in_no_registry() -> None:
     shown = {"Id": "sha256:1", "RepoDigests": None}
-    assert image_origin(shown, {}, (1, 41)).repositories == frozenset()
+    assert image_origin(shown, origin_source({}, (1, 41))).repositories == frozenset()
 
 
 @pytest.mark.parametrize(

@@ -24,6 +24,11 @@ delete table ip stackyard
 table ip stackyard {
   map vips { type ipv4_addr : verdict; }
   set own { type ipv4_addr . ipv4_addr; }
+  counter unserved { }
+  chain input {
+    type filter hook input priority filter;
+    ip daddr != 10.0.1.1 meta l4proto udp counter name "unserved"
+  }
   chain prerouting {
     type nat hook prerouting priority dstnat;
     ip daddr vmap @vips
@@ -46,7 +51,7 @@ add element ip stackyard own { 10.0.1.31 . 10.0.1.31 }
 
 
 def test_only_serving_tasks_of_services_with_an_address_are_balanced() -> None:
-    assert render_table(plan_balancing(front(), 1), ODD) == WHOLE
+    assert render_table(plan_balancing(front(), 1), "10.0.1.1", ODD) == WHOLE
 
 
 def test_equal_states_need_no_change() -> None:

@@ -12,7 +12,7 @@ import pytest
 from cluster.errors import Unavailable
 from cluster.network.engine_listing import Listing, engine_listing
 
-NETWORKS = [{"Id": "idfront", "Name": "shop_front"}, {"Id": "idback", "Name": "shop_back"}]
+NETWORKS = [{"Id": f"id{n}", "Name": f"shop_{n}", "Driver": "stackyard"} for n in ("front", "back")]
 
 
 def container(state: str, network: str, endpoint: str = "") -> dict[str, Any]:
@@ -55,7 +55,7 @@ async def test_a_starting_container_keeps_its_endpoint(tmp_path: Path) -> None:
         (b"", "cannot reach the local Docker Engine at .*: it closed the connection"),
         (b'HTTP/1.0 500 X\r\n\r\n{"message":"layer does not exist"}', ": layer does not exist$"),
         (b"HTTP/1.0 502 X\r\n\r\n", "returned HTTP status 502"),
-        (b"HTTP/1.0 200 OK\r\n\r\n{}", r"/containers/json\?all=1: Expected `array`"),
+        (b"HTTP/1.0 200 OK\r\n\r\n{}", r"/networks: Expected `array`"),
     ],
 )
 async def test_an_engine_that_lists_nothing_is_unavailable(

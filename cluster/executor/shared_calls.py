@@ -1,0 +1,43 @@
+"""Lets tasks that need the same thing of the engine at the same time share one call.
+
+`images` and `engine_networks` use it: the tasks of a deployment arrive together.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Hashable
+from typing import Generic, TypeVar
+
+T = TypeVar("T")
+
+
+class SharedCalls(Generic[T]):
+    """The calls in progress; no result is kept for callers that come later."""
+
+    def __init__(self) -> None:
+        self._calls: dict[Hashable, _Call[T]] = {}
+
+    async def call(self, key: Hashable, work: Callable[[], Awaitable[T]]) -> T:
+        """Return the result of `work`, or of that in progress for the key.
+
+        If that one fails or is cancelled, the next caller does its own.
+        """
+        call = self._calls.setdefault(key, _Call())
+        call.callers += 1
+        try:
+            async with call.turn:
+                if not call.results:
+                    call.results.append(await work())
+                return call.results[0]
+        finally:
+            call.callers -= 1
+            if not call.callers:
+                del self._calls[key]
+
+
+class _Call(Generic[T]):
+    def __init__(self) -> None:
+        self.turn = asyncio.Lock()
+        self.callers = 0
+        self.results: list[T] = []

@@ -1,0 +1,57 @@
+"""The plain containers that write to a node's volumes, followed on a real Docker Engine."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import pytest
+
+from cluster.engine.engine import Engine
+from cluster.executor.node_volumes import NodeVolumes
+from tests.integration.conftest import RealEngine
+
+pytestmark = pytest.mark.timeout(300)
+
+
+class CountingEngine(Engine):
+    listings = 0
+
+    async def list_containers(self, filters: Mapping[str, Sequence[str]]) -> list[dict[str, Any]]:
+        self.listings += 1
+        return await super().list_containers(filters)
+
+
+async def test_writers_are_followed_with_one_listing(engine: RealEngine) -> None:
+    def run(name: str, *binds: str) -> None:
+        body = {"Image": engine.image, "Entrypoint": ["sleep", "300"]}
+        engine.api(
+            "POST", f"/containers/create?name={name}", body | {"HostConfig": {"Binds": binds}}
+        )
+        engine.api("POST", f"/containers/{name}/start")
+
+    run("early", "followed:/data")
+    async with CountingEngine(engine.socket) as client:
+        volumes = NodeVolumes(client)
+
+        async def writers() -> tuple[str, ...]:
+            return next(one.writers for one in await volumes.list() if one.name == "followed")
+
+        async with volumes.changes() as changes:
+
+            async def until_they_are(*names: str) -> None:
+                while await writers() != names:
+                    await anext(changes)
+
+            assert await writers() == ("early",)
+            run("reader", "followed:/data:ro")
+            run("other")
+            run("late", "followed:/data")
+            await until_they_are("early", "late")
+            engine.api("POST", "/containers/late/rename?name=later")
+            await until_they_are("early", "later")
+            engine.api("POST", "/containers/early/kill")
+            await until_they_are("later")
+    assert client.listings == 1
+    engine.clear()
+    engine.api("DELETE", "/volumes/followed")
