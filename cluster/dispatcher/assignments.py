@@ -2,12 +2,13 @@
 
 A task is sent again only when something changes that the node acts upon; its own status reports do
 not count. A node has a secret, config or registry login only while one of its active tasks needs
-it.
+it. After the first message only the tasks that have changed are looked at.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable
+from typing import Generic, TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -17,127 +18,103 @@ from cluster.model.meta import Meta
 from cluster.model.network_view import NodeView
 from cluster.model.network_view_change import ViewChange, difference
 from cluster.model.registry_login import RegistryLogin
-from cluster.model.secrets_configs import Config, Secret
-from cluster.model.spec_struct import ObjectStruct
 from cluster.model.task import Task, TaskStatus
 from cluster.model.task_state import TaskState
 from cluster.rpc.messages import AssignmentsMessage
 from cluster.store.state import ClusterState
 
+K = TypeVar("K", bound=str)
+V = TypeVar("V")
+
 _NO_META = Meta()
 _NO_STATUS = TaskStatus()
 
 
-class Wanted(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """What a node must know."""
-
-    tasks: Mapping[TaskId, Task] = {}
-    secrets: Mapping[SecretId, Secret] = {}
-    configs: Mapping[ConfigId, Config] = {}
-    logins: Mapping[ServiceId, RegistryLogin] = {}
-    view: NodeView | None = None  # without a revision
-    drained: frozenset[TaskId] = frozenset()
-
-
-def wanted_by(
-    state: ClusterState,
-    node_id: NodeId,
-    view: NodeView | None = None,
-    drained: frozenset[TaskId] = frozenset(),
-) -> Wanted:
-    """Return the node's tasks from ASSIGNED on, ended ones included, and what they need.
-
-    Args:
-        state: the cluster's.
-        node_id: the node.
-        view: what the node must know of the networks, None for nothing yet.
-        drained: tasks of the node that get no new connections.
-    """
-    tasks = {
-        task.id: task
-        for task in state.tasks_of_node(node_id)
-        if task.status.state >= TaskState.ASSIGNED
-    }
-    secrets: dict[SecretId, Secret] = {}
-    configs: dict[ConfigId, Config] = {}
-    logins: dict[ServiceId, RegistryLogin] = {}
-    for task in tasks.values():
-        container = task.spec.container_spec
-        if container is None or not _is_alive(task):
-            continue
-        service = state.service(task.service_id)
-        if service is not None and service.registry_auth is not None:
-            logins[service.id] = RegistryLogin(service_id=service.id, auth=service.registry_auth)
-        for secret_reference in container.secrets:
-            secret = state.secret(SecretId(secret_reference.secret_id))
-            if secret is not None:
-                secrets[secret.id] = secret
-        for config_reference in container.configs:
-            config = state.config(ConfigId(config_reference.config_id))
-            if config is not None:
-                configs[config.id] = config
-    return Wanted(
-        tasks=tasks,
-        secrets=secrets,
-        configs=configs,
-        logins=logins,
-        view=view,
-        drained=frozenset(i for i in drained if i in tasks and not tasks[i].is_serving),
-    )
-
-
 class Assignments:
-    """What was sent to a node in one stream."""
+    """What was sent to a node in one stream: its tasks from ASSIGNED on, ended ones included."""
 
-    def __init__(self) -> None:
+    def __init__(self, node_id: NodeId) -> None:
         """Start a stream: nothing was sent."""
-        self._sent = Wanted()
+        self._node_id = node_id
+        self._tasks: dict[TaskId, Task] = {}
+        self._changed: set[TaskId] = set()
+        self._secrets = _Needed(_secrets_of, ClusterState.secret, _is_same_file)
+        self._configs = _Needed(_configs_of, ClusterState.config, _is_same_file)
+        self._logins = _Needed(lambda task: (task.service_id,), _login, lambda a, b: a == b)
+        self._view: NodeView | None = None
         self._sequence = 0
+        self.drained: frozenset[TaskId] = frozenset()  # those sent that still do not serve
         self.view_revision = 0  # of the view that was sent last, 0 if none was
 
-    def next_message(self, wanted: Wanted, revision: int = 0) -> AssignmentsMessage | None:
-        """Return the difference to `wanted`, None if there is none.
+    def note_change(self, task_id: TaskId, state: ClusterState) -> None:
+        """Note that a task of the node, or the login of its service, has changed in `state`."""
+        if task_id in self._tasks or task_id in state.tasks:
+            self._changed.add(task_id)
+        else:  # it came and went: nothing piles up for a node that does not read
+            self._changed.discard(task_id)
+
+    def next_message(
+        self,
+        state: ClusterState,
+        view: NodeView | None = None,
+        drained: frozenset[TaskId] = frozenset(),
+        revision: int = 0,
+    ) -> AssignmentsMessage | None:
+        """Return the difference to what was sent, None if there is none.
 
         The first message is the complete set, even when it is empty.
 
         Args:
-            wanted: what the node must know.
+            state: the cluster's.
+            view: what the node must know of the networks, without a revision; None for nothing yet.
+            drained: tasks of the node that get no new connections.
             revision: of the state that the view was made from; identifies a new view.
         """
         is_complete = self._sequence == 0
-        sent, self._sent = self._sent, wanted
-        view = self._view_change(sent.view, wanted.view, revision)
+        if is_complete:
+            self._changed.update(task.id for task in state.tasks_of_node(self._node_id))
+        tasks, removed = self._task_changes(state)
+        secrets, removed_secrets = self._secrets.changes(state)
+        configs, removed_configs = self._configs.changes(state)
+        logins, removed_logins = self._logins.changes(state)
+        sent_view, self._view = self._view, view
+        sent_drained, known = self.drained, self._tasks
+        self.drained = frozenset(i for i in drained if i in known and not known[i].is_serving)
         message = AssignmentsMessage(
             sequence=self._sequence,
             is_complete=is_complete,
-            tasks=tuple(
-                task
-                for task_id, task in sorted(wanted.tasks.items())
-                if is_complete or _has_changed(sent.tasks.get(task_id), task)
-            ),
-            removed=tuple(sorted(sent.tasks.keys() - wanted.tasks.keys())),
-            # their data never changes
-            secrets=tuple(
-                s for key, s in sorted(wanted.secrets.items()) if key not in sent.secrets
-            ),
-            removed_secrets=tuple(sorted(sent.secrets.keys() - wanted.secrets.keys())),
-            configs=tuple(
-                c for key, c in sorted(wanted.configs.items()) if key not in sent.configs
-            ),
-            removed_configs=tuple(sorted(sent.configs.keys() - wanted.configs.keys())),
-            logins=tuple(
-                login
-                for key, login in sorted(wanted.logins.items())
-                if sent.logins.get(key) != login
-            ),
-            removed_logins=tuple(sorted(sent.logins.keys() - wanted.logins.keys())),
-            view=view,
-            drained=tuple(sorted(wanted.drained - sent.drained)),
+            tasks=tasks,
+            removed=removed,
+            secrets=secrets,
+            removed_secrets=removed_secrets,
+            configs=configs,
+            removed_configs=removed_configs,
+            logins=logins,
+            removed_logins=removed_logins,
+            view=self._view_change(sent_view, view, revision),
+            drained=tuple(sorted(self.drained - sent_drained)),
         )
         if not is_complete and message == AssignmentsMessage(sequence=self._sequence):
             return None
         self._sequence += 1
         return message
+
+    def _task_changes(self, state: ClusterState) -> tuple[tuple[Task, ...], tuple[TaskId, ...]]:
+        """Return the tasks to send, and those to remove."""
+        tasks, removed = [], []
+        for task_id in sorted(self._changed):
+            sent, task = self._tasks.pop(task_id, None), state.task(task_id)
+            if task and task.node_id == self._node_id and task.status.state >= TaskState.ASSIGNED:
+                self._tasks[task_id] = task
+                if _has_changed(sent, task):
+                    tasks.append(task)
+            elif sent is not None:
+                removed.append(task_id)
+            for needed in (self._secrets, self._configs, self._logins):
+                needed.count(sent, -1)
+                needed.count(self._tasks.get(task_id), 1)
+        self._changed.clear()
+        return tuple(tasks), tuple(removed)
 
     def _view_change(
         self, sent: NodeView | None, wanted: NodeView | None, revision: int
@@ -146,6 +123,65 @@ class Assignments:
             return None
         self.view_revision = max(revision, self.view_revision + 1)
         return difference(sent, replace(wanted, revision=self.view_revision))
+
+
+class _Needed(Generic[K, V]):
+    """The secrets, configs or logins of a node, and how many of its active tasks need each."""
+
+    def __init__(
+        self,
+        keys_of: Callable[[Task], Iterable[K]],
+        find: Callable[[ClusterState, K], V | None],
+        is_same: Callable[[V, V], bool],
+    ) -> None:
+        self._keys_of, self._find, self._is_same = keys_of, find, is_same
+        self._users: dict[K, int] = {}
+        self._sent: dict[K, V] = {}
+        self._changed: set[K] = set()
+
+    def count(self, task: Task | None, step: int) -> None:
+        """Add a task to the users of what it needs, or with -1 take it away."""
+        if task is not None and task.spec.container_spec is not None and _is_alive(task):
+            for key in self._keys_of(task):
+                self._changed.add(key)
+                if users := self._users.pop(key, 0) + step:
+                    self._users[key] = users
+
+    def changes(self, state: ClusterState) -> tuple[tuple[V, ...], tuple[K, ...]]:
+        """Return what to send, and what to remove."""
+        new, removed = [], []
+        for key in sorted(self._changed):
+            sent = self._sent.pop(key, None)
+            item = self._find(state, key) if key in self._users else None
+            if item is not None:
+                self._sent[key] = item
+                if sent is None or not self._is_same(sent, item):
+                    new.append(item)
+            elif sent is not None:
+                removed.append(key)
+        self._changed.clear()
+        return tuple(new), tuple(removed)
+
+
+def _secrets_of(task: Task) -> list[SecretId]:
+    container = task.spec.container_spec
+    return [SecretId(one.secret_id) for one in container.secrets] if container else []
+
+
+def _configs_of(task: Task) -> list[ConfigId]:
+    container = task.spec.container_spec
+    return [ConfigId(one.config_id) for one in container.configs] if container else []
+
+
+def _is_same_file(*_: object) -> bool:
+    return True  # the data under an ID never changes
+
+
+def _login(state: ClusterState, service_id: ServiceId) -> RegistryLogin | None:
+    service = state.service(service_id)
+    if service is None or service.registry_auth is None:
+        return None
+    return RegistryLogin(service_id=service.id, auth=service.registry_auth)
 
 
 def _is_alive(task: Task) -> bool:

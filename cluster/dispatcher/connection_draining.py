@@ -31,8 +31,12 @@ class _Drain(ObjectStruct, frozen=True, kw_only=True, gc=False):
 class ConnectionDraining:
     """The tasks that are being drained, and drained ones that have not ended."""
 
-    def __init__(self, state: ClusterState) -> None:
-        """Start with the tasks of a state that are being shut down."""
+    def __init__(self, state: ClusterState, nodes_in: Callable[[NetworkId], set[NodeId]]) -> None:
+        """Start with the tasks of a state that are being shut down.
+
+        `nodes_in` returns the nodes with tasks or plain containers in a network, in the last state.
+        """
+        self._nodes_in = nodes_in
         self._draining: list[_Drain] = []
         self._known: dict[TaskId, NodeId] = {}
         self._done: set[TaskId] = set()
@@ -81,21 +85,19 @@ class ConnectionDraining:
                 key = tuple(attachment.network_id for attachment in task.networks)
                 began.setdefault(key, []).append(task)
         for networks, ending in began.items():
-            nodes = frozenset(_nodes_in(state, networks))
+            nodes = frozenset(self._nodes_of(state, networks))
             self._draining.append(
                 _Drain(revision=state.revision, tasks=tuple(ending), nodes=nodes, networks=networks)
             )
 
+    def _nodes_of(self, state: ClusterState, networks: Iterable[NetworkId]) -> Iterator[NodeId]:
+        for network_id in networks:
+            network = state.network(network_id)
+            if network is not None and network.spec.ingress:
+                yield from (node.id for node in state.nodes)
+            else:
+                yield from self._nodes_in(network_id)
+
 
 def _is_stopping(task: Task) -> bool:
     return task.status.state is TaskState.RUNNING and not task.is_serving
-
-
-def _nodes_in(state: ClusterState, networks: Iterable[str]) -> Iterator[NodeId]:
-    for network_id in networks:
-        network = state.networks.get(network_id)
-        if network is not None and network.spec.ingress:
-            yield from (node.id for node in state.nodes)
-        else:
-            yield from (task.node_id for task in state.tasks.find("network", network_id))
-            yield from (place.node_id for place in state.attachments.find("network", network_id))

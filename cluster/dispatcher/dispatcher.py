@@ -45,7 +45,7 @@ from cluster.ca.identity import NodeIdentity
 from cluster.ca.revocation import not_a_member
 from cluster.clock import Clock
 from cluster.dispatcher import diagnosis, network_stats, restarts
-from cluster.dispatcher.assignments import Assignments, wanted_by
+from cluster.dispatcher.assignments import Assignments
 from cluster.dispatcher.connection_draining import ConnectionDraining
 from cluster.dispatcher.heartbeats import GRACE_FACTOR, RETURN_FACTOR, Heartbeats, beat_period_s
 from cluster.dispatcher.host_check import responding_hosts
@@ -76,6 +76,7 @@ from cluster.model.manager_lag import ManagerLag
 from cluster.model.network_counters import CountersOrder, CountersReport, NetworkCount
 from cluster.model.node import ANNOUNCES_RESTART, Node
 from cluster.model.node_images import ImagesOnNode, ImagesOrder, ImagesReport
+from cluster.model.service import Service
 from cluster.model.task import Task
 from cluster.model.units import SECOND_NS
 from cluster.model.usage import ClusterUsage, UsageHistories
@@ -239,19 +240,22 @@ class Dispatcher:
         """Stream the caller's tasks and their files: the complete set, then differences."""
         term = self._leading()
         session = term.session_of(caller.node_id, request.session_id)
-        assignments = Assignments()
-        while True:
-            session.tasks_changed.clear()
-            session.check()
-            view = term.views.view_of(caller.node_id)
-            wanted = wanted_by(self._store.view(), caller.node_id, view, session.drained)
-            session.drained = wanted.drained
-            message = assignments.next_message(wanted, term.views.revision)
-            session.note_sent(term.views.revision, assignments.view_revision)
-            term.update_drained()
-            if message is not None:
-                yield message
-            await session.tasks_changed.wait()
+        stream = Assignments(caller.node_id)
+        session.streams.append(stream)
+        try:
+            while True:
+                session.tasks_changed.clear()
+                session.check()
+                view, revision = term.views.view_of(caller.node_id), term.views.state.revision
+                message = stream.next_message(self._store.view(), view, session.drained, revision)
+                session.drained = stream.drained
+                session.note_sent(revision, stream.view_revision)
+                term.update_drained()
+                if message is not None:
+                    yield message
+                await session.tasks_changed.wait()
+        finally:
+            session.streams.remove(stream)
 
     async def heartbeat(self, caller: NodeIdentity, request: HeartbeatRequest) -> HeartbeatResponse:
         """Extend the caller's deadline, and return when to send the next heartbeat."""
@@ -451,7 +455,7 @@ class _Term:
             end_grace=lambda node_id: self.mark_down([node_id], DOWN_MESSAGE),
         )
         self.views = NetworkViews(start)
-        self._draining = ConnectionDraining(start)
+        self._draining = ConnectionDraining(start, self.views.nodes_in)
         self._store = store
         self._clock = clock
         self._new_id = new_id
@@ -655,6 +659,7 @@ class _Term:
         return node is None or node.status.state == "down"
 
     def _apply(self, committed: Committed) -> None:
+        before, state = self.views.state, committed.state
         affected = self.views.apply(committed.changes, committed.state)
         for node_id in (
             self._sessions if affected.is_all else affected.nodes & self._sessions.keys()
@@ -666,9 +671,12 @@ class _Term:
         for change in committed.changes:
             match change.item:
                 case Task() as task:
-                    session = self._sessions.get(task.node_id)
-                    if session is not None:
-                        session.tasks_changed.set()
+                    self._note_tasks((before.task(task.id) or task, task), state)
+                case Service() as service:
+                    # A stream may have read any of the states since `before`.
+                    former = before.service(service.id) or service
+                    if former.registry_auth or service.registry_auth:
+                        self._note_tasks(state.tasks_of_service(service.id), state)
                 case Node() as node:
                     self._apply_node(change, node)
                 case Cluster():
@@ -676,6 +684,13 @@ class _Term:
                     self._wake_all()
                 case _:
                     pass
+
+    def _note_tasks(self, tasks: Iterable[Task], state: ClusterState) -> None:
+        for task in tasks:
+            if (session := self._sessions.get(task.node_id)) is not None:
+                for stream in session.streams:
+                    stream.note_change(task.id, state)
+                session.tasks_changed.set()
 
     def _apply_node(self, change: Change, node: Node) -> None:
         if isinstance(change, Deleted):

@@ -1,13 +1,14 @@
 """Computes what each node must know of the cluster's networks, and which nodes a change affects.
 
-Parts of views are cached until a change affects them: each network is computed once for all its
-nodes, and each task once for all changes of others.
+The endpoints of services and tasks are kept, and a change computes only its own. Each network is
+put together from them once for all its nodes.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Final
+from operator import attrgetter
+from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
@@ -37,6 +38,10 @@ from cluster.store.change import Change, Deleted
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import port_settings_of
 
+K = TypeVar("K")
+L = TypeVar("L")
+V = TypeVar("V")
+
 ALL_ADDRESSES: Final = "0.0.0.0"  # noqa: S104 - what a service may say
 
 
@@ -53,17 +58,25 @@ class AffectedNodes(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
 
 class NetworkViews:
-    """The views of all nodes for the last state."""
+    """The views of all nodes for `state`, the last one."""
 
     def __init__(self, state: ClusterState) -> None:
         """Start with a state; `apply` must get every change after it."""
-        self._state = state
+        self.state = state
         self._networks: dict[NetworkId, NetworkView] = {}
-        self._endpoints: dict[NetworkId, dict[TaskId, TaskEndpoint]] = {}
+        self._tasks: dict[NetworkId, dict[TaskId, TaskEndpoint]] = {}
+        self._services: dict[NetworkId, dict[ServiceId, ServiceEndpoint]] = {}
+        # how many tasks that have not ended a node has in a network, both ways
+        self._nodes_in: dict[NetworkId, dict[NodeId, int]] = {}
+        self._networks_on: dict[NodeId, dict[NetworkId, int]] = {}
         self._places = {node.id: _place_of(node) for node in state.nodes}
         self._peers: tuple[PeerNode, ...] | None = None
         self._node_addresses: Mapping[int, str] | None = None
         self._ports: tuple[PublishedPort, ...] | None = None
+        for task in state.tasks:
+            self._update_task(task.id, None)
+        for service in state.services:
+            self._update_service(None, service)
 
     def apply(self, changes: Iterable[Change], state: ClusterState) -> AffectedNodes:
         """Drop the cached parts that the changes alter, and return the affected nodes.
@@ -72,28 +85,27 @@ class NetworkViews:
             changes: in their order.
             state: the one after them.
         """
-        before, self._state = self._state, state
+        before, self.state = self.state, state
         networks: set[NetworkId] = set()
         nodes: set[NodeId] = set()
+        tasks: dict[TaskId, NodeId] = {}
         is_all = is_peers = False
         for change in changes:
             match change.item:
                 case Task() as task:
-                    altered = set(self._altered_by(task, change))
-                    networks |= altered
-                    if altered:
-                        nodes.add(task.node_id)
+                    tasks[task.id] = task.node_id
                 case Attachment() as attachment:
                     networks.add(attachment.network_id)
                     nodes.add(attachment.node_id)
                 case Service() as service:
-                    # It may have left networks, whose DNS names then change.
-                    networks |= _networks_of(service) | _networks_of(before.service(service.id))
-                    self._ports = None
+                    old, new = before.service(service.id), state.service(service.id)
+                    networks |= self._update_service(old, new)
                 case Network() as network:
                     networks.add(network.id)
                 case Node() as node:
-                    networks |= _networks_on(state, node)
+                    if _index_of(before, node.id) != _index_of(state, node.id):
+                        tasks.update((task.id, node.id) for task in state.tasks_of_node(node.id))
+                        networks |= self._joined_by(node.id)
                     moved = self._moved(node, change)
                     nodes |= moved
                     is_peers = is_peers or bool(moved)
@@ -101,37 +113,32 @@ class NetworkViews:
                     is_all = True
                 case _:
                     pass
+        for task_id, node_id in tasks.items():
+            joined = set(self._networks_on.get(node_id, ()))
+            altered = self._update_task(task_id, before.task(task_id))
+            if altered := altered | joined.symmetric_difference(self._networks_on.get(node_id, ())):
+                networks |= altered
+                nodes.add(node_id)
         for network_id in networks:
             self._networks.pop(network_id, None)
             network_now = state.network(network_id)
-            if network_now is None:
-                self._endpoints.pop(network_id, None)
-            elif network_now.spec.ingress:
-                is_all = True
-            nodes.update(task.node_id for task in state.tasks.find("network", network_id))
-            nodes.update(a.node_id for a in state.attachments.find("network", network_id))
+            is_all = is_all or (network_now is not None and network_now.spec.ingress)
+            nodes |= self.nodes_in(network_id)
         return AffectedNodes(nodes=frozenset(nodes), is_all=is_all, is_peers=is_peers)
 
-    @property
-    def revision(self) -> int:
-        """The revision of the state that the views show."""
-        return self._state.revision
+    def nodes_in(self, network_id: NetworkId) -> set[NodeId]:
+        """Return the nodes that have tasks or plain containers in a network."""
+        plain = self.state.attachments.find("network", network_id)
+        return {*self._nodes_in.get(network_id, ()), *(one.node_id for one in plain)}
 
     def view_of(self, node_id: NodeId) -> NodeView | None:
         """Return the node's view without a revision; None until the node has an index."""
-        state = self._state
+        state = self.state
         node = state.node(node_id)
         if node is None or not node.network_index:
             return None
-        joined = {
-            attachment.network_id
-            for task in state.tasks_of_node(node_id)
-            if not task.status.state.is_terminal
-            for attachment in task.networks
-        }
-        joined.update(a.network_id for a in state.attachments.find("node", node_id))
         networks = []
-        for network_id in sorted(joined):
+        for network_id in sorted(self._joined_by(node_id)):
             network = state.network(network_id)
             if network is not None and network.allocation is not None and not network.spec.ingress:
                 networks.append(self._network(state, network))
@@ -153,17 +160,39 @@ class NetworkViews:
         if before == self._places.get(node.id):
             return set()
         self._peers = self._node_addresses = None
-        return {node.id, *_nodes_with_published_tasks(self._state)}
+        ingress = _ingress_network(self.state)  # other nodes forward published ports to its tasks
+        return {node.id, *(self.nodes_in(ingress.id) if ingress else ())}
 
-    def _altered_by(self, task: Task, change: Change) -> Iterator[NetworkId]:
-        """Return the networks in which the task has changed."""
-        for attachment in task.networks:
-            known = self._endpoints.get(attachment.network_id, {}).get(task.id)
-            now = None
-            if not isinstance(change, Deleted):
-                now = _endpoint(task, attachment.address, known.node_index if known else 0)
-            if now != known:
-                yield attachment.network_id
+    def _joined_by(self, node_id: NodeId) -> set[NetworkId]:
+        plain = self.state.attachments.find("node", node_id)
+        return {*self._networks_on.get(node_id, ()), *(one.network_id for one in plain)}
+
+    def _update_task(self, task_id: TaskId, old: Task | None) -> set[NetworkId]:
+        """Record a task's change, and return the networks in which its endpoint has changed."""
+        endpoints: dict[NetworkId, TaskEndpoint | None] = {}
+        for task, step in ((old, -1), (self.state.task(task_id), 1)):
+            if task is None or not task.node_id or task.status.state.is_terminal:
+                continue
+            node_id = task.node_id
+            index = _index_of(self.state, node_id) if step > 0 else 0
+            for one in task.networks:
+                count = self._networks_on.get(node_id, {}).get(one.network_id, 0) + step
+                _put(self._networks_on, node_id, one.network_id, count or None)
+                _put(self._nodes_in, one.network_id, node_id, count or None)
+                endpoints[one.network_id] = _endpoint(task, one.address, index) if index else None
+        return {key for key, one in endpoints.items() if _put(self._tasks, key, task_id, one)}
+
+    def _update_service(self, old: Service | None, new: Service | None) -> set[NetworkId]:
+        """Record a service's change, and return the networks that it is in or has left."""
+        joined, networks = _networks_of(new), set[NetworkId]()
+        for service in filter(None, (old, new)):
+            if service.endpoint.ports:
+                self._ports = None
+            for network_id in _networks_of(service):
+                endpoint = _service(new, network_id) if new and network_id in joined else None
+                _put(self._services, network_id, service.id, endpoint)
+                networks.add(network_id)
+        return networks
 
     def _network(self, state: ClusterState, network: Network) -> NetworkView:
         view = self._networks.get(network.id)
@@ -173,21 +202,10 @@ class NetworkViews:
 
     def _built(self, state: ClusterState, network: Network) -> NetworkView:
         assert network.allocation is not None
-        before = self._endpoints.get(network.id, {})
-        endpoints: dict[TaskId, TaskEndpoint] = {}
-        for task in state.tasks.find("network", network.id):
-            node = state.node(task.node_id)
-            if node is None or not node.network_index or node.status.state == "down":
-                continue
-            for attachment in task.networks:
-                if attachment.network_id == network.id:
-                    endpoint = _endpoint(task, attachment.address, node.network_index)
-                    if endpoint is not None:
-                        known = before.get(task.id)
-                        endpoints[task.id] = known if known == endpoint else endpoint
-        if len({endpoint.address for endpoint in endpoints.values()}) < len(endpoints):
-            endpoints = _with_owners_only(endpoints)
-        self._endpoints[network.id] = endpoints
+        endpoints = self._tasks.get(network.id, {})
+        if len(set(map(attrgetter("address"), endpoints.values()))) < len(endpoints):
+            endpoints = _with_owners_only(dict(sorted(endpoints.items())))
+        services = self._services.get(network.id, {}).values()
         plain = _plain_endpoints(state, network.id)
         return NetworkView(
             id=network.id,
@@ -200,8 +218,8 @@ class NetworkViews:
             is_attachable=network.spec.attachable,
             labels=network.spec.labels or {},
             created_at=network.meta.created_at,
-            services=tuple(_services(state, network.id)),
-            tasks=tuple(sorted((*endpoints.values(), *plain), key=lambda t: t.task_id)),
+            services=tuple(sorted(services, key=attrgetter("service_id"))),
+            tasks=tuple(sorted((*endpoints.values(), *plain), key=attrgetter("task_id"))),
         )
 
     def _all_peers(self, state: ClusterState) -> tuple[PeerNode, ...]:
@@ -239,11 +257,23 @@ class NetworkViews:
         return self._node_addresses
 
 
-def _nodes_with_published_tasks(state: ClusterState) -> Iterator[NodeId]:
-    """Yield the nodes with tasks that other nodes forward published ports to."""
-    network = _ingress_network(state)
-    if network is not None:
-        yield from (task.node_id for task in state.tasks.find("network", network.id))
+def _put(table: dict[K, dict[L, V]], row: K, key: L, value: V | None) -> bool:
+    """Set a value, or with None remove it; return whether that changes anything."""
+    if table.get(row, {}).get(key) == value:
+        return False
+    if value is not None:
+        table.setdefault(row, {})[key] = value
+    elif len(table[row]) > 1:
+        del table[row][key]
+    else:
+        del table[row]
+    return True
+
+
+def _index_of(state: ClusterState, node_id: NodeId) -> int:
+    """Return the index by which others reach a node, 0 if they cannot."""
+    node = state.node(node_id)
+    return 0 if node is None or node.status.state == "down" else node.network_index
 
 
 def _ingress_network(state: ClusterState) -> Network | None:
@@ -309,14 +339,14 @@ def _plain_endpoints(state: ClusterState, network_id: NetworkId) -> Iterator[Tas
     The ID starts with the node's, so that a node cannot name a task or a container of another one.
     """
     for attachment in state.attachments.find("network", network_id):
-        node, said = state.node(attachment.node_id), attachment.endpoint
-        if node is None or not node.network_index or node.status.state == "down":
+        index, said = _index_of(state, attachment.node_id), attachment.endpoint
+        if not index:
             continue
         yield TaskEndpoint(
-            task_id=TaskId(f"{node.id}/{said.container_id}") if said else attachment.id,
+            task_id=TaskId(f"{attachment.node_id}/{said.container_id}") if said else attachment.id,
             name=said.name if said else attachment.id,
             address=attachment.address.partition("/")[0],
-            node_index=node.network_index,
+            node_index=index,
             aliases=said.aliases if said else (),
             state="serving" if said and said.is_running else "starting",
             has_resolvers=bool(said and said.has_resolvers),
@@ -330,31 +360,14 @@ def _networks_of(service: Service | None) -> set[NetworkId]:
     return named | {ip.network_id for ip in service.endpoint.virtual_ips}
 
 
-def _networks_on(state: ClusterState, node: Node) -> set[NetworkId]:
-    return {
-        attachment.network_id
-        for task in state.tasks_of_node(node.id)
-        for attachment in task.networks
-    } | {attachment.network_id for attachment in state.attachments.find("node", node.id)}
-
-
-def _services(state: ClusterState, network_id: NetworkId) -> Iterator[ServiceEndpoint]:
-    ids = {
-        *state.services.ids("network", network_id),
-        *state.services.ids("address", network_id),
-    }
-    for service_id in sorted(ids):
-        service = state.service(ServiceId(service_id))
-        assert service is not None
-        yield ServiceEndpoint(
-            service_id=service.id,
-            name=service.spec.name,
-            aliases=_aliases(service, network_id),
-            vip=next(
-                (ip.address for ip in service.endpoint.virtual_ips if ip.network_id == network_id),
-                "",
-            ),
-        )
+def _service(service: Service, network_id: NetworkId) -> ServiceEndpoint:
+    ips = service.endpoint.virtual_ips
+    return ServiceEndpoint(
+        service_id=service.id,
+        name=service.spec.name,
+        aliases=_aliases(service, network_id),
+        vip=next((ip.address for ip in ips if ip.network_id == network_id), ""),
+    )
 
 
 def _aliases(service: Service, network_id: NetworkId) -> tuple[str, ...]:
@@ -372,7 +385,8 @@ def _aliases(service: Service, network_id: NetworkId) -> tuple[str, ...]:
 
 
 def _published(state: ClusterState) -> list[PublishedPort]:
-    ports = [port for service in state.services for port in _published_of(service)]
+    services = (service for service in state.services if service.endpoint.ports)
+    ports = [port for service in services for port in _published_of(service)]
     return sorted(ports, key=lambda p: (p.protocol, p.published_port))
 
 

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
+from cluster.dispatcher.assignments import Assignments
 from cluster.dispatcher.heartbeats import beat_period_s
 from cluster.errors import ClusterError, NotFound
 from cluster.model.diagnosis import DiagnosisOrder
@@ -36,6 +37,7 @@ class Session:
         self.heartbeat_key = heartbeat_key
         self.node_changed = asyncio.Event()
         self.tasks_changed = asyncio.Event()
+        self.streams: list[Assignments] = []  # the open ones
         self.drained: frozenset[TaskId] = frozenset()  # its tasks that get no new connections
         self._sent_state = 0  # revision of the state that its view was made from
         self._sent_view = 0  # revision of the last view sent

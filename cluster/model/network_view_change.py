@@ -7,12 +7,17 @@ The manager sends `difference(old, new)`, and the node applies it with `merge`:
 from __future__ import annotations
 
 from collections.abc import Mapping
+from itertools import compress, count
+from operator import is_not
+from typing import TypeVar
 
 from msgspec.structs import replace
 
 from cluster.model.ids import NetworkId, ServiceId, TaskId
 from cluster.model.network_view import IngressView, NetworkView, NodeView, PeerNode
 from cluster.model.spec_struct import ObjectStruct
+
+T = TypeVar("T")
 
 
 class NetworkChange(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -134,17 +139,30 @@ def _without_members(network: NetworkView) -> NetworkView:
 def _network_difference(old: NetworkView | None, new: NetworkView) -> NetworkChange:
     if old is None or old.id != new.id:
         return NetworkChange(network=new)
-    services = {service.service_id: service for service in old.services}
-    tasks = {task.task_id: task for task in old.tasks}
+    old_services, new_services = _unshared(old.services, new.services)
+    old_tasks, new_tasks = _unshared(old.tasks, new.tasks)
+    services = {service.service_id: service for service in old_services}
+    tasks = {task.task_id: task for task in old_tasks}
     return NetworkChange(
         network=replace(
             new,
-            services=tuple(s for s in new.services if services.get(s.service_id) != s),
-            tasks=tuple(t for t in new.tasks if tasks.get(t.task_id) != t),
+            services=tuple(s for s in new_services if services.get(s.service_id) != s),
+            tasks=tuple(t for t in new_tasks if tasks.get(t.task_id) != t),
         ),
-        removed_services=tuple(sorted(services.keys() - {s.service_id for s in new.services})),
-        removed_tasks=tuple(sorted(tasks.keys() - {t.task_id for t in new.tasks})),
+        removed_services=tuple(sorted(services.keys() - {s.service_id for s in new_services})),
+        removed_tasks=tuple(sorted(tasks.keys() - {t.task_id for t in new_tasks})),
     )
+
+
+def _unshared(old: tuple[T, ...], new: tuple[T, ...]) -> tuple[tuple[T, ...], tuple[T, ...]]:
+    """Return both without the objects that they share at their start and their end.
+
+    A manager's views share the endpoints that have not changed, so few are left to compare.
+    """
+    for _ in ("start", "end"):
+        shared = next(compress(count(), map(is_not, old, new)), min(len(old), len(new)))
+        old, new = old[shared:][::-1], new[shared:][::-1]
+    return old, new
 
 
 def _merge_network(old: NetworkView | None, change: NetworkChange) -> NetworkView:

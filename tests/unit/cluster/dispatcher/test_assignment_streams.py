@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from contextlib import aclosing
 
 import msgspec
@@ -12,15 +13,18 @@ from cluster.dispatcher.dispatcher import (
     Dispatcher,
 )
 from cluster.errors import NotFound, PermissionDenied
+from cluster.model.container import ContainerSpec
 from cluster.model.endpoint import NetworkAttachment
 from cluster.model.ids import TaskId
 from cluster.model.network_view_change import merge
+from cluster.model.registry_login import RegistryAuth
+from cluster.model.service import TaskSpec
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.rpc.messages import (
     AssignmentsMessage,
 )
-from tests.support.builders import make_network
+from tests.support.builders import make_network, make_service
 from tests.support.memory_store import MemoryStore
 from tests.unit.cluster.dispatcher.peers import (
     Peer,
@@ -74,6 +78,64 @@ async def test_assignments_need_the_nodes_own_session(store, dispatcher) -> None
     other.session_id = peer.session_id
     with pytest.raises(NotFound):
         await anext(other.assignments())
+
+
+@leading(node("w1"))
+async def test_a_new_login_of_a_service_reaches_the_nodes_of_its_tasks(store, dispatcher) -> None:
+    web = make_service("web")
+    store.put(
+        web, msgspec.structs.replace(task("a"), spec=TaskSpec(container_spec=ContainerSpec()))
+    )
+    peer = Peer(dispatcher, "w1")
+    await peer.register()
+    async with aclosing(peer.assignments()) as stream:
+        await next_message(stream)
+        store.put(msgspec.structs.replace(web, registry_auth=RegistryAuth(encoded="new")))
+        assert [one.auth.encoded for one in (await next_message(stream)).logins] == ["new"]
+        store.put(web)
+        assert (await next_message(stream)).removed_logins == ("web",)
+
+
+def lines_for_one_removal(services: int) -> int:
+    """Count the lines of source that run until a node is told that one of its services has gone."""
+    lines = 0
+
+    def count(frame, event, _):
+        nonlocal lines
+        lines += event == "line"
+        return count if frame.f_globals["__name__"].startswith("cluster.") else None
+
+    def its_task(number: int, desired: TaskState = TaskState.RUNNING) -> Task:
+        place = NetworkAttachment(network_id="front", address=f"10.0.1.{number + 2}/24")
+        made = task(f"t{number}", state=TaskState.RUNNING, desired=desired)
+        return msgspec.structs.replace(made, service_id=f"s{number}", networks=(place,))
+
+    specs = [make_service(f"s{number}", networks=("front",)) for number in range(services)]
+    front = make_network("front", subnet="10.0.1.0/24")
+
+    @leading(node("w1", network_index=1), front, *specs, *map(its_task, range(services)))
+    async def remove(store, dispatcher) -> None:
+        peer = Peer(dispatcher, "w1")
+        await peer.register()
+        async with aclosing(peer.assignments()) as stream:
+            await next_message(stream)
+            store.put(its_task(5, TaskState.REMOVE))
+            store.remove(specs[5])
+            tracer = sys.gettrace()
+            sys.settrace(count)
+            try:
+                message = await next_message(stream)
+            finally:
+                sys.settrace(tracer)
+        assert [t.id for t in message.tasks] == ["t5"]
+        assert message.view.networks[0].removed_services == ("s5",)
+
+    remove()
+    return lines
+
+
+def test_a_change_needs_no_step_for_each_other_task_and_service() -> None:
+    assert 0 < lines_for_one_removal(200) < lines_for_one_removal(10) + 50
 
 
 # -- reports -------------------------------------------------------------------------------------

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.dispatcher.assignments import Assignments, Wanted, wanted_by
+from cluster.dispatcher.assignments import Assignments
 from cluster.model.container import ConfigReference, ContainerSpec, SecretReference
 from cluster.model.ids import ConfigId, NodeId, SecretId, ServiceId, TaskId
 from cluster.model.meta import Meta
@@ -42,8 +42,21 @@ def task(
     )
 
 
+class Stream:
+    """The messages for a node; it is told of all tasks, also of those that have not changed."""
+
+    def __init__(self, store: MemoryStore, node: NodeId = NODE) -> None:
+        self._store, self._state, self._assignments = store, store.view(), Assignments(node)
+
+    def next(self):
+        before, self._state = self._state, self._store.view()
+        for one in (*before.tasks, *self._state.tasks):
+            self._assignments.note_change(one.id, self._state)
+        return self._assignments.next_message(self._state)
+
+
 def test_the_first_message_is_complete_even_when_empty() -> None:
-    message = Assignments().next_message(Wanted())
+    message = Stream(MemoryStore()).next()
     assert message.is_complete
     assert message.sequence == 0
     assert message.tasks == ()
@@ -56,17 +69,17 @@ def test_a_node_gets_its_tasks_from_state_assigned_on() -> None:
         task("ended", state=TaskState.FAILED, desired=TaskState.SHUTDOWN),
         task("other", node="n2"),
     )
-    assert sorted(wanted_by(store.view(), NODE).tasks) == ["due", "ended"]
+    assert [t.id for t in Stream(store).next().tasks] == ["due", "ended"]
 
 
 def test_the_second_message_holds_only_differences() -> None:
     store = MemoryStore(task("a"), task("b"))
-    stream = Assignments()
-    stream.next_message(wanted_by(store.view(), NODE))
-    assert stream.next_message(wanted_by(store.view(), NODE)) is None
+    stream = Stream(store)
+    stream.next()
+    assert stream.next() is None
     store.put(task("a", desired=TaskState.SHUTDOWN), task("c"))
     store.remove(task("b"))
-    message = stream.next_message(wanted_by(store.view(), NODE))
+    message = stream.next()
     assert not message.is_complete
     assert message.sequence == 1
     assert [t.id for t in message.tasks] == ["a", "c"]
@@ -75,12 +88,12 @@ def test_the_second_message_holds_only_differences() -> None:
 
 def test_a_status_reported_by_the_node_is_not_sent_back() -> None:
     store = MemoryStore(task("a"))
-    stream = Assignments()
-    stream.next_message(wanted_by(store.view(), NODE))
+    stream = Stream(store)
+    stream.next()
     store.put(task("a", state=TaskState.RUNNING))
-    assert stream.next_message(wanted_by(store.view(), NODE)) is None
+    assert stream.next() is None
     store.put(task("a", state=TaskState.RUNNING, desired=TaskState.SHUTDOWN))
-    assert [t.id for t in stream.next_message(wanted_by(store.view(), NODE)).tasks] == ["a"]
+    assert [t.id for t in stream.next().tasks] == ["a"]
 
 
 WITH_FILES = ContainerSpec(
@@ -100,10 +113,10 @@ def store_with_files(*tasks: Task) -> MemoryStore:
 
 def test_a_node_gets_only_the_files_that_its_tasks_need() -> None:
     store = store_with_files(task("a", container=WITH_FILES), task("b", node="n2"))
-    wants = wanted_by(store.view(), NODE)
-    assert (list(wants.secrets), list(wants.configs)) == (["s1"], ["c1"])
-    others = wanted_by(store.view(), NodeId("n2"))
-    assert (others.secrets, others.configs) == ({}, {})
+    wants = Stream(store).next()
+    assert ([s.id for s in wants.secrets], [c.id for c in wants.configs]) == (["s1"], ["c1"])
+    others = Stream(store, NodeId("n2")).next()
+    assert (others.secrets, others.configs) == ((), ())
 
 
 @pytest.mark.parametrize(
@@ -120,21 +133,21 @@ def test_a_node_gets_only_the_files_that_its_tasks_need() -> None:
 )
 def test_files_are_sent_for_tasks_that_are_still_wanted(state, desired, needs) -> None:
     store = store_with_files(task("a", state=state, desired=desired, container=WITH_FILES))
-    assert bool(wanted_by(store.view(), NODE).secrets) is needs
+    assert bool(Stream(store).next().secrets) is needs
 
 
 def test_files_are_sent_once_and_removed_after_the_last_task() -> None:
     store = store_with_files(task("a", container=WITH_FILES))
-    stream = Assignments()
-    first = stream.next_message(wanted_by(store.view(), NODE))
+    stream = Stream(store)
+    first = stream.next()
     assert ([s.id for s in first.secrets], [c.id for c in first.configs]) == (["s1"], ["c1"])
     store.put(task("b", container=WITH_FILES))
-    second = stream.next_message(wanted_by(store.view(), NODE))
+    second = stream.next()
     assert (second.secrets, second.configs) == ((), ())
     store.put(task("a", desired=TaskState.SHUTDOWN, container=WITH_FILES))
-    assert stream.next_message(wanted_by(store.view(), NODE)).removed_secrets == ()
+    assert stream.next().removed_secrets == ()
     store.put(task("b", state=TaskState.FAILED, container=WITH_FILES))
-    last = stream.next_message(wanted_by(store.view(), NODE))
+    last = stream.next()
     assert last.tasks == ()
     assert (last.removed_secrets, last.removed_configs) == (("s1",), ("c1",))
 
@@ -158,7 +171,7 @@ STEP = st.tuples(
 @given(st.lists(STEP, max_size=40))
 def test_the_sum_of_all_messages_equals_the_state(steps) -> None:
     store = MemoryStore()
-    stream, applied, sequence = Assignments(), {}, 0
+    stream, applied, sequence = Stream(store), {}, 0
     for name, node, state, desired, is_sent in [
         *steps,
         ("a", "n1", TaskState.ASSIGNED, None, True),
@@ -169,7 +182,7 @@ def test_the_sum_of_all_messages_equals_the_state(steps) -> None:
             store.remove(task(name))
         if not is_sent:
             continue  # several changes go into one message
-        message = stream.next_message(wanted_by(store.view(), NODE))
+        message = stream.next()
         if message is not None:
             assert message.sequence == sequence
             sequence += 1
@@ -178,7 +191,7 @@ def test_the_sum_of_all_messages_equals_the_state(steps) -> None:
             applied.update((t.id, t) for t in message.tasks)
             for gone in message.removed:
                 del applied[gone]
-        assert wanted(applied) == wanted(wanted_by(store.view(), NODE).tasks)
+        assert wanted(applied) == wanted({t.id: t for t in Stream(store).next().tasks})
 
 
 def test_registry_credentials_are_sent_to_nodes_with_tasks_of_the_service() -> None:
@@ -192,15 +205,15 @@ def test_registry_credentials_are_sent_to_nodes_with_tasks_of_the_service() -> N
         )
 
     store = MemoryStore(service("alice"), task("t1", container=ContainerSpec()))
-    stream = Assignments()
+    stream = Stream(store)
 
     def news() -> tuple[list[str], list[str]]:
-        message = stream.next_message(wanted_by(store.view(), NODE))
+        message = stream.next()
         if message is None:
             return [], []
         return [login.auth.encoded for login in message.logins], list(message.removed_logins)
 
-    assert wanted_by(store.view(), NodeId("n2")).logins == {}
+    assert Stream(store, NodeId("n2")).next().logins == ()
     assert news() == (["alice"], [])
     assert news() == ([], [])
     store.put(service("bob"))

@@ -7,13 +7,15 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from cluster.dispatcher.connection_draining import ConnectionDraining
+from cluster.dispatcher.network_views import NetworkViews
 from cluster.model.attachment import Attachment
 from cluster.model.endpoint import NetworkAttachment
 from cluster.model.ids import NetworkId, NodeId, TaskId
 from cluster.model.meta import Meta
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
-from cluster.store.change import Updated
+from cluster.store.change import Change, Updated
+from cluster.store.state import ClusterState
 from tests.support.builders import make_network, make_node, make_service, make_state, make_task
 
 S = TaskState
@@ -21,8 +23,20 @@ WEB = make_service("web", networks=("front",))
 FRONT = make_network("front", subnet="10.0.1.0/24")
 
 
+class Drains(ConnectionDraining):
+    """With the views of the last state."""
+
+    def __init__(self, state: ClusterState) -> None:
+        self._views = NetworkViews(state)
+        super().__init__(state, lambda network: self._views.nodes_in(network))  # noqa: PLW0108
+
+    def apply(self, changes: Iterable[Change], state: ClusterState) -> None:
+        self._views = NetworkViews(state)
+        super().apply(changes, state)
+
+
 def no_drains() -> ConnectionDraining:
-    return ConnectionDraining(make_state())
+    return Drains(make_state())
 
 
 def task(
@@ -114,7 +128,7 @@ def test_nodes_with_plain_containers_in_the_network_count_as_well() -> None:
 def test_a_new_leader_drains_tasks_that_its_predecessor_shut_down() -> None:
     ending = task("t1", "a", S.SHUTDOWN)
     state = make_state(FRONT, WEB, ending, task("t2", "b"))
-    drains, nodes = ConnectionDraining(state), Nodes()
+    drains, nodes = Drains(state), Nodes()
     assert not drains.take_drained(nodes.has_applied)
     nodes.applied = {NodeId("a"): state.revision, NodeId("b"): state.revision}
     assert drains.take_drained(nodes.has_applied) == [ending]

@@ -313,7 +313,10 @@ def test_cached_views_equal_new_ones() -> None:
     world = World(FRONT, BACK, INGRESS, A, B, C, WEB)
     sent: dict[str, NodeView | None] = {}
     for number in range(400):
-        concerned = world.put(*_random_items(rng, number, world.state))
+        if len(world.state.tasks) and rng.random() < 0.1:
+            concerned = world.remove(rng.choice(list(world.state.tasks)))
+        else:
+            concerned = world.put(*_random_items(rng, number, world.state))
         for name in "abc":
             if concerned == {"all"} or name in concerned:
                 sent[name] = world.views.view_of(NodeId(name))
