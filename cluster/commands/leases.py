@@ -11,7 +11,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from cluster.commands.stack_revisions import services_of_stack, stack_object
+from cluster.commands.stack_revisions import has_services, stack_object
 from cluster.errors import AlreadyExists, InvalidArgument
 from cluster.model.ids import NewId
 from cluster.model.network import Network
@@ -65,11 +65,7 @@ def _remove_abandoned(tx: Transaction) -> None:
 
 
 def _has_only_lease(tx: Transaction, stack: Stack) -> bool:
-    return not (
-        stack.revision
-        or stack.rollout is not None
-        or any(True for _ in services_of_stack(tx.state, stack.name))
-    )
+    return not (stack.revision or stack.rollout is not None or has_services(tx.state, stack.name))
 
 
 def release_lease(tx: Transaction, name: str, token: str) -> None:
@@ -82,7 +78,7 @@ def release_lease(tx: Transaction, name: str, token: str) -> None:
     if stack is None or stack.lease is None or stack.lease.token != token:
         return
     _check_broken(stack, token)
-    if stack.revision or any(True for _ in services_of_stack(tx.state, name)):
+    if stack.revision or has_services(tx.state, name):
         tx.update(replace(stack, lease=None))
     else:
         tx.delete(stack)

@@ -136,7 +136,8 @@ def _complete(tx: Transaction, name: str, rollout: Rollout, new_id: NewId) -> No
     """Complete a deployment, and remove its surplus services."""
     before = tx.state
     _store(tx, name, rollout)
-    surplus = [one for one in services_of_stack(before, name) if one.id in rollout.surplus_services]
+    ids = set(rollout.surplus_services)
+    surplus = [one for one in services_of_stack(before, name) if one.id in ids]
     for service in surplus:
         drop_service(tx, service)
     if rollout.is_pruning:
@@ -223,7 +224,7 @@ def _remove_all(tx: Transaction, name: str, rollout: Rollout) -> Timestamp | Non
     if tx.now < due:
         return due
     before = tx.state
-    for service in list(services_of_stack(tx.state, name)):
+    for service in services_of_stack(tx.state, name):
         remove_service(tx, service.id)
     made: list[Callable[[], object]] = [
         *(partial(remove_network, tx, one) for one in rollout.made_networks),

@@ -86,7 +86,7 @@ def archive_if_empty(tx: Transaction, name: str) -> None:
     A first deployment that failed and is being rolled back has nothing worth archiving. Its stack
     object stays, as clients wait for the outcome.
     """
-    if not name or any(True for _ in services_of_stack(tx.state, name)):
+    if not name or has_services(tx.state, name):
         return
     stack = tx.state.stack_by_name(name)
     rollout = stack.rollout if stack is not None else None
@@ -105,9 +105,14 @@ def archive_if_empty(tx: Transaction, name: str) -> None:
         tx.update(replace(stack, revision=0, rollout=rollout if goes_back else None))
 
 
-def services_of_stack(state: ClusterState, name: str) -> Iterator[Service]:
-    """Iterate over the services that belong to a stack."""
-    return (service for service in state.services if stack_of(service.spec.labels) == name)
+def services_of_stack(state: ClusterState, name: str) -> list[Service]:
+    """Return the services that belong to a stack, sorted by ID."""
+    return state.services.find("stack", name)
+
+
+def has_services(state: ClusterState, name: str) -> bool:
+    """Whether a service belongs to a stack."""
+    return state.services.count("stack", name) > 0
 
 
 def _present(state: ClusterState, name: str, number: int, revision_id: RevisionId) -> StackRevision:

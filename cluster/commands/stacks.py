@@ -35,6 +35,7 @@ from cluster.commands.services import (
 )
 from cluster.commands.stack_revisions import (
     archive_if_empty,
+    has_services,
     record_revision,
     services_of_stack,
     stack_object,
@@ -142,7 +143,7 @@ def deploy_stack(tx: Transaction, name: str, wanted: Deployment, new_id: NewId) 
         or surplus.networks
         or giving_way
     )
-    if is_change and any(True for _ in services_of_stack(tx.state, name)):
+    if is_change and has_services(tx.state, name):
         # other clients may have changed the stack: a rollback returns to its present state
         former = record_revision(tx, name, new_id, message="as it was found", author="")
     for service in giving_way:
@@ -306,7 +307,7 @@ def roll_back_stack(
     revision = find_revision(tx.state, name, number)
     revisions = tx.state.revisions_of(name)
     would_go = len(revisions) >= KEPT_REVISIONS and revision.number == revisions[0].number
-    if not would_go and any(True for _ in services_of_stack(tx.state, name)):
+    if not would_go and has_services(tx.state, name):
         record_revision(tx, name, new_id, message="as it was found", author="")
     message = f"rollback to {revision.number}"
     return restore_revision(tx, name, revision, new_id, author=author, message=message)
@@ -388,7 +389,7 @@ def was_removed(state: ClusterState, name: str) -> bool:
     return (
         not state.revisions_of(name)
         and bool(state.revisions_of(archived_name(name)))
-        and not any(True for _ in services_of_stack(state, name))
+        and not has_services(state, name)
     )
 
 

@@ -23,7 +23,7 @@ from cluster.model.node import Node
 from cluster.model.secrets_configs import Config, Secret
 from cluster.model.service import Service
 from cluster.model.spec_struct import ObjectStruct
-from cluster.model.stack import Stack, StackRevision
+from cluster.model.stack import Stack, StackRevision, stack_of
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.model.token import DeployToken
@@ -108,6 +108,7 @@ class ClusterState(ObjectStruct, frozen=True, kw_only=True, gc=False, eq=False):
     services: Table[Service] = Table(
         {
             "name": _name_keys,
+            "stack": lambda service: (stack_of(service.spec.labels),),
             "network": lambda service: _distinct(
                 network.target for network in service.spec.task_template.networks
             ),

@@ -56,7 +56,12 @@ def rm(
             if lease.is_kept and services[stack]:
                 _save_revision(client, stack, lease.token)
             found = remove_stack(
-                client, stack, timeout_s=timeout_s, report=say, poller=lease.poller
+                client,
+                stack,
+                timeout_s=timeout_s,
+                report=say,
+                poller=lease.poller,
+                at_once=lease.can_remove,
             )
         if not found:
             click.echo(f"Nothing found in stack: {stack}", err=True)

@@ -335,6 +335,7 @@ class Deployment:
             timeout_s=self._waiting.timeout_s if self._waiting else _PRUNE_TIMEOUT_S,
             notify=self._notify,
             poller=self._poller,
+            at_once=lease.can_remove,
         )
         if lease.is_kept:
             request = {"Lease": lease.token, "Author": author(), "Message": "pruned"}

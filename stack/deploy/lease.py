@@ -36,6 +36,7 @@ class StackLease:
         self._renewed = 0.0
         self.is_held = False  # false also once the server has released it with a deployment
         self.token = ""  # proves the lease to the server; "" if it keeps no stacks
+        self.can_remove = False  # the server removes many objects with one request
         self.was_waited_for = False  # another client held the lease first
 
     @classmethod
@@ -51,7 +52,7 @@ class StackLease:
         started = poller.now()
         while True:
             try:
-                lease.token = client.lease_stack(stack, holder, LEASE_S)
+                granted = client.lease_stack(stack, holder, LEASE_S)
             except NotFound:
                 break
             except Conflict:
@@ -60,6 +61,7 @@ class StackLease:
                 lease.was_waited_for = True
                 poller.sleep(_POLL_S)
             else:
+                lease.token, lease.can_remove = granted["Token"], granted.get("CanRemove", False)
                 lease.is_held = True
                 client.use_lease(lease.token)
                 break

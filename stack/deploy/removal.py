@@ -1,16 +1,20 @@
-"""Removes a stack, or some of its objects, and waits until the tasks have ended."""
+"""Removes a stack, or some of its objects, and waits until the tasks have ended.
+
+`stackd` removes services, secrets and configs with one request, and the networks with another when
+the tasks have left them.  Docker Swarm and older releases get a request for each object.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 
 from stack.deploy.events import ObjectEvent, line_of
 from stack.deploy.plan import Step
 from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient
-from stack.engine.payloads import FileKind
-from stack.errors import EngineError, NotFound, TimedOut
+from stack.engine.payloads import FileKind, Json
+from stack.errors import EngineError, EngineUnreachable, NotFound, TimedOut, Unavailable
 from stack.translate.object_names import stack_label
 
 _ORDER = ("service", "secret", "config", "network")
@@ -24,8 +28,9 @@ def remove_stack(
     timeout_s: float,
     report: Callable[[str], None],
     poller: Poller = Poller(),  # noqa: B008 (frozen)
+    at_once: bool = False,
 ) -> bool:
-    """Remove a stack as `remove_objects` does, and report each object before it is removed.
+    """Remove a stack as `remove_objects` does, and report each object.
 
     Returns when nothing of it is left: whether there was anything to remove.
     """
@@ -49,6 +54,7 @@ def remove_stack(
         timeout_s=timeout_s,
         notify=lambda event: report(line_of(event)),
         poller=poller,
+        at_once=at_once,
         is_whole=True,
     )
     return bool(steps)
@@ -62,13 +68,15 @@ def remove_objects(
     timeout_s: float,
     notify: Callable[[ObjectEvent], None],
     poller: Poller = Poller(),  # noqa: B008 (frozen)
+    at_once: bool = False,
     is_whole: bool = False,
 ) -> None:
     """Remove services, secrets, configs, and networks once the services' tasks have ended.
 
     A secret or config that is used outside of the stack stays, unless the stack `is_whole`: then
     that is an error, and its tasks are waited for even if it has no networks.  `timeout_s` is for
-    the tasks to end, and again for each network to be free.
+    the tasks to end, and again for each network to be free.  With `at_once` the server takes many
+    objects in a request.
 
     Raises:
         TimedOut: tasks were still there when the time was over.
@@ -81,14 +89,44 @@ def remove_objects(
     if is_whole or (services and networks):
         known = client.tasks({"label": stack_label(stack)})
         tasks = [task["ID"] for task in known if is_whole or task["ServiceID"] in services]
-    for step in removals:
-        if step.kind != "network":
+
+    def remove_each(steps: Sequence[Step]) -> None:
+        for step in steps:
             notify(step.event)
-            _remove(client, step, is_whole=is_whole)
+            if step.kind == "network":
+                _remove_network(client, step.object_id, timeout_s, poller)
+            else:
+                _remove(client, step, is_whole=is_whole)
+
+    def remove_together(steps: Sequence[Step]) -> None:
+        """Halve what is refused: it is too large, or has an object that needs its own request."""
+        if not steps:
+            return
+        try:
+            client.remove_from_stack(stack, _ids_by_kind(steps), prune=not is_whole)
+        except (EngineUnreachable, Unavailable):
+            remove_each(steps)  # they may be gone, which only these requests accept
+        except EngineError:
+            if len(steps) == 1:
+                remove_each(steps)
+            else:
+                remove_together(steps[: len(steps) // 2])
+                remove_together(steps[len(steps) // 2 :])
+        else:
+            for step in steps:
+                notify(step.event)
+
+    remove = remove_together if at_once else remove_each
+    remove([step for step in removals if step.kind != "network"])
     _wait_for_tasks(client, tasks, timeout_s, poller)
-    for step in networks:
-        notify(step.event)
-        _remove_network(client, step.object_id, timeout_s, poller)
+    remove(networks)
+
+
+def _ids_by_kind(steps: Iterable[Step]) -> Json:
+    ids: Json = {}
+    for step in steps:
+        ids.setdefault(f"{step.kind.capitalize()}s", []).append(step.object_id)
+    return ids
 
 
 def _files(client: EngineClient, kind: FileKind, filters: dict[str, str]) -> list[Step]:
@@ -116,23 +154,19 @@ def _remove(client: EngineClient, step: Step, *, is_whole: bool) -> None:
 def _wait_for_tasks(
     client: EngineClient, tasks: list[str], timeout_s: float, poller: Poller
 ) -> None:
-    left = tasks
+    parts = [tasks[at : at + _IDS_A_REQUEST] for at in range(0, len(tasks), _IDS_A_REQUEST)]
 
     def look() -> bool:
-        nonlocal left
-        left = list(_still_there(client, left))
-        return not left
+        """Ask only until one task is found."""
+        while parts and not client.tasks({"id": parts[-1]}):
+            parts.pop()
+        return not parts
 
     def late() -> TimedOut:
-        return TimedOut(f"{len(left)} tasks are still there after {timeout_s:g} s")
+        left = sum(len(client.tasks({"id": part})) for part in parts)
+        return TimedOut(f"{left} tasks are still there after {timeout_s:g} s")
 
     poller.wait_until(look, late, timeout_s)
-
-
-def _still_there(client: EngineClient, tasks: list[str]) -> Iterator[str]:
-    for start in range(0, len(tasks), _IDS_A_REQUEST):
-        for task in client.tasks({"id": tasks[start : start + _IDS_A_REQUEST]}):
-            yield task["ID"]
 
 
 def _remove_network(

@@ -241,15 +241,19 @@ class EngineClient(Connection):
         """Roll back a stack to a revision; returns and raises the same as `deploy_stack`."""
         return self.request("POST", f"/stacks/{percent_encode(stack)}/rollback", body=request)
 
-    def lease_stack(self, stack: str, holder: str, seconds: int, token: str = "") -> str:
-        """Acquire the lease of a stack, or renew it with its `token`; returns the token.
+    def remove_from_stack(self, stack: str, ids: Json, *, prune: bool) -> None:
+        """Remove all these objects of a stack or none; `prune` names that in the audit log."""
+        path = f"/stacks/{percent_encode(stack)}/remove"
+        self.request("POST", path, {"prune": "true" if prune else None}, ids)
+
+    def lease_stack(self, stack: str, holder: str, seconds: int, token: str = "") -> Json:
+        """Acquire the lease of a stack, or renew it with its `token`; returns the lease.
 
         Raises:
             Conflict: another client has the lease.
         """
         request = {"Holder": holder, "Seconds": seconds, "Token": token}
-        path = f"/stacks/{percent_encode(stack)}/lease"
-        return self.request("POST", path, body=request)["Token"]
+        return self.request("POST", f"/stacks/{percent_encode(stack)}/lease", body=request)
 
     def release_stack(self, stack: str, token: str) -> None:
         """Release the lease of a stack."""

@@ -253,6 +253,7 @@ OWN_OPERATIONS: dict[str, str] = {
     "GET /stacks/{name}/revisions/{number}": _REVISIONS,
     "POST /stacks/{name}/deploy": _REVISIONS,
     "POST /stacks/{name}/rollback": _REVISIONS,
+    "POST /stacks/{name}/remove": "unit/cluster/api/test_stack_removal.py::test_a_stack_goes_with_one_request_and_its_networks_with_another",
     "POST /stacks/{name}/lease": _LEASES,
     "DELETE /stacks/{name}/lease": _LEASES,
     "GET /stackyard/tokens": _TOKENS_SHOWN,

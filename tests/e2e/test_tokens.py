@@ -145,7 +145,7 @@ def test_a_token_deploys_only_its_own_stack(cluster: Cluster, folder: Path) -> N
     assert {one["Stack"] for one in done} == {"shop"}
     assert (done[0]["Action"], done[0]["Revision"]) == ("stack deploy", 1)
     actions = {one["Action"] for one in done}
-    assert {"secret update", "stack rollback", "service rm", "secret rm"} <= actions
+    assert {"secret update", "stack rollback", "stack rm"} <= actions
     last = cluster.rows("audit", "--limit", "1")[0]
     assert (last["Action"], last["Origin"]) == ("token rm", "unix uid 0")
     assert "canary-of-the-token" not in json.dumps(everything)

@@ -18,9 +18,11 @@ import gc
 import os
 import random
 import sys
+from collections.abc import Mapping
 from contextlib import AsyncExitStack
 from pathlib import Path
 
+from cluster.agent.node_networks import NodeNetworks
 from cluster.agent.session import Session
 from cluster.agent.task_dependencies import TaskDependencies
 from cluster.agent.worker import Worker
@@ -59,7 +61,7 @@ from cluster.rpc.messages import ManagerAddress, ReportRequest, SessionMessage
 from cluster.rpc.settings import SESSION_OPTIONS
 from cluster.store.transaction import ClusterStore
 from tests.support import idle_usage
-from tests.support.fake_networks import no_networks
+from tests.support.fake_networks import FakeNetworkProcess, nothing_to_remove
 from tests.support.idle_executor import IdleExecutor
 from tests.support.local_states import local_state
 from tests.support.new_cluster import new_cluster
@@ -201,6 +203,14 @@ async def work(folder: Path, port: int, number: int, first: int) -> None:
             task.cancel()
 
 
+class IdleNetworkProcess(FakeNetworkProcess):
+    """Applies every view at once, and keeps only the last."""
+
+    async def put_view(self, view: NodeView) -> Mapping[str, str]:
+        self.views.clear()
+        return await super().put_view(view)
+
+
 class IdleAgent:
     """A node's agent without an engine."""
 
@@ -247,7 +257,8 @@ class IdleAgent:
                 with contextlib.suppress(ClusterError):  # the leader does without
                     await session.call(methods.REPORT_USAGE, request, timeout_s=REPORT_TIMEOUT_S)
 
-        worker = Worker(self._executor, memory, SystemClock(), self._files, no_networks())
+        networks = NodeNetworks(IdleNetworkProcess(), nothing_to_remove)
+        worker = Worker(self._executor, memory, SystemClock(), self._files, networks)
         session = Session(
             worker,
             self._connect,

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from cluster.model.ids import TaskId
 from cluster.model.logs import LogLine, LogOptions
-from cluster.model.node import EngineDescription, EnginePlugin, NodeDescription
+from cluster.model.node import NETWORK_PLUGIN, EngineDescription, EnginePlugin, NodeDescription
 from cluster.model.observed_container import ObservedContainer
 from cluster.model.placement import Platform
 from cluster.model.resources import Resources
@@ -36,7 +36,8 @@ class IdleExecutor:
             platform=Platform(architecture="x86_64", os="linux"),
             resources=Resources(nano_cpus=64_000_000_000, memory_bytes=256 * GIB),
             engine=EngineDescription(
-                engine_version="20.10.24", plugins=(EnginePlugin(type="Log", name="json-file"),)
+                engine_version="20.10.24",
+                plugins=(EnginePlugin(type="Log", name="json-file"), NETWORK_PLUGIN),
             ),
         )
 

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import contextlib
 import http.client
+import http.server
 import json
 import os
 import socket
+import socketserver
 import subprocess
 import sys
+import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, Self
 from urllib.parse import quote
@@ -102,6 +106,29 @@ class IdleProcesses:
         if not process.stdout.readline():
             sys.exit(f"{role} did not start")
         return process
+
+
+class _EmptyEngine(http.server.BaseHTTPRequestHandler):
+    def do_GET(self) -> None:
+        version = {"Version": "28.0.0", "ApiVersion": "1.48", "MinAPIVersion": "1.24"}
+        known = {"version": version, "networks": []}
+        word = self.path.partition("?")[0].rpartition("/")[2]
+        status = "200 OK" if word in known else "404 Not Found"
+        body = json.dumps(known.get(word, {"message": "not found"}))
+        self.wfile.write(f"HTTP/1.0 {status}\r\n\r\n{body}".encode())
+
+
+@contextlib.contextmanager
+def empty_engine(folder: Path) -> Iterator[None]:
+    """Give the manager in a folder an engine without networks, as commands for stacks list them."""
+    with socketserver.ThreadingUnixStreamServer(
+        str(folder / "no-engine.sock"), _EmptyEngine
+    ) as server:
+        threading.Thread(target=server.serve_forever, args=(0.05,)).start()
+        try:
+            yield
+        finally:
+            server.shutdown()
 
 
 def until(condition: Callable[[], object]) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from aiohttp import web
 from msgspec.structs import replace
 
@@ -23,7 +25,8 @@ from cluster.api.routing import NOT_AUDITED, Routes
 from cluster.commands.image_scope import pinned
 from cluster.commands.leases import break_lease, release_lease, take_lease
 from cluster.commands.lookup import find_each, find_network, find_service
-from cluster.commands.stack_revisions import services_of_stack
+from cluster.commands.stack_removal import Removal, remove_from_stack
+from cluster.commands.stack_revisions import has_services, services_of_stack
 from cluster.commands.stacks import (
     Deployed,
     Deployment,
@@ -67,7 +70,7 @@ async def stack_history(api: RequestContext, request: ApiRequest) -> web.StreamR
     """List the kept revisions of a stack, also of a removed one, the newest first."""
     state, name = api.state, request.parameter("name")
     revisions = known_revisions(state, name)
-    if not revisions and not any(True for _ in services_of_stack(state, name)):
+    if not revisions and not has_services(state, name):
         raise NotFound(f"stack {name} not found")
     return json_response([revision_json(state, one) for one in reversed(revisions)])
 
@@ -150,9 +153,26 @@ async def return_to_revision(api: RequestContext, request: ApiRequest) -> web.St
     return _deployed(deployed)
 
 
+def _removal_action(query: Mapping[str, str]) -> str:
+    return "stack prune" if query.get("prune") == "true" else "stack rm"
+
+
+@ROUTES.add("POST", "/stacks/{name}/remove", audit=_removal_action, tokens="stack")
+async def remove_objects(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Remove objects of a stack in one transaction."""
+    store, name = api.leased_store(request), request.parameter("name")
+    wanted = decode_body(await request.body(), Removal)
+    await store.update(lambda tx: remove_from_stack(tx, name, wanted))
+    return empty_response(204)
+
+
 @ROUTES.add("POST", "/stacks/{name}/lease", audit=NOT_AUDITED, tokens="stack")
 async def reserve_stack(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Acquire a stack's lease, or renew it."""
+    """Acquire a stack's lease, or renew it.
+
+    ``CanRemove`` tells that this leader has `remove_objects`. A client cannot just try: an older
+    leader would write into the audit log that it has refused a deploy token.
+    """
     store, name = api.store, request.parameter("name")
     wanted = decode_body(await request.body(), LeaseRequest)
     lease = await store.update(
@@ -165,7 +185,7 @@ async def reserve_stack(api: RequestContext, request: ApiRequest) -> web.StreamR
             new_id=api.new_id,
         )
     )
-    return json_response({"Token": lease.token, "Until": rfc3339(lease.until)})
+    return json_response({"Token": lease.token, "Until": rfc3339(lease.until), "CanRemove": True})
 
 
 @ROUTES.add("DELETE", "/stacks/{name}/lease", audit="stack unlock", tokens="stack")
