@@ -17,12 +17,15 @@ from cluster.errors import ClusterError, Unavailable
 from cluster.log import log
 from cluster.model.ids import NetworkId, TaskId
 from cluster.model.network_view import NetworkView, NodeView
-from cluster.model.network_view_change import ViewChange, merge
+from cluster.model.network_view_change import ViewChange, merge, only_adds_backends
 from cluster.model.task import Task
 from cluster.rpc.messages import AssignmentsMessage
 from cluster.task_group import TaskGroup
 
 RETRY_PAUSE_S = 2.0
+
+PACE_S = 0.25
+"""After a view, so long are those collected that only add backends: tasks start in bursts."""
 
 READY_TIMEOUT_S = 30.0
 """How long a task waits for its networks before its status reports the delay; then it retries."""
@@ -83,6 +86,7 @@ class NodeNetworks:
         self._drained: dict[TaskId, asyncio.Event] = {}
         self._drain_timeout_s = DRAIN_TIMEOUT_S
         self._changed = asyncio.Event()
+        self._is_urgent = asyncio.Event()
         self._progress = asyncio.Event()
 
     def is_available(self) -> bool:
@@ -100,6 +104,8 @@ class NodeNetworks:
         before, self._view = self._view, merge(self._view, change)
         if before is None or _ids(before) - _ids(self._view):
             self._has_lost_networks = True
+        if before is None or not only_adds_backends(before, change):
+            self._is_urgent.set()
         self._changed.set()
 
     def forget(self, task_id: TaskId) -> None:
@@ -140,6 +146,7 @@ class NodeNetworks:
         try:
             async with asyncio.timeout(READY_TIMEOUT_S):
                 while not is_known():
+                    self._is_urgent.set()
                     self._progress.clear()
                     await self._progress.wait()
         except TimeoutError:
@@ -203,6 +210,7 @@ class NodeNetworks:
         while True:
             if not await self._wait_changed():
                 continue
+            self._is_urgent.clear()
             view = self._view
             if view is None:
                 continue
@@ -221,6 +229,9 @@ class NodeNetworks:
             if is_available and self._has_lost_networks:
                 self._has_lost_networks = view is not self._view
                 self._removal_due.set()
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(PACE_S):
+                    await self._is_urgent.wait()
 
     async def _settle(self) -> None:
         """Acknowledge applied views when no client connects to withdrawn tasks any more.

@@ -1,20 +1,25 @@
 """Reports task statuses to the manager: the newest of each task, until it is accepted.
 
-`worker` adds the statuses, and `session` sends them while it is open. The first status is sent at
-once; those that arrive during a request share the next one.
+`worker` adds the statuses, and `session` sends them while it is open. A status is sent at
+once, and those that arrive during a request share the next one. States that a task only passes
+through wait a moment: each request is a write to the managers' log, and the next state comes soon.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import math
 from collections.abc import Awaitable, Callable
 
 from cluster.model.ids import TaskId
 from cluster.model.task import TaskStatus
+from cluster.model.task_state import TaskState
 from cluster.rpc.messages import TaskStatusUpdate
 
 BATCH = 500  # statuses per request
-
+PASSING_S = 1.0
+_PASSING = frozenset({TaskState.ACCEPTED, TaskState.PREPARING, TaskState.STARTING})
 
 Send = Callable[[tuple[TaskStatusUpdate, ...]], Awaitable[None]]
 """Delivers statuses; returns once the manager has accepted them, or fails with the session."""
@@ -51,11 +56,21 @@ class Reporter:
             ClusterError: from `send`; the statuses are reported again in the next session.
         """
         self._unsent = dict.fromkeys(self._newest)
+        await self._send_all(send)
         while True:
-            while self._unsent:
-                await self._send_some(send)
-            self._wake.clear()
-            await self._wake.wait()
+            while not self._unsent:
+                self._wake.clear()
+                await self._wake.wait()
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(PASSING_S):
+                    while all(_is_passing(self._newest[task_id]) for task_id in self._unsent):
+                        self._wake.clear()
+                        await self._wake.wait()
+            await self._send_all(send)
+
+    async def _send_all(self, send: Send) -> None:
+        for _ in range(math.ceil(len(self._unsent) / BATCH)):
+            await self._send_some(send)
 
     async def _send_some(self, send: Send) -> None:
         batch = {task_id: self._newest[task_id] for task_id in list(self._unsent)[:BATCH]}
@@ -63,3 +78,7 @@ class Reporter:
         for task_id, status in batch.items():
             if self._newest.get(task_id) is status:
                 self._unsent.pop(task_id, None)
+
+
+def _is_passing(status: TaskStatus) -> bool:
+    return status.state in _PASSING and not status.error and not status.hooks_done

@@ -56,15 +56,7 @@ def difference(old: NodeView | None, new: NodeView) -> ViewChange:
         was = old.ingress.network if old is not None and old.ingress is not None else None
         ingress = _network_difference(was, new.ingress.network)
     return ViewChange(
-        header=replace(
-            new,
-            nodes=(),
-            networks=(),
-            ingress=new.ingress
-            and replace(
-                new.ingress, network=_without_members(new.ingress.network), node_addresses={}
-            ),
-        ),
+        header=_header(new),
         is_complete=old is None,
         nodes=nodes,
         removed_nodes=removed_nodes,
@@ -95,6 +87,27 @@ def merge(old: NodeView | None, change: ViewChange) -> NodeView:
         networks=tuple(networks[key] for key in sorted(networks)),
         ingress=_merge_ingress(old, change),
     )
+
+
+def only_adds_backends(old: NodeView, change: ViewChange) -> bool:
+    """Return whether a change brings nothing but serving tasks to networks that the node has."""
+    parts = (*change.networks, *filter(None, [change.ingress]))
+    known = {network.id for network in old.networks} | {old.ingress and old.ingress.network.id}
+    rest = replace(change, networks=(), ingress=None)
+    header = replace(_header(old), revision=change.header.revision)
+    return rest == ViewChange(header=header) and all(
+        part.network.id in known
+        and not (part.network.services or part.removed_services or part.removed_tasks)
+        and all(task.state == "serving" for task in part.network.tasks)
+        for part in parts
+    )
+
+
+def _header(view: NodeView) -> NodeView:
+    ingress = view.ingress and replace(
+        view.ingress, network=_without_members(view.ingress.network), node_addresses={}
+    )
+    return replace(view, nodes=(), networks=(), ingress=ingress)
 
 
 def _merge_ingress(old: NodeView | None, change: ViewChange) -> IngressView | None:

@@ -14,7 +14,7 @@ from cluster.agent.node_networks import Acknowledge, IsWanted, NodeNetworks
 from cluster.errors import Unavailable
 from cluster.model.endpoint import NetworkAttachment
 from cluster.model.ids import NetworkId, TaskId
-from cluster.model.network_view import NetworkView, NodeView
+from cluster.model.network_view import NetworkView, NodeView, TaskEndpoint
 from cluster.model.network_view_change import difference
 from cluster.model.task import Task
 from cluster.rpc.messages import AssignmentsMessage
@@ -343,3 +343,31 @@ async def test_the_engine_is_searched_for_unused_networks_only_when_one_has_left
             await asyncio.sleep(1)
         work.cancel()
     assert searches == [False, False]
+
+
+@in_virtual_time
+async def test_new_backends_are_collected_and_a_withdrawn_one_is_applied_at_once() -> None:
+    process = FakeNetworkProcess()
+    views: list[NodeView] = []
+    async with running(process) as networks:
+
+        async def applied_after(*states: str) -> list[int]:
+            tasks = tuple(
+                TaskEndpoint(
+                    task_id=TaskId(f"t{n}"), name="t", address=f"10.0.1.{n}", node_index=1, state=s
+                )
+                for n, s in enumerate(states, 2)
+            )
+            view = replace(EMPTY, networks=(replace(FRONT, tasks=tasks),), revision=len(views) + 1)
+            networks.update_view(difference(views[-1] if views else None, view))
+            views.append(view)
+            await asyncio.sleep(module.PACE_S / 10)
+            return [one.revision for one in process.views]
+
+        assert await applied_after("starting", "starting") == [1]
+        assert await applied_after("serving", "starting") == [1]
+        assert await applied_after("serving", "serving") == [1]
+        await asyncio.sleep(module.PACE_S)
+        assert await applied_after("draining", "serving") == [1, 3, 4]
+        assert await applied_after("serving", "serving") == [1, 3, 4]
+        await asyncio.wait_for(networks.wait_task_networks(task()), module.PACE_S / 10)

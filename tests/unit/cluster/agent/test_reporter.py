@@ -4,12 +4,13 @@ import asyncio
 
 import pytest
 
-from cluster.agent.reporter import Reporter
+from cluster.agent.reporter import PASSING_S, Reporter
 from cluster.errors import Unavailable
 from cluster.model.ids import TaskId
 from cluster.model.task import TaskStatus
 from cluster.model.task_state import TaskState
 from cluster.rpc.messages import TaskStatusUpdate
+from tests.support.virtual_time import in_virtual_time
 
 A, B = TaskId("a"), TaskId("b")
 
@@ -43,13 +44,13 @@ async def test_the_first_status_is_sent_at_once_and_then_the_newest_of_each_task
     async with asyncio.TaskGroup() as group:
         running = group.create_task(reporter.run(manager))
         await settle()
-        reporter.report(A, status(TaskState.ACCEPTED))
-        await settle()
         reporter.report(A, status(TaskState.READY))
+        await settle()
+        reporter.report(A, status(TaskState.STARTING))
         reporter.report(A, status(TaskState.RUNNING))
         reporter.report(B, status(TaskState.PREPARING))
         await settle()
-        assert manager.requests == [[("a", "accepted")]]  # one request is on its way
+        assert manager.requests == [[("a", "ready")]]  # one request is on its way
         manager.gate.release()
         await settle()
         assert manager.requests[1:] == [[("a", "running"), ("b", "preparing")]]
@@ -83,3 +84,25 @@ async def test_a_forgotten_task_is_not_reported() -> None:
         await settle()
         running.cancel()
     assert manager.requests == []
+
+
+@in_virtual_time
+async def test_a_passing_state_is_sent_with_the_next_status_or_when_it_lasts() -> None:
+    reporter, manager = Reporter(), Manager()
+    manager.gate = asyncio.Semaphore(9)
+    async with asyncio.TaskGroup() as group:
+        running = group.create_task(reporter.run(manager))
+        for task_id, state in (
+            (A, TaskState.PREPARING),
+            (A, TaskState.STARTING),
+            (B, TaskState.ACCEPTED),
+            (A, TaskState.RUNNING),
+            (B, TaskState.PREPARING),
+        ):
+            await asyncio.sleep(PASSING_S / 10)
+            reporter.report(task_id, status(state))
+        await asyncio.sleep(PASSING_S / 2)
+        assert manager.requests == [[("a", "running"), ("b", "accepted")]]
+        await asyncio.sleep(PASSING_S)
+        assert manager.requests[1:] == [[("b", "preparing")]]
+        running.cancel()
