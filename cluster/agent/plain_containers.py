@@ -193,14 +193,17 @@ class PlainContainerMonitor:
         networks = await self._engine.list_networks({"driver": [DRIVER_NAME]})
         ids = {n["Name"]: (n.get("Options") or {}).get(NETWORK_OPTION, "") for n in networks}
         listed = await self._engine.list_containers({"network": list(ids)}) if ids else ()
-        tasks = {one["Id"] for one in listed if TASK_ID_LABEL in (one.get("Labels") or {})}
+        self._tasks |= {one["Id"] for one in listed if TASK_ID_LABEL in (one.get("Labels") or {})}
         found: list[PlainEndpoint] = []
-        for container in ({one["Id"] for one in listed} | connected) - tasks:
+        for container in ({one["Id"] for one in listed} | connected) - self._tasks:
             self._members.add(container)  # first, so that no event after the inspection is missed
             try:
-                found += endpoints_of(await self._engine.inspect(container), ids)
+                inspected = await self._engine.inspect(container)
             except NotFound:
                 self._members.discard(container)
+                continue
+            if TASK_ID_LABEL not in (inspected["Config"].get("Labels") or {}):
+                found += endpoints_of(inspected, ids)
         self._connected -= connected
         return tuple(sorted(found, key=lambda endpoint: endpoint.id))
 

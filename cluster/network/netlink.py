@@ -161,7 +161,7 @@ class Netlink:
     def set_up(self, name: str, *, mtu: int = 0) -> None:
         """Bring a device up."""
         size = _u32(IFLA_MTU, mtu) if mtu else b""
-        self._socket.request(RTM_LINK + SET, _link(name, self._known(name), IFF_UP) + size)
+        self._socket.request(RTM_LINK + SET, _link(name, flags=IFF_UP) + size)
 
     def delete_link(self, name: str) -> None:
         """Remove a device, if it exists."""
@@ -333,7 +333,10 @@ def _encoded(setting: Setting, index_of: Callable[[str], int]) -> tuple[int, byt
 
 
 def _link(name: str, index: int = 0, flags: int = 0) -> bytes:
-    """Select a device by its name, or give the name to the one with an index."""
+    """Select a device by its name, or rename the one with an index.
+
+    Before Linux 6.2 a device that is up cannot be renamed, not even to the name that it has.
+    """
     return IFINFOMSG.pack(index, flags, flags) + attribute(IFLA_IFNAME, name.encode() + b"\0")
 
 

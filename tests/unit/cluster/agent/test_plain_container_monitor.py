@@ -57,6 +57,7 @@ class BusyEngine:
         return {
             "Id": container_id,
             "Name": "/box",
+            "Config": {},
             "State": {"Running": True},
             "NetworkSettings": {"Networks": {"yard": place}},
         }
