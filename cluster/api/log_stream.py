@@ -6,7 +6,6 @@ none.
 
 from __future__ import annotations
 
-import functools
 import re
 from collections.abc import Mapping, Sequence
 from typing import Final
@@ -55,13 +54,16 @@ async def stream_logs(
         nonlocal unfinished
         parts = []
         for task, lines in arrived:
+            added, details = None, b""  # the lines of a container share them
             for line in lines:
                 content = line.data
-                if options.has_details and task.id != unfinished:
-                    added = line.details if sees_values else ""
-                    content = _details(task.node_id, task.service_id, task.id, added) + content
-                if has_timestamps and task.id != unfinished:
-                    content = f"{rfc3339_fixed(line.timestamp)} ".encode() + content
+                if task.id != unfinished:
+                    if line.details != added and options.has_details:
+                        added = line.details
+                        details = _details(task, added if sees_values else "")
+                    content = details + content
+                    if has_timestamps:
+                        content = f"{rfc3339_fixed(line.timestamp)} ".encode() + content
                 parts.append(content if has_terminal else encode_frame(line.stream, content))
                 if has_terminal:
                     unfinished = "" if content.endswith(b"\n") else task.id
@@ -112,9 +114,8 @@ def _tail(text: str) -> int:
     raise InvalidArgument('tail value must be a positive integer or "all"')
 
 
-@functools.lru_cache(maxsize=256)  # the lines of a container share them
-def _details(node_id: str, service_id: str, task_id: str, details: str) -> bytes:
+def _details(task: Task, details: str) -> bytes:
     """Return the IDs that the Docker client needs, and the details that the log driver added."""
-    words = {NODE_ID_LABEL: node_id, SERVICE_ID_LABEL: service_id, TASK_ID_LABEL: task_id}
+    words = {NODE_ID_LABEL: task.node_id, SERVICE_ID_LABEL: task.service_id, TASK_ID_LABEL: task.id}
     pairs = [f"{key}={quote(value, safe='')}" for key, value in words.items()]
     return (",".join(sorted([*pairs, *filter(None, details.split(","))])) + " ").encode()

@@ -38,8 +38,6 @@ Json = dict[str, Any]
 
 _OK: Final = 200
 _KEPT_OUTPUT_BYTES: Final = 16 * 1024
-_LOG_BYTES: Final = 64 * 1024
-"""What of a log becomes lines at once: short ones take ten times as much, until they are read."""
 
 PULLS: Final = 3
 """Image pulls at a time."""
@@ -360,9 +358,8 @@ class Engine:
         reader = LogReader(task_id, has_terminal=has_terminal, has_details=options.has_details)
         async with self._client.chunks("GET", path) as chunks:
             async for chunk in chunks:
-                for start in range(0, len(chunk), _LOG_BYTES):
-                    if lines := list(reader.feed(chunk[start : start + _LOG_BYTES])):
-                        yield lines
+                for lines in reader.batches(chunk):
+                    yield lines
         if lines := list(reader.rest()):
             yield lines
 

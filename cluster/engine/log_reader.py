@@ -10,7 +10,6 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from functools import lru_cache
-from itertools import starmap
 from typing import Final
 
 from cluster.model.ids import TaskId
@@ -22,12 +21,21 @@ _TIMESTAMP: Final = re.compile(
     rb"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d{1,9}))?(?:Z|[+-]\d\d:\d\d) ?"
 )
 
+_FRACTION_AT: Final = len("2026-12-21T18:05:59.")
+_FRACTION_END: Final = _FRACTION_AT + 9
+
 MAX_LINE_BYTES: Final = 64 << 10
 """Bytes without an end of line, as from a progress bar, after which they are passed on."""
 
 
 PART_BYTES: Final = 16 << 10
 """The engine stores longer lines in parts, each with a timestamp and details."""
+
+BATCH_BYTES: Final = 320 << 10
+"""The memory of the lines that are passed on together; each batch costs a call to the manager."""
+
+_LINE_OBJECT_BYTES: Final = 200
+_STEP_BYTES: Final = 8 << 10
 
 
 class LogReader:
@@ -40,6 +48,22 @@ class LogReader:
         self._has_details = has_details
         self._rest = b""
         self._timestamp = Timestamp(0)  # of the latest line
+
+    def batches(self, data: bytes) -> Iterator[list[LogLine]]:
+        """Add bytes as `feed` does, and make only a batch of lines at a time.
+
+        Short lines take many times their bytes, until they are read.
+        """
+        lines: list[LogLine] = []
+        size = 0
+        for start in range(0, len(data), _STEP_BYTES):
+            lines += self.feed(data[start : start + _STEP_BYTES])
+            size += _STEP_BYTES
+            if lines and size + len(lines) * _LINE_OBJECT_BYTES >= BATCH_BYTES:
+                yield lines
+                lines, size = [], 0
+        if lines:
+            yield lines
 
     def feed(self, data: bytes) -> Iterator[LogLine]:
         """Add bytes and iterate over the lines that they complete."""
@@ -79,7 +103,29 @@ class LogReader:
 
     def _frames(self) -> Iterator[LogLine]:
         frames, self._rest = split_frames(self._rest)
-        return starmap(self._line, frames)
+        lines = []
+        # Most lines begin as the one before: in the same second, with nine digits, without details.
+        end = b"Z  " if self._has_details else b"Z "
+        text_at = _FRACTION_END + len(end)
+        task_id, second, second_ns = self._task_id, b"", 0
+        for stream, content in frames:
+            if (
+                content[:_FRACTION_AT] == second
+                and content[_FRACTION_END:text_at] == end
+                and (fraction := content[_FRACTION_AT:_FRACTION_END]).isdigit()
+            ):
+                line = LogLine(
+                    task_id=task_id,
+                    stream=STDERR if stream == STDERR else STDOUT,
+                    timestamp=Timestamp(second_ns + int(fraction)),
+                    data=content[text_at:],
+                )
+            else:
+                line = self._line(stream, content)
+                second_ns = line.timestamp - line.timestamp % SECOND_NS
+                second = content[: _FRACTION_AT - 1] + b"." if line.timestamp else b""
+            lines.append(line)
+        return iter(lines)
 
     def _line(self, stream: int, content: bytes) -> LogLine:
         match, details = _TIMESTAMP.match(content), ""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from itertools import groupby
+from operator import attrgetter
 
 import msgspec
 
@@ -119,18 +120,19 @@ def _show(
         log = client.logs(place, query, framed=not has_terminal, timestamps=shown.timestamps)
         unfinished: tuple[str, bool] | None = None  # whose line goes on: long ones come in parts
         for lines in log:
-            for is_error, some in groupby(lines, key=lambda line: line.is_error):
-                parts = []
+            for source, some in groupby(lines, key=attrgetter("task_id", "is_error")):
+                parts, name, is_whole = [], None, unfinished != source
                 for line in some:
-                    if unfinished is None or unfinished != (line.task_id, is_error):
-                        if not shown.raw:
-                            parts.append(names.before(line))
+                    if is_whole:
+                        if name is None:
+                            name = b"" if shown.raw else names.before(line)
+                        parts.append(name)
                         if shown.timestamps:
                             parts.append(f"{line.timestamp} ".encode())
                     parts.append(line.text)
                     is_whole = line.text.endswith(b"\n")
-                    unfinished = None if is_whole else (line.task_id, is_error)
-                out = sys.stderr if is_error else sys.stdout
+                unfinished = None if is_whole else source
+                out = sys.stderr if source[1] else sys.stdout
                 out.buffer.write(b"".join(parts))
                 out.flush()
 

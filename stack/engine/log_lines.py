@@ -34,17 +34,18 @@ def log_lines(
     """
     contents = _frames(chunks) if framed else _plain(chunks)
     for arrived in contents:
-        if lines := [_line(stream, content, timestamps=timestamps) for stream, content in arrived]:
+        lines = []
+        known, node_id, task_id, timestamp = None, "", "", ""
+        for stream, content in arrived:
+            first, _, text = content.partition(b" ")
+            if timestamps:
+                timestamp = first.decode(errors="replace")
+                first, _, text = text.partition(b" ")
+            if first != known:
+                known, (node_id, task_id) = first, _ids(first)
+            lines.append(LogLine(node_id, task_id, timestamp, text, stream == STDERR))
+        if lines:
             yield lines
-
-
-def _line(stream: int, content: bytes, *, timestamps: bool) -> LogLine:
-    timestamp = b""
-    if timestamps:
-        timestamp, _, content = content.partition(b" ")
-    details, _, text = content.partition(b" ")
-    node_id, task_id = _ids(details)
-    return LogLine(node_id, task_id, timestamp.decode(errors="replace"), text, stream == STDERR)
 
 
 @lru_cache(maxsize=256)  # the lines of a task share them

@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import itertools
+import sys
 
 import pytest
 from hypothesis import given
@@ -97,3 +98,32 @@ def test_the_result_does_not_depend_on_how_data_is_split(
     whole = _fed(LogReader(TASK, has_terminal=False), data)
     assert _fed(LogReader(TASK, has_terminal=False), *pieces) == whole
     assert len(whole) == len(lines)
+
+
+@pytest.mark.parametrize(("length", "most_batches"), [(1, 4), (100, 6), (2000, 35)])
+def test_batches_are_few_and_take_little_memory(length: int, most_batches: int) -> None:
+    frame = encode_frame(1, b"2026-11-23T09:09:15.865730097Z " + b"x" * length + b"\n")
+    batches = list(LogReader(TASK, has_terminal=False).batches(frame * 5000))
+    assert sum(map(len, batches)) == 5000
+    assert len(batches) <= most_batches
+    for lines in batches:
+        parts = (part for line in lines for part in (line, line.data, line.timestamp))
+        assert sum(map(sys.getsizeof, parts)) < 384 << 10
+
+
+_FRAME = st.tuples(
+    st.sampled_from([1, 2, 3]),
+    st.sampled_from([b"2026-11-23T09:09:15", b"2026-11-23T09:09:16", b"1970-01-01T00:00:00", b""]),
+    st.sampled_from([b".865730097Z", b".000000001Z", b".5Z", b"Z", b".12345678xZ", b""]),
+    st.sampled_from([b" text\n", b"  text\n", b" a=b text\n", b" ", b""]),
+)
+
+
+@given(st.lists(_FRAME, max_size=20), st.booleans())
+def test_a_frame_is_parsed_alike_whatever_came_before_it(frames, has_details: bool) -> None:
+    def reader() -> LogReader:
+        return LogReader(TASK, has_terminal=False, has_details=has_details)
+
+    encoded = [encode_frame(stream, b"".join(parts)) for stream, *parts in frames]
+    alone = [line for one in encoded for line in _fed(reader(), one)]
+    assert _fed(reader(), b"".join(encoded)) == alone
