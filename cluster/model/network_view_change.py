@@ -90,16 +90,18 @@ def merge(old: NodeView | None, change: ViewChange) -> NodeView:
 
 
 def only_adds_backends(old: NodeView, change: ViewChange) -> bool:
-    """Return whether a change brings nothing but serving tasks to networks that the node has."""
-    parts = (*change.networks, *filter(None, [change.ingress]))
-    known = {network.id for network in old.networks} | {old.ingress and old.ingress.network.id}
-    rest = replace(change, networks=(), ingress=None)
+    """Return whether a change brings nothing but serving tasks to networks that the node has.
+
+    Not so for the ingress network: users try a published port as soon as its task runs.
+    """
+    known = {network.id for network in old.networks}
     header = replace(_header(old), revision=change.header.revision)
-    return rest == ViewChange(header=header) and all(
+    ingress = NetworkChange(network=header.ingress.network) if header.ingress else None
+    return replace(change, networks=()) == ViewChange(header=header, ingress=ingress) and all(
         part.network.id in known
         and not (part.network.services or part.removed_services or part.removed_tasks)
         and all(task.state == "serving" for task in part.network.tasks)
-        for part in parts
+        for part in change.networks
     )
 
 

@@ -16,7 +16,8 @@ from cluster.model.network_view import (
     ServiceEndpoint,
     TaskEndpoint,
 )
-from cluster.model.network_view_change import difference, merge
+from cluster.model.network_view_change import difference, merge, only_adds_backends
+from tests.unit.cluster.network.views import front, ingress, task
 
 ids = st.sampled_from("abcd")
 
@@ -131,3 +132,21 @@ def test_only_added_and_removed_nodes_are_sent() -> None:
     assert change.removed_addresses == (1,)
     assert len(msgspec.msgpack.encode(change)) < 1000
     assert merge(old, change) == new
+
+
+def test_a_backend_of_a_published_port_counts_as_more_than_one_of_a_virtual_address() -> None:
+    entry = ingress()
+    starting = NodeView(
+        own_index=1,
+        own_address="192.0.2.1",
+        networks=(front(task("a", "10.0.1.9", 1, "web", "starting")),),
+        ingress=entry,
+    )
+    serving = replace(starting, networks=(front(task("a", "10.0.1.9", 1, "web")),), revision=2)
+    backend = replace(
+        entry.network, tasks=(*entry.network.tasks, task("z", "10.255.0.9", 1, "web"))
+    )
+    published = replace(serving, ingress=replace(entry, network=backend))
+    assert only_adds_backends(starting, difference(starting, serving))
+    assert not only_adds_backends(starting, difference(starting, published))
+    assert not only_adds_backends(serving, difference(serving, starting))
