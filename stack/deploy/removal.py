@@ -104,8 +104,10 @@ def remove_objects(
             return
         try:
             client.remove_from_stack(stack, _ids_by_kind(steps), prune=not is_whole)
-        except (EngineUnreachable, Unavailable):
-            remove_each(steps)  # they may be gone, which only these requests accept
+        except (EngineUnreachable, Unavailable, NotFound):
+            # Some may be gone, which only these requests accept; or the manager that is asked is
+            # older than its leader.
+            remove_each(steps)
         except EngineError:
             if len(steps) == 1:
                 remove_each(steps)

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from cluster.api.routes import stacks
-from cluster.errors import InvalidArgument
+from cluster.errors import InvalidArgument, NotFound
 from stack.deploy.lease import StackLease
 from stack.deploy.poller import Poller
 from stack.deploy.removal import remove_stack
@@ -137,6 +137,18 @@ async def test_what_is_too_large_for_a_log_entry_goes_in_parts(
     monkeypatch.setattr(stacks, "remove_from_stack", with_small_entries)
     await api.rm()
     assert (api.writes, api.lines) == ([f"POST {REMOVE}"] * 4, LINES)
+    assert not await api.ids("services")
+
+
+async def test_a_manager_without_the_route_is_asked_for_it_once_for_each_step(
+    api: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def unknown(*_: object) -> None:
+        raise NotFound("page not found")
+
+    monkeypatch.setattr(stacks, "remove_from_stack", unknown)
+    await api.rm()
+    assert (api.writes.count(f"POST {REMOVE}"), api.lines) == (2, LINES)
     assert not await api.ids("services")
 
 
