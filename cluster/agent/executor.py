@@ -81,6 +81,10 @@ class TaskController(Protocol):
         """
         ...
 
+    async def check_output(self) -> str:
+        """Return the last lines of the health check that failed last, "" if there are none."""
+        ...
+
     async def shutdown(self) -> None:
         """Stop the container: send its stop signal, and kill it after the task's grace period.
 

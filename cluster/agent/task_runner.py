@@ -159,8 +159,10 @@ class TaskRunner:
         self._wake.clear()
         for report in reports_before(step, self._status.state):
             self._report(report)
+        output = ""
         if step is Step.STOP_UNHEALTHY:
             self._report_unhealthy()
+            output = await self._controller.check_output()  # later checks fail for the stop
         if is_waiting(step):
             await self._wake.wait()
             return
@@ -173,7 +175,7 @@ class TaskRunner:
                 self._report_delay(error)
                 await self._pause(step.value, error)
         if result is not None:
-            self._report(result)
+            self._report(result, output)
 
     async def _act(self, step: Step) -> ClusterError | None:
         try:
@@ -261,7 +263,8 @@ class TaskRunner:
             self._status = msgspec.structs.replace(self._status, is_unhealthy=True)
             self._on_status(self._task.id, self._status)
 
-    def _report(self, report: Report) -> None:
+    def _report(self, report: Report, output: str = "") -> None:
+        """Report a later state; the `output` of a health check stays out of this node's log."""
         if report.state <= self._status.state:
             return
         observed = self._controller.container
@@ -273,7 +276,7 @@ class TaskRunner:
             state=report.state,
             timestamp=self._clock.now(),
             message=self._status.message if report.message is None else report.message,
-            error=report.error,
+            error=f"{report.error}: {output}" if output else report.error,
             container=self._container_status(),
             ports=tuple(observed.ports) if observed is not None and has_ports else (),
             hooks_done=hooks_done,

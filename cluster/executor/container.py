@@ -49,6 +49,7 @@ from cluster.executor.mounted_files import TaskSource, mounted_files
 from cluster.executor.network_payload import JoinedNetwork, further_endpoints, join_first
 from cluster.executor.node_policy import check_policy
 from cluster.executor.node_volumes import check_volumes
+from cluster.executor.observed_container import failed_check
 from cluster.executor.task_files import TaskFiles
 from cluster.log import log
 from cluster.model.hooks import HookResult, extensions_of, step_task
@@ -234,6 +235,13 @@ class ContainerController:
             raise
         await self._monitor.refresh(self._task.id, container_id)
         return code, shown_lines(output) if code else ""
+
+    async def check_output(self) -> str:
+        try:
+            inspected = await self._engine.inspect(self._id())
+        except ClusterError:
+            return ""
+        return shown_lines(failed_check(inspected).encode(errors="replace"))
 
     async def wait_end(self) -> None:
         """Wait until the container does not run."""

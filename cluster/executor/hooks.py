@@ -6,6 +6,7 @@ Hooks are the compose keys `pre_start`, `post_start` and `pre_stop`. Their order
 
 from __future__ import annotations
 
+import re
 from typing import Any, Final
 
 from cluster.engine.engine import Engine
@@ -17,6 +18,8 @@ from stack.engine_api.extensions import Hook
 
 _SHOWN_LINES: Final = 5
 _SHOWN_CHARACTERS: Final = 1000
+_READ_BYTES: Final = 16 * 1024
+_TERMINAL_CODE: Final = re.compile(r"\x1b\[[0-9;?]*+[A-Za-z]")
 
 
 def exec_payload(hook: Hook) -> dict[str, Any]:
@@ -64,6 +67,11 @@ async def last_lines(engine: Engine, task: Task) -> str:
 
 
 def shown_lines(output: bytes) -> str:
-    """Return the end of some output in one line."""
-    lines = [line.strip() for line in output.decode(errors="replace").splitlines()]
+    """Return the end of some output in one line, without colours and control characters."""
+    text = _TERMINAL_CODE.sub("", output[-_READ_BYTES:].decode(errors="replace"))
+    lines = [_printable(line) for line in text.splitlines()]
     return " | ".join([line for line in lines if line][-_SHOWN_LINES:])[-_SHOWN_CHARACTERS:]
+
+
+def _printable(line: str) -> str:
+    return " ".join("".join(one if one.isprintable() else " " for one in line).split())

@@ -55,6 +55,13 @@ def _health(response: dict[str, Any]) -> str:
     return status
 
 
+def failed_check(response: dict[str, Any]) -> str:
+    """Return what the newest failed health check in ``GET /containers/ID/json`` has printed."""
+    checks = (response["State"].get("Health") or {}).get("Log") or ()
+    outputs = [str(check.get("Output") or "") for check in checks if check.get("ExitCode")]
+    return outputs[-1] if outputs else ""
+
+
 def listed_container(entry: dict[str, Any]) -> ObservedContainer:
     """Read an entry of ``GET /containers/json``, which has little more than ID and phase."""
     return ObservedContainer(container_id=entry["Id"], phase=_PHASES.get(entry["State"], "created"))

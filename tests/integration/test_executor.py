@@ -198,16 +198,17 @@ async def test_a_port_in_use_fails_the_task_at_its_start(
 async def test_a_task_runs_once_it_is_healthy_and_fails_when_it_becomes_unhealthy(
     engine: RealEngine, tmp_path: Path
 ) -> None:
-    check = HealthCheck(
-        test=("CMD-SHELL", "test -e /tmp/well"), interval=200 * MILLISECOND_NS, retries=5
-    )
+    test = r"test -e /tmp/well || { printf 'asking\n\033[31mno reply\033[0m\a\n' >&2; exit 1; }"
+    check = HealthCheck(test=("CMD-SHELL", test), interval=200 * MILLISECOND_NS, retries=5)
     script = "sleep 0.5; mkdir -p /tmp; touch /tmp/well; sleep 2; rm /tmp/well; sleep 1000"
     async with a_node(engine, tmp_path) as node:
         node.assign(a_task(engine, command=("sh", "-c", script), health_check=check))
         await node.reaches(S.STARTING)
         await node.reaches(S.RUNNING)
         status = await node.reaches(S.FAILED)
-        assert status.error == "task: non-zero exit (137): dockerexec: unhealthy container"
+        assert status.error == (
+            "task: non-zero exit (137): dockerexec: unhealthy container: asking | no reply"
+        )
 
 
 async def test_the_container_of_a_prepared_task_is_not_started(

@@ -45,6 +45,7 @@ class FakeExecutor:
         self.start_errors: dict[TaskId, ClusterError] = {}
         self.pulls: dict[TaskId, asyncio.Event] = {}  # prepare waits until it is set
         self.health_after_start: Health = "none"
+        self.check_output = ""  # of failed health checks
         self.stop_exit_code = 137
         self.obstinate: set[TaskId] = set()  # whose containers do not stop
         self.listeners: dict[TaskId, Callable[[], None]] = {}
@@ -164,6 +165,9 @@ class FakeController:
         if hook.command[0] in self._executor.hooks:
             return await asyncio.shield(self._executor.hooks[hook.command[0]])
         return 0, ""
+
+    async def check_output(self) -> str:
+        return "" if self._executor.is_away else self._executor.check_output
 
     async def start(self) -> None:
         executor = self._executor

@@ -95,6 +95,9 @@ class IdleController:
         del hook
         return 0, ""
 
+    async def check_output(self) -> str:
+        return ""
+
     async def start(self) -> None:
         assert self.container is not None
         self._become(replace(self.container, phase="running", pid=1))

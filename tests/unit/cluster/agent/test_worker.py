@@ -17,6 +17,7 @@ from cluster.model.service import TaskSpec
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.rpc.messages import AssignmentsMessage, ManagerAddress
+from tests.support.captured_logs import captured_logs
 from tests.support.fake_executor import FakeContainer, FakeExecutor
 from tests.support.fake_networks import no_networks
 from tests.support.local_states import local_state
@@ -163,6 +164,20 @@ async def test_a_container_is_running_only_once_it_is_healthy(tmp_path: Path) ->
         await bench.until_state(S.FAILED)
         assert bench.error() == "task: non-zero exit (137): dockerexec: unhealthy container"
         assert ("shutdown", ONE) in bench.executor.calls
+
+
+async def test_the_output_of_a_failed_check_is_in_the_error_but_not_in_the_log(
+    tmp_path: Path,
+) -> None:
+    async with at_work(tmp_path) as bench:
+        bench.executor.health_after_start = "unhealthy"
+        bench.executor.check_output = "no reply for hush"
+        with captured_logs() as events:
+            bench.assign(a_task("one"))
+            await bench.until_state(S.FAILED)
+        assert bench.error().endswith("unhealthy container: no reply for hush")
+        assert "unhealthy container" in str(events)
+        assert "hush" not in str(events)
 
 
 async def test_shutdown_keeps_the_container_and_remove_deletes_it(tmp_path: Path) -> None:

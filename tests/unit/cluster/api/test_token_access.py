@@ -15,14 +15,18 @@ from typing import Any
 import aiohttp
 import pytest
 from aiohttp import web
+from msgspec.structs import replace
 
 from cluster.api.authentication import CALLER
 from cluster.api.request_handler import ROUTES
 from cluster.api.routing import Route
 from cluster.commands.token_quota import MOST_TASKS
 from cluster.commands.tokens import disable_tokens
+from cluster.model.task import TaskStatus
+from cluster.model.task_state import TaskState
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.compat.memory_node import MemoryNode
+from tests.support.builders import make_task
 from tests.support.manual_clock import ManualClock
 from tests.unit.cluster.api.api_client import HeaderClient, cluster_client
 
@@ -144,6 +148,24 @@ async def test_objects_of_other_stacks_are_refused(api: Client) -> None:
     api.token = ""
     _, services = await api("GET", "/services")
     assert [one["Spec"]["Name"] for one in services] == ["other_web"]
+
+
+@pytest.mark.parametrize(
+    ("members", "may_read"),
+    [({}, False), ({"Stacks": ["other"]}, True), ({"Stacks": [], "ReadOnly": True}, True)],
+)
+async def test_the_error_of_a_task_is_shown_to_those_who_may_read_its_logs(
+    api: Client, node: MemoryNode, members: dict[str, Any], may_read: bool
+) -> None:
+    """It may end with the output of a health check."""
+    (other,) = (one for one in node.store().view().services if one.spec.name == "other_web")
+    task = make_task("task1", other, slot=1)
+    task = replace(task, status=TaskStatus(state=TaskState.FAILED, error="unhealthy: printed"))
+    await node.store().update(lambda tx: tx.create(task))
+    api.token = await api.create_token(**members)
+    assert ((await api("GET", "/tasks/task1/logs?stdout=1"))[0] == 200) == may_read
+    for path in ("/tasks", "/tasks/task1", "/stackyard/changes"):
+        assert ("printed" in str(await api("GET", path))) == may_read, path
 
 
 async def test_all_other_requests_are_refused(api: Client, engine_paths: list[str]) -> None:

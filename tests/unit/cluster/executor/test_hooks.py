@@ -71,3 +71,8 @@ def test_the_last_lines_of_output_are_joined() -> None:
         "line 4 | line 5 | line 6 | line 7 | line 8"
     )
     assert len(shown_lines(b"x" * 5000)) == 1000
+
+
+def test_shown_output_has_no_colours_or_control_characters() -> None:
+    output = "\x1b[1;31mred\x1b[0m\x00\x07\tno\u202e\x9b\r50%\r\n\x1b\n".encode() + b"\xff"
+    assert shown_lines(output) == "red no | 50% | \ufffd"
