@@ -6,6 +6,7 @@ from collections import defaultdict
 
 from stack.check.project import Place, Project, ServicePart
 from stack.check.rule import Found, FoundInService, RuleTable, Severity
+from stack.compose.network_drivers import DEFAULT_DRIVERS
 from stack.compose.tree import entries_at
 
 _LOOPBACK = ("127.", "::1", "[::1]", "localhost")
@@ -173,13 +174,14 @@ def _network_mode_bridge(service: ServicePart) -> FoundInService:
     "network-driver",
     Severity.ERROR,
     "Network limited to one node",
-    "The tasks of a service run on several nodes; only overlay networks connect them.",
+    "The tasks of a service run on several nodes; only overlay networks connect them. A network "
+    "with driver bridge becomes one.",
     "remove driver, so that it is overlay, and the driver_opts of the other driver",
 )
 def _network_driver(project: Project) -> Found:
     for key, network in project.networks.items():
         driver = network.text("driver")
-        if driver not in {"", "overlay", "default"} and not network.has("external"):
+        if driver not in {"", "overlay", *DEFAULT_DRIVERS} and not network.is_true("external"):
             yield network.at("driver"), f"network {key} with driver {driver} is limited to one node"
 
 

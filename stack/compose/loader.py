@@ -41,6 +41,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from stack.compose.keys import ROOT
+from stack.compose.network_drivers import cluster_driver
 from stack.compose.normalise import with_image_names
 from stack.compose.reader import Reader
 from stack.compose.resolve import Options, Resolved, resolve
@@ -130,19 +131,19 @@ def _project(root: Mapping, name: str, context: LoadContext) -> Compose:
     return Compose(
         name=name,
         services=services,
-        networks={key: _network(key, one, name) for key, one in declared("networks", networks)},
+        networks={k: _network(k, one, name, context) for k, one in declared("networks", networks)},
         volumes={key: _volume(key, one, name) for key, one in volumes},
         configs={k: _file_object(k, one, name, context) for k, one in declared("configs", configs)},
         secrets={k: _file_object(k, one, name, context) for k, one in declared("secrets", secrets)},
     )
 
 
-def _network(key: str, reader: Reader, project: str) -> Network:
+def _network(key: str, reader: Reader, project: str, context: LoadContext) -> Network:
     ipam = reader.below("ipam")
     ranges = tuple(item.read(IpamConfig) for _, item in ipam.maps("config"))
-    return reader.read(
-        Network, key=key, name=_own_name(key, reader, project), ipam=ipam.read(Ipam, config=ranges)
-    )
+    name, driver = _own_name(key, reader, project), cluster_driver(reader, context.notice)
+    addresses = ipam.read(Ipam, config=ranges)
+    return reader.read(Network, key=key, name=name, driver=driver, ipam=addresses)
 
 
 def _volume(key: str, reader: Reader, project: str) -> Volume:

@@ -94,8 +94,8 @@ def apply_at_once(
 ) -> Applied:
     """Send the steps in one request, which the server applies as a whole or not at all.
 
-    Requests of their own come first for labels of existing secrets and configs, for networks of a
-    single node, and for registry logins of unchanged services.
+    Requests of their own come first for labels of existing secrets and configs, and for registry
+    logins of unchanged services.
 
     `about` holds the other members of the request, such as author and lease.
 
@@ -106,13 +106,10 @@ def apply_at_once(
     request = {**about}
     changes: list[Json] = []
     kept: list[str] = []
-    warnings: list[str] = []
     for step in steps:
         _notify_of(step, notify)
         login = logins.get(step.name, "")
         match step.action, step.kind:
-            case "create", "network" if not _is_of_cluster(step.request):
-                warnings += client.create_network(step.request)[1]
             case "create", "service":
                 changes.append({"Spec": step.request, "RegistryAuth": login})
             case "create", kind:
@@ -127,17 +124,12 @@ def apply_at_once(
             case _:
                 _update_file(client, step)
     answer = client.deploy_stack(stack, {**request, "Services": changes})
-    warnings += answer["Warnings"]
     return Applied(
         service_ids=(*kept, *answer["Services"]),
-        warnings=tuple(dict.fromkeys(warnings)),
+        warnings=tuple(dict.fromkeys(answer["Warnings"])),
         revision=answer["Revision"],
         is_watched=answer.get("IsWatched", False),
     )
-
-
-def _is_of_cluster(network: Json) -> bool:
-    return bool(network["Driver"] == "overlay" or network.get("Scope") == "swarm")
 
 
 def file_ids(observed: ObservedStack) -> dict[FileKind, dict[str, str]]:

@@ -36,7 +36,7 @@ def _network_differences(has: Json, asks: Json) -> Iterator[str]:
     for word, settings in (("option", _options), ("label", _labels)):
         if text := changed_values(settings(has), settings(asks)):
             yield f"keeps {word} {text}"
-    if asks["Driver"] not in {"overlay", "bridge", has.get("Driver")}:  # the first two are one
+    if asks["Driver"] not in {"overlay", has.get("Driver")}:  # a cluster's bridge is an overlay
         yield f"keeps driver {has.get('Driver')!r} instead of {asks['Driver']!r}"
     present = (has.get("IPAM") or {}).get("Config") or [{}]
     for config in (asks.get("IPAM") or {}).get("Config") or ():

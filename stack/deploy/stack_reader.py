@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 import msgspec
 
@@ -19,9 +19,9 @@ from stack.deploy.plan import ObservedStack, Step
 from stack.deploy.progress import is_given_up
 from stack.engine.client import EngineClient
 from stack.engine.payloads import FileKind, Json, Named, Service, Task
-from stack.engine_api.well_known import CONTENT_LABEL
+from stack.engine_api.well_known import CONTENT_LABEL, taken_by_local_network
 from stack.errors import EngineError, NotConverged, NotFound, StackError
-from stack.translate.object_names import stack_label
+from stack.translate.object_names import is_predefined, stack_label
 from stack.translate.stack_spec import StackSpec
 
 
@@ -43,9 +43,13 @@ def read_stack(client: EngineClient, wanted: StackSpec) -> ObservedStack:
     """
     label = stack_label(wanted.name)
     services = client.services({"label": label}, status=True)
-    networks = client.networks({"label": label})
-    ids = {network["Name"]: network["Id"] for network in networks}
     own = {request["Name"] for request in wanted.networks}
+    networks = [  # a local one with the stack's label cannot stand for a wanted one
+        network
+        for network in client.networks({"label": label})
+        if network.get("Scope") == "swarm" or network["Name"] not in own
+    ]
+    ids = {network["Name"]: network["Id"] for network in networks}
     for name in wanted.external_networks:
         ids[name] = _external_network(client, name)
     _refuse_foreign(own - set(ids), client)
@@ -160,20 +164,25 @@ def _external_network(client: EngineClient, name: str) -> str:
     if found is None:
         raise MissingNetwork(f"network {name} is declared external and does not exist: create it")
     if found.get("Scope") != "swarm":
-        scope = found.get("Scope")
-        raise MissingNetwork(f"network {name} has scope {scope!r}: services need scope 'swarm'")
+        raise MissingNetwork(
+            f"network {name} has scope {found.get('Scope')!r}: services need scope 'swarm': remove "
+            f"it, then run 'docker network create --driver overlay --attachable {name}'"
+        )
     return found["Id"]
 
 
-def _refuse_foreign(missing: Iterable[str], client: EngineClient) -> None:
-    """Raise an error if a network to be created exists without the stack's label."""
-    for name in sorted(missing):
-        found = client.network(name)
-        if found is not None and found["Name"] == name and found.get("Scope") == "swarm":
-            raise NotConverged(
-                f"network {name} exists and belongs to no stack or another one: "
-                "declare it external or give this one another name"
-            )
+def _refuse_foreign(missing: Collection[str], client: EngineClient) -> None:
+    """Raise an error if another network has the name of one that is to be created."""
+    for found in client.networks() if missing else ():
+        name = found["Name"]
+        if name not in missing or is_predefined(name):
+            continue
+        if found.get("Scope") != "swarm":
+            raise NotConverged(taken_by_local_network(name, "the node that was asked"))
+        raise NotConverged(
+            f"network {name} exists and belongs to no stack or another one: "
+            "declare it external or give this one another name"
+        )
 
 
 def _predefined(wanted: StackSpec) -> set[str]:

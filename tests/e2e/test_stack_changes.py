@@ -99,6 +99,18 @@ def test_a_plan_is_refused_after_the_stack_has_changed(shop: Cluster) -> None:
     shop.stack("diff", "-c", file, "shop", env=secret)
 
 
+def test_a_bridge_spans_the_nodes_once_a_local_one_of_its_name_is_removed(shop: Cluster) -> None:
+    web = idle(replicas=2, placement={"max_replicas_per_node": 1})
+    file = {"services": {"web": web}, "networks": {"default": {"driver": "bridge"}}}
+    shop.docker("network", "create", "--label", "com.docker.stack.namespace=shop", "shop_default")
+    assert "'docker network rm shop_default'" in deploy(shop, file, code=1).stderr
+    shop.docker("network", "rm", "shop_default")
+    assert "bridge becomes overlay" in deploy(shop, file).stderr
+    one, other = shop.wait_running("shop_web", 2)
+    address = shop.inspect(other)["NetworkSettings"]["Networks"]["shop_default"]["IPAddress"]
+    shop.enter(one, "ping", "-c", "1", "-w", "30", address)
+
+
 def test_prune_removes_services_files_and_networks(shop: Cluster) -> None:
     deploy(shop, {**FILE, "networks": {"default": {}, "extra": {}}})
     less = {"services": {"other": FILE["services"]["other"]}}

@@ -39,6 +39,7 @@ from cluster.errors import AlreadyExists, NotFound
 from cluster.model.ids import ServiceId
 from cluster.model.stack import stack_of
 from cluster.store.transaction import Transaction
+from stack.engine_api.well_known import taken_by_local_network
 
 ROUTES = Routes()
 
@@ -99,7 +100,7 @@ async def make_revision(api: RequestContext, request: ApiRequest) -> web.StreamR
     for network in wanted.networks:
         api.check_own("network", network.name, network.labels)
         if await is_local_name(api, network.name):
-            raise AlreadyExists(f"network with name {network.name} already exists")
+            raise AlreadyExists(taken_by_local_network(network.name, "the leader"))
     _check_named(api, wanted)
     named = api.node.images().named
 

@@ -25,7 +25,7 @@ def ipam(**config: str) -> dict[str, Any]:
     ("asked", "text"),
     [
         ({}, ""),
-        ({"Driver": "bridge", **ipam(Subnet="10.9.0.5/24")}, ""),
+        (ipam(Subnet="10.9.0.5/24"), ""),
         ({"Attachable": True}, "stays not attachable"),
         ({"EnableIPv6": True}, "stays not for IPv6"),
         ({"Driver": "macvlan"}, "keeps driver 'overlay' instead of 'macvlan'"),
