@@ -65,6 +65,7 @@ def check(
             directories=(source.directory, source.home),
             relative=relative_mounts(written) if written is not None else (),
             nodes=nodes,
+            read_file=source.read_file,
         )
         findings += find(project)
     refusal: Finding | None = None

@@ -8,7 +8,7 @@ here; the loader reports them.
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 
 import msgspec
 
@@ -158,6 +158,7 @@ class Project:
         directories: Iterable[str] = (),
         relative: Collection[Mark] = (),
         nodes: int | None = None,
+        read_file: Callable[[str], bytes | None] = lambda _: None,
     ) -> None:
         """Create the view.
 
@@ -167,12 +168,14 @@ class Project:
                 paths that were made absolute.
             relative: places of relative paths in the files.
             nodes: number of nodes of the cluster, if known.
+            read_file: reads a file of the project, as `Source.read_file` does.
         """
         self._directories = tuple(
             directory.rstrip("/") + "/" for directory in directories if directory.strip("/")
         )
         self._relative = relative
         self.nodes = nodes
+        self.read_file = read_file
         self.root = Part(root, Place("", root.mark))
         self.services = [
             ServicePart(name, part.node, part.place)

@@ -1,4 +1,4 @@
-"""The rules of ``stack check`` about images, placement, start order and health checks."""
+"""The rules of ``stack check`` about images, placement and start order."""
 
 from __future__ import annotations
 
@@ -99,39 +99,6 @@ def _start_order(service: ServicePart) -> FoundInService:
     if names:
         text = f"{service.name} waits until {', '.join(names)} has started, not until it is ready"
         yield "depends_on", text
-
-
-@RULES.add_for_services(
-    "healthcheck",
-    Severity.NOTE,
-    "Published port without a healthcheck",
-    "An update continues as soon as a task is running; without a check, it may not be ready.",
-    "add healthcheck: {test: [CMD, ...]}",
-)
-def _healthcheck(service: ServicePart) -> FoundInService:
-    if service.has("ports") and not service.has("healthcheck"):
-        text = (
-            f"{service.name} has no healthcheck: unless the image has one, a task counts "
-            "as running as soon as its container has started"
-        )
-        yield service.place, text
-
-
-@RULES.add_for_services(
-    "start-interval",
-    Severity.WARNING,
-    "healthcheck.start_interval",
-    "Older engines have no such setting. stack deploy names the nodes that have one.",
-    "set a short interval, or upgrade the engines",
-)
-def _start_interval(service: ServicePart) -> FoundInService:
-    check = service.below("healthcheck")
-    if check.has("start_interval"):
-        text = (
-            "needs Docker Engine 25 or newer; tasks on nodes with an older one are checked "
-            "at the ordinary interval while they start"
-        )
-        yield check.at("start_interval"), text
 
 
 @RULES.add_for_services(

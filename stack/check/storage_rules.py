@@ -9,6 +9,7 @@ from stack.check.rule import Found, RuleTable, Severity
 
 _OF_THE_SYSTEM = ("/etc/localtime", "/etc/timezone", "/proc", "/sys", "/dev", "/run/udev")
 _ENGINE_SOCKETS = ("/var/run/docker.sock", "/run/docker.sock")
+_OF_ONE_TASK = (".Task.", ".Node.")  # in templates, such as {{.Task.Slot}}
 
 RULES = RuleTable()
 
@@ -45,6 +46,17 @@ def _bind_absolute(project: Project) -> Found:
     for _, mount, source in _mounts(project, "bind"):
         if not project.is_relative(source, mount.place) and not _is_known(source):
             yield mount.place, f"{source} must exist on every node that may run a task"
+    for service, _, source in _mounts(project, "volume"):
+        options = _volume(project, source).below("driver_opts")
+        device, place = options.text("device"), options.at("device")
+        is_path = device.startswith("/") and not project.is_relative(device, place)
+        is_bind = not {"bind", "rbind"}.isdisjoint(options.text("o").split(","))
+        if is_path and is_bind and not service.is_pinned and not _is_known(device):
+            yield place, f"{device} must exist on every node that may run a task"
+
+
+def _volume(project: Project, key: str) -> Part:
+    return project.volumes.get(key) or project.root.below("volumes").below(key)
 
 
 def _is_known(source: str) -> bool:
@@ -75,8 +87,8 @@ def _engine_socket(project: Project) -> Found:
     Severity.WARNING,
     "Local volume with several tasks",
     "Each node creates its own volume with the local driver; they share nothing.",
-    "use a network file system (driver_opts with type nfs), or keep the data in a service "
-    "with one task",
+    "use a network file system (driver_opts with type nfs), keep the data in a service with one "
+    "task, or give each task its own: name: 'data-{{.Task.Slot}}'",
 )
 def _volume_replicas(project: Project) -> Found:
     for service, mount, source in _mounts(project, "volume"):
@@ -103,12 +115,11 @@ def _volume_moves(project: Project) -> Found:
 
 
 def _is_local(project: Project, key: str) -> bool:
-    """Whether a volume is on one node: it has the local driver and is not a network file system."""
-    volume = project.volumes.get(key)
-    if volume is None:
-        return True
-    options = volume.below("driver_opts")
-    if options.text("type").startswith(("nfs", "cifs", "smb", "ceph", "glusterfs")):
+    """Whether a volume has one name for all tasks, and its data in the engine's own directory."""
+    volume = _volume(project, key)
+    if any(own in volume.text("name") for own in _OF_ONE_TASK):
+        return False
+    if volume.below("driver_opts").has("device"):  # the user decides what nodes share
         return False
     if volume.below("x-stack").text("scratch") == "true":
         return False

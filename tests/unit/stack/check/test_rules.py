@@ -31,6 +31,17 @@ MANY = "deploy: {replicas: 3}"
 FIXED = "networks: {default: {ipv4_address: 10.0.0.9}}"
 PINNED = "deploy: {placement: {constraints: [node.labels.data == true]}}"
 ON_HOST = "ports: [{target: 80, published: 8080, mode: host}]"
+ON_DEVICE = "volumes: {data: {driver_opts: {type: none, o: bind, device: /srv/d}}}"
+OF_SLOT = "volumes: {data: {name: 'd-{{.Task.Slot}}'}}"
+
+
+def database(image: str, check: str) -> str:
+    return f"services:\n  db:\n    image: {image}\n    healthcheck: {{{check}}}\n"
+
+
+def with_worker(image: str, worker: str = "", server: str = "") -> str:
+    return f"services:\n  web: {{{image}, {server}}}\n  worker:\n    {image}\n    command: work\n    {worker}\n"
+
 
 FOUND = [  # rule, file, line
     ("bind-relative", web("volumes: [./conf:/etc/conf]"), 4),
@@ -59,7 +70,13 @@ FOUND = [  # rule, file, line
     ("namespace-shared", web("network_mode: service:vpn"), 4),
     ("namespace-shared", web("pid: container:abc"), 4),
     ("network-bridge", web("network_mode: bridge"), 4),
-    ("network-driver", web("networks: [n]", top="networks:\n  n:\n    driver: bridge\n"), 7),
+    ("network-driver", web("networks: [n]", top="networks:\n  n:\n    driver: macvlan\n"), 7),
+    ("bind-absolute", web("volumes: [data:/d]", MANY, top=ON_DEVICE), 6),
+    ("healthcheck-start", database("postgres:17", "test: 'true', interval: 5s, retries: 5"), 4),
+    ("healthcheck-start", database("a/db:1", "test: [CMD, /bin/pg_isready], interval: 10s"), 4),
+    ("healthcheck-start", database("mysql:8", "test: a, interval: 1s, start_period: 10s"), 4),
+    ("healthcheck-inherited", with_worker("image: 'shop/app:1'"), 5),
+    ("healthcheck-inherited", with_worker('build: {dockerfile_inline: "healthcheck CMD a"}'), 5),
     ("network-external", web("networks: [n]", top="networks: {n: {external: true}}"), 5),
     (
         "network-names",
@@ -120,9 +137,9 @@ QUIET = [
     ("volume-moves", web("volumes: [data:/data]", PINNED, top="volumes: {data: }")),
     (
         "volume-moves",
-        web("volumes: [d:/d]", top="volumes: {d: {driver_opts: {type: nfs, device: ':/x'}}}"),
+        web("volumes: [data:/d]", top="volumes: {data: {driver_opts: {type: nfs, device: ':/x'}}}"),
     ),
-    ("volume-replicas", web("volumes: [d:/d]", MANY, top="volumes: {d: {driver: rexray}}")),
+    ("volume-replicas", web("volumes: [data:/d]", MANY, top="volumes: {data: {driver: rexray}}")),
     (
         "port-taken",
         web("ports: ['8080:80', '8081:80']") + "  api: {image: api:1, ports: ['8080:80/udp']}\n",
@@ -140,6 +157,22 @@ QUIET = [
     ("healthcheck", web(ON_HOST, "healthcheck: {test: [CMD, 'true']}")),
     ("hostname", web("hostname: 'web-{{.Task.Slot}}'", MANY)),
     ("hostname-service", web("hostname: www")),
+    ("volume-replicas", web("volumes: [data:/d]", MANY, top=OF_SLOT)),
+    ("volume-replicas", web("volumes: [data:/d]", MANY, top=ON_DEVICE)),
+    ("volume-moves", web("volumes: [data:/d]", top=ON_DEVICE)),
+    ("bind-absolute", web("volumes: [data:/d]", PINNED, top=ON_DEVICE)),
+    ("network-driver", web("networks: [n]", top="networks: {n: {driver: bridge}}")),
+    ("healthcheck-start", database("postgres:17", "test: pg_isready")),
+    ("healthcheck-start", database("mysql:8", "test: a, interval: 1s, start_period: 2m")),
+    ("healthcheck-start", database("mysql:8", "test: [NONE], interval: 1s")),
+    ("healthcheck-start", database("mongo-express:1", "test: a, interval: 1s")),
+    ("healthcheck-inherited", with_worker("image: 'redis:8'")),
+    ("healthcheck-inherited", with_worker("image: 'a/b:1'", "healthcheck: {disable: true}")),
+    ("healthcheck-inherited", with_worker("image: 'a/b:1'", "healthcheck: {test: a}")),
+    ("healthcheck-inherited", with_worker("image: 'a/b:1'", "deploy: {mode: replicated-job}")),
+    ("healthcheck-inherited", with_worker("image: 'a/b:1'", "expose: [81]")),
+    ("healthcheck-inherited", with_worker("image: 'a/b:1'", server="command: other")),
+    ("healthcheck-inherited", with_worker("image: 'a/b:1'", server="healthcheck: {test: a}")),
     ("restart", web("restart: always")),
     ("build-only", web("build: .")),
 ]
@@ -186,6 +219,25 @@ def test_paths_in_included_and_extended_files_are_checked(tmp_path: Path) -> Non
         ("compose.yml", "services.web.volumes[1]"),
         ("inc.yml", "services.inc.volumes[0]"),
     }
+
+
+@pytest.mark.parametrize(
+    ("dockerfile", "is_found"),
+    [
+        ("FROM a\nHEALTHCHECK --interval=5s \\\n  CMD curl localhost\n", True),
+        ("FROM a\n# HEALTHCHECK CMD curl localhost\n", False),
+        ("FROM a\nHEALTHCHECK CMD a\nHEALTHCHECK NONE\n", False),
+        (None, False),  # a directory, which cannot be read
+    ],
+)
+def test_the_dockerfile_decides_whether_a_worker_inherits_a_health_check(
+    tmp_path: Path, dockerfile: str | None, is_found: bool
+) -> None:
+    path = tmp_path / "Dockerfile"
+    path.mkdir() if dockerfile is None else path.write_text(dockerfile)
+    file = SourceFile(f"{tmp_path}/compose.yml", with_worker("build: .").encode())
+    found = check(Source((file,), str(tmp_path), {}), "shop")
+    assert ("healthcheck-inherited" in {one.rule for one in found}) == is_found
 
 
 def test_several_files_are_checked_as_one_project() -> None:

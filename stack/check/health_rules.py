@@ -1,0 +1,153 @@
+"""The rules of ``stack check`` about health checks.
+
+Docker Compose leaves an unhealthy container running, and a cluster replaces it.  So a check that
+fails unnoticed on one machine ends every task.
+"""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from collections import defaultdict
+from typing import Final
+
+from stack.check.project import Part, Project, ServicePart
+from stack.check.rule import Found, FoundInService, RuleTable, Severity
+from stack.compose.quantities import duration_ns
+from stack.errors import ComposeError
+
+_FIRST_START_S: Final = 60  # what a database may need to create or recover its files
+_INTERVAL_S, _RETRIES = 30, 3  # the engine's defaults
+_DATABASES: Final = frozenset((
+    "cassandra", "clickhouse-server", "elasticsearch", "mariadb", "mongo", "mysql", "mysql-server",
+    "neo4j", "opensearch", "percona", "pgvector", "postgis", "postgres", "postgresql",
+    "timescaledb",
+))  # fmt: skip
+_THEIR_CHECKS: Final = frozenset(("pg_isready", "mysqladmin", "mariadb-admin", "mongosh", "sqlcmd"))
+_WORD: Final = re.compile(r"[\w-]+")
+
+RULES = RuleTable()
+
+
+@RULES.add_for_services(
+    "healthcheck",
+    Severity.NOTE,
+    "Published port without a healthcheck",
+    "An update continues as soon as a task is running; without a check, it may not be ready.",
+    "add healthcheck: {test: [CMD, ...]}",
+)
+def _healthcheck(service: ServicePart) -> FoundInService:
+    if service.has("ports") and not service.has("healthcheck"):
+        text = (
+            f"{service.name} has no healthcheck: unless the image has one, a task counts "
+            "as running as soon as its container has started"
+        )
+        yield service.place, text
+
+
+@RULES.add_for_services(
+    "start-interval",
+    Severity.WARNING,
+    "healthcheck.start_interval",
+    "Older engines have no such setting. stack deploy names the nodes that have one.",
+    "set a short interval, or upgrade the engines",
+)
+def _start_interval(service: ServicePart) -> FoundInService:
+    check = service.below("healthcheck")
+    if check.has("start_interval"):
+        text = (
+            "needs Docker Engine 25 or newer; tasks on nodes with an older one are checked "
+            "at the ordinary interval while they start"
+        )
+        yield check.at("start_interval"), text
+
+
+@RULES.add_for_services(
+    "healthcheck-start",
+    Severity.NOTE,
+    "Database with little time to start",
+    "An unhealthy task is replaced, where docker compose leaves the container running. A database "
+    "whose first start or recovery takes longer than its checks allow is stopped each time.",
+    "set healthcheck.start_period: 5m, which ends with the first check that passes",
+)
+def _short_start(service: ServicePart) -> FoundInService:
+    check = service.below("healthcheck")
+    words = {word for text, _ in check.texts("test") for word in _WORD.findall(text)}
+    if not words or "NONE" in words or check.is_true("disable"):
+        return
+    image = service.text("image").partition("@")[0].rpartition("/")[2].partition(":")[0]
+    failing_s = (check.number("retries") or _RETRIES) * (_seconds(check, "interval") or _INTERVAL_S)
+    limit_s = _seconds(check, "start_period") + failing_s
+    if limit_s < _FIRST_START_S and (image in _DATABASES or words & _THEIR_CHECKS):
+        text = f"{service.name} is replaced if it is not healthy after about {limit_s:g} s"
+        yield "healthcheck", text
+
+
+def _seconds(check: Part, key: str) -> float:
+    try:
+        return duration_ns(check.text(key) or "0") / 1e9
+    except ValueError:
+        return 0  # the loader reports it
+
+
+@RULES.add(
+    "healthcheck-inherited",
+    Severity.NOTE,
+    "Another program in the image of a server",
+    "A HEALTHCHECK of the image applies to every command. It fails for a worker that does not "
+    "serve, and an unhealthy task is replaced, where docker compose leaves the container running.",
+    "give the service a healthcheck of its own, or healthcheck: {disable: true}",
+)
+def _inherited(project: Project) -> Found:
+    by_image: dict[tuple[str, ...], list[ServicePart]] = defaultdict(list)
+    for service in project.services:
+        build = [service.below("build").text(key) for key in ("context", "dockerfile", "target")]
+        by_image[(service.text("image"),) if service.has("image") else tuple(build)].append(service)
+    for services in by_image.values():
+        server = next(filter(_is_server, services), None)
+        workers = list(filter(_is_worker, services))
+        if server is None or not workers or not _may_have_check(project, server, services):
+            continue
+        for worker in workers:
+            text = (
+                f"{worker.name} runs another program in the image of {server.name}: if the "
+                "HEALTHCHECK of the image asks the server, each of its tasks is stopped"
+            )
+            yield worker.at("command" if worker.has("command") else "entrypoint"), text
+
+
+def _is_server(service: ServicePart) -> bool:
+    has_command = service.has("command") or service.has("entrypoint")
+    return service.has("ports") or service.has("expose") or not has_command
+
+
+def _is_worker(service: ServicePart) -> bool:
+    """Whether a service runs a command of its own for good, with the health check of its image."""
+    check = service.below("healthcheck")
+    ends = (
+        service.deploy.text("mode").endswith("-job")
+        or service.below("x-stack").is_true("pre_deploy")
+        or service.text("restart") in {"no", "false"}
+        or service.deploy.below("restart_policy").text("condition") == "none"
+    )
+    return not (_is_server(service) or ends or check.has("test") or check.is_true("disable"))
+
+
+def _may_have_check(project: Project, server: ServicePart, services: list[ServicePart]) -> bool:
+    """Whether an image has a HEALTHCHECK; for one that is pulled, whether that is likely."""
+    build = next((one.below("build") for one in services if one.has("build")), None)
+    if build is None:  # Docker's official images have none, and a server that has one needs no test
+        name = server.text("image").removeprefix("docker.io/").removeprefix("library/")
+        return "/" in name and not server.below("healthcheck").has("test")
+    text = build.text("dockerfile_inline") or _dockerfile(project, build)
+    lines = [line.upper().split()[:2] for line in text.splitlines()]
+    checks = [words for words in lines if words[:1] == ["HEALTHCHECK"]]
+    return bool(checks) and checks[-1] != ["HEALTHCHECK", "NONE"]
+
+
+def _dockerfile(project: Project, build: Part) -> str:
+    path = posixpath.join(build.text("context"), build.text("dockerfile") or "Dockerfile")
+    try:
+        return (project.read_file(path) or b"").decode(errors="replace")
+    except ComposeError:
+        return ""  # the build reports it
