@@ -1,4 +1,4 @@
-"""``stack build`` and ``stack deploy --build``: build a project's images, and push them."""
+"""``stack build``, and --build of other commands: build a project's images, and push them."""
 
 from __future__ import annotations
 
@@ -11,14 +11,16 @@ from stack.cli.parser import lazy_click as click
 from stack.cli.project import ProjectOptions, project_options, report
 from stack.compose.loader import Loaded, load
 from stack.deploy.build import build_images, images_without_registry, pin_images
-from stack.deploy.image_digests import Distribution, ResolveImage
-from stack.deploy.image_push import check_server, push_images
+from stack.deploy.image_push import as_if_pushed, check_server, push_images
+from stack.deploy.plan_file import PlanFile, check_plan
+from stack.deploy.stack_reader import read_stack
 from stack.engine.client import EngineClient
 from stack.engine.local_engine import LocalEngine, find_local_engine
 from stack.errors import EngineError
 from stack.translate.stack_spec import StackSpec, stack_spec
 
 if TYPE_CHECKING:
+    from stack.cli.image_options import ImageOptions
     from stack.compose.builds import Build
 
 
@@ -34,39 +36,53 @@ def build(ctx: click.Context, stack: str, *, project: ProjectOptions, push: bool
     build. It uses the engine of $STACK_BUILD_HOST, else its usual one.
     """
     builds = _load(project, stack).builds
-    if push:
-        build_and_push(api_client(ctx), builds)
-    else:
+    if not push:
         build_images(builds, find_local_engine(os.environ), show_progress)
+    elif builds:
+        client = api_client(ctx)
+        engine, names = _build_for(client, builds)
+        push_images(engine, client, names, show_progress)
 
 
 def built_stack(
-    client: EngineClient, project: ProjectOptions, stack: str, resolve: ResolveImage
+    client: EngineClient,
+    project: ProjectOptions,
+    stack: str,
+    images: ImageOptions,
+    *,
+    is_dry: bool,
+    plan: PlanFile | None = None,
 ) -> StackSpec:
-    """Load a project, build and push its images, and return it with their digests.
+    """Load a project, build its images, push them unless `is_dry`, and return it with the digests.
 
-    Unless `resolve` is "never", images that only this machine's engine has are pushed as well.
+    Unless images are never resolved, those that only this machine's engine has count as built.
+
+    Raises:
+        StackHasMoved: `plan` does not fit; nothing was pushed.
     """
     loaded = _load(project, stack)
     wanted = stack_spec(loaded.compose)
     report(wanted.notes, strict=project.strict)
-    pushed = build_and_push(client, loaded.builds)
-    if loaded.builds and resolve != "never":
-        engine = LocalEngine(find_local_engine(os.environ))
-        names = [name for name in images_without_registry(wanted, pushed) if engine.has(name)]
-        own = [name for name in names if _is_of_no_registry(client, name, wanted.name)]
-        pushed |= push_images(engine, client, own, show_progress)
-    return pin_images(wanted, pushed)
+    if not loaded.builds:
+        return wanted
+    engine, names = _build_for(client, loaded.builds)
+    if images.resolve != "never":
+        here = [name for name in images_without_registry(wanted, names) if engine.has(name)]
+        names += [name for name in here if _is_of_no_registry(client, name, wanted.name)]
+    if is_dry:
+        return pin_images(wanted, as_if_pushed(engine, client, names))
+    if plan is not None:  # before the push, as later deployments take what was pushed last
+        foreseen = pin_images(wanted, as_if_pushed(engine, client, names))
+        observed = read_stack(client, foreseen)
+        check_plan(plan, images.pinning(client).pinned(foreseen, observed), observed)
+    return pin_images(wanted, push_images(engine, client, names, show_progress))
 
 
-def build_and_push(client: EngineClient, builds: tuple[Build, ...]) -> dict[str, Distribution]:
-    """Build images and push them to the cluster; returns them by name."""
-    if not builds:
-        return {}
+def _build_for(client: EngineClient, builds: tuple[Build, ...]) -> tuple[LocalEngine, list[str]]:
+    """Build images if the cluster takes their names; returns the engine, and the names."""
     check_server(client, [build.image for build in builds])
     endpoint = find_local_engine(os.environ)
-    images = build_images(builds, endpoint, show_progress)
-    return push_images(LocalEngine(endpoint), client, images, show_progress)
+    return LocalEngine(endpoint), build_images(builds, endpoint, show_progress)
 
 
 def _is_of_no_registry(client: EngineClient, image: str, stack: str) -> bool:

@@ -60,7 +60,8 @@ the last lines of its log.
     "--build",
     "builds",
     is_flag=True,
-    help="Build images with the Docker Engine on this machine, and push them to the cluster.",
+    help="Build images with the Docker Engine on this machine, and push them to the cluster; "
+    "--dry-run pushes none.",
 )
 @click.pass_context
 def deploy(  # noqa: PLR0913 (one for each group of options)
@@ -82,17 +83,16 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
     directory. Unchanged services are not updated.
     """
     with output.showing_errors():
-        if builds and (dry_run or plan_path):
-            raise UsageError("--build cannot be used with --dry-run or --plan")
         if stack_options.atomic:
             _check_times(waiting)
         plan = _read_plan(plan_path) if plan_path else None
+        stack = stack or (plan.stack if plan else "")
         if builds:
             from stack.cli.build import built_stack  # other deployments do not need it
 
-            wanted = built_stack(api_client(ctx), project, stack, images.resolve)
+            wanted = built_stack(api_client(ctx), project, stack, images, is_dry=dry_run, plan=plan)
         else:
-            wanted = _wanted(project, stack or (plan.stack if plan else ""))
+            wanted = _wanted(project, stack)
         client = api_client(ctx)
         if dry_run:
             from stack.cli.diff import show_differences  # other deployments do not need it

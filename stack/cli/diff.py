@@ -47,6 +47,12 @@ Exit codes:
     help="Output format; json is an array of changes.",
 )
 @image_options
+@click.option(
+    "--build",
+    "builds",
+    is_flag=True,
+    help="Build images with the Docker Engine on this machine, and compare them; none is pushed.",
+)
 @click.pass_context
 def diff(
     ctx: click.Context,
@@ -57,15 +63,20 @@ def diff(
     out: str,
     form: str,
     images: ImageOptions,
+    builds: bool,
 ) -> int:
     """Show what a deployment would change, field by field, and which tasks it would replace.
 
     Contents of secrets, configs and environment variables are not shown, nor options and labels
     that are called password, token or the like.
     """
-    compose = load_project(project, stack)
-    wanted = stack_spec(compose)
-    report(wanted.notes, strict=project.strict)
+    if builds:
+        from stack.cli.build import built_stack  # other comparisons do not need it
+
+        wanted = built_stack(api_client(ctx), project, stack, images, is_dry=True)
+    else:
+        wanted = stack_spec(load_project(project, stack))
+        report(wanted.notes, strict=project.strict)
     return show_differences(api_client(ctx), wanted, images, prune=prune, out=out, form=form)
 
 
@@ -84,6 +95,7 @@ def show_differences(
         UsageError: `out` cannot be written.
     """
     observed = read_stack(client, wanted)
+    images = msgspec.structs.replace(images, is_preview=not out)
     pinned = images.pinning(client).pinned(wanted, observed)
     changes = _changes(client, pinned, observed, prune=prune)
     unchangeable = (*observed.unchangeable, *observed.other_volumes)

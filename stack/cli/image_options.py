@@ -40,6 +40,7 @@ class ImageOptions(msgspec.Struct, frozen=True):
     resolve: ResolveImage
     with_login: bool
     strict: bool = False  # an unreachable registry is an error
+    is_preview: bool = False  # an image that is not built yet is no error
 
     def logins(self, services: Iterable[Json]) -> dict[str, str]:
         """The encoded registry login of each service, by the service's name."""
@@ -72,9 +73,14 @@ class ImageOptions(msgspec.Struct, frozen=True):
         Raises:
             StackError: an image has no digest.
         """
-        report((text for text in resolved.warnings if text not in printed), strict=self.strict)
-        if resolved.refused:
-            raise StackError("\n".join(resolved.refused))
+        warnings, refused = resolved.warnings, resolved.refused
+        if self.is_preview:
+            warnings += resolved.unbuilt
+        else:
+            refused += resolved.unbuilt
+        report((text for text in warnings if text not in printed), strict=self.strict)
+        if refused:
+            raise StackError("\n".join(refused))
 
 
 class StackPinning:
@@ -116,6 +122,7 @@ class StackPinning:
             choice.logins(specs),
             self._lookup,
             self._local,
+            wanted.built_images,
         )
         choice.report(resolved, self._printed)
         self._printed.update(resolved.warnings)

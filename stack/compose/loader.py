@@ -89,12 +89,12 @@ def load(
         resolved = resolve(source, Options(stack=stack, profiles=profiles))
     root = with_image_names(resolved.root, resolved.name)
     found: tuple[Build, ...] = ()
+    notices = list(resolved.notices)
     if builds:
         from stack.compose.builds import read_builds, without_builds  # few commands build images
 
-        found = read_builds(root)
+        found = read_builds(root, resolved.environment, notices.append)
         root = without_builds(root)
-    notices = list(resolved.notices)
     notices += check_keys(root)
     environment = resolved.environment
     context = LoadContext(environment, source.read_file, notices.append)
@@ -131,6 +131,7 @@ def _project(root: Mapping, name: str, context: LoadContext) -> Compose:
     return Compose(
         name=name,
         services=services,
+        built_images=tuple(one.string("image") for _, one in below.children() if one.has("build")),
         networks={k: _network(k, one, name, context) for k, one in declared("networks", networks)},
         volumes={key: _volume(key, one, name) for key, one in volumes},
         configs={k: _file_object(k, one, name, context) for k, one in declared("configs", configs)},

@@ -50,7 +50,7 @@ def resolve_paths(root: Mapping, base: BaseDirectory) -> Mapping:
 
 def resolve_service_paths(service: Mapping, base: BaseDirectory) -> Mapping:
     """Make the paths of one service absolute."""
-    for path in ("build.context", "build.additional_contexts.*", "label_file.*"):
+    for path in ("build.context", "build.additional_contexts.*", "build.ssh.*", "label_file.*"):
         service = change_at(service, path, _resolver(base, ""))
     for path in ("env_file.*.path", "develop.watch.*.path"):
         service = change_at(service, path, _resolver(base, base.path))

@@ -316,3 +316,4 @@ class Compose(_Part, frozen=True, kw_only=True):
     volumes: Mapping[str, Volume] = {}
     configs: Mapping[str, FileObject] = {}
     secrets: Mapping[str, FileObject] = {}
+    built_images: tuple[str, ...] = ()  # those of services with a `build` that is not carried out

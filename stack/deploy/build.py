@@ -10,7 +10,7 @@ import os
 import subprocess
 import sys
 import tempfile
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 
 import msgspec
@@ -24,12 +24,13 @@ from stack.translate.object_names import full_image
 from stack.translate.stack_spec import StackSpec
 
 _NO_DOCKER = "cannot build: the command 'docker' is not installed here (Debian: docker-cli)"
+_NO_BUILDX = "secrets, ssh and additional_contexts need Docker's plugin buildx: install it"
 _OF_CLUSTER = {"DOCKER_CONTEXT", "DOCKER_TLS", "DOCKER_TLS_VERIFY", "DOCKER_CERT_PATH"}
 """Variables that say how to reach the cluster; buildx would use TLS on the engine's socket too."""
 
 
 def build_images(
-    builds: Iterable[Build], engine: Endpoint, notify: Callable[[str], None]
+    builds: Sequence[Build], engine: Endpoint, notify: Callable[[str], None]
 ) -> list[str]:
     """Build images; returns their names.
 
@@ -38,17 +39,16 @@ def build_images(
     Raises:
         StackError: a build failed.
     """
-    environment = {k: v for k, v in os.environ.items() if k not in _OF_CLUSTER}
-    environment["DOCKER_HOST"] = engine.url
-    # such attestations have a timestamp, so that an unchanged image would get another digest
-    environment.setdefault("BUILDX_NO_DEFAULT_ATTESTATIONS", "1")
-    has_buildx = _has_buildx(environment)
-    images = []
+    if not builds:
+        return []
+    has_buildx = _has_buildx(builds[0], engine)
     for build in builds:
         notify(f"building {build.image}")
-        _build(build, environment, has_buildx=has_buildx)
-        images.append(build.image)
-    return images
+        if build.pull and build.bases:
+            problem = "not applied, as it would replace the images of other services too"
+            notify(f"warning: services.{build.service}.build.pull: {problem}")
+        _build(build, engine, has_buildx=has_buildx)
+    return [build.image for build in builds]
 
 
 def images_without_registry(wanted: StackSpec, built: Collection[str]) -> list[str]:
@@ -80,7 +80,7 @@ def pin_images(wanted: StackSpec, pushed: Mapping[str, Distribution]) -> StackSp
     return msgspec.structs.replace(wanted, services=tuple(services))
 
 
-def _build(build: Build, environment: Mapping[str, str], *, has_buildx: bool) -> None:
+def _build(build: Build, engine: Endpoint, *, has_buildx: bool) -> None:
     with tempfile.TemporaryDirectory(prefix="stack-build-") as folder:
         dockerfile = ""
         if build.dockerfile_inline:
@@ -88,9 +88,13 @@ def _build(build: Build, environment: Mapping[str, str], *, has_buildx: bool) ->
             path.write_text(build.dockerfile_inline)
             dockerfile = str(path)
         arguments = build_arguments(build, has_buildx=has_buildx, dockerfile=dockerfile)
-        code = _run(arguments, environment)
+        code = _docker(arguments, build, engine, sys.stderr.fileno())
     if code:
-        raise StackError(f"services.{build.service}.build: docker build failed with code {code}")
+        is_plain = not (build.secrets or build.ssh or build.bases or build.additional_contexts)
+        raise StackError(
+            f"services.{build.service}.build: docker build failed with code {code}"
+            + ("" if has_buildx or is_plain else f": {_NO_BUILDX}")
+        )
 
 
 def build_arguments(build: Build, *, has_buildx: bool, dockerfile: str = "") -> list[str]:
@@ -100,6 +104,8 @@ def build_arguments(build: Build, *, has_buildx: bool, dockerfile: str = "") -> 
     """
     begin = ["buildx", "build", "--load"] if has_buildx else ["build"]
     options = {
+        # other builders do not see the engine's images, and would look for them in a registry
+        "--builder": "default" if has_buildx and build.bases else "",
         "--file": dockerfile or _dockerfile(build),
         "--target": build.target,
         "--network": build.network,
@@ -113,9 +119,12 @@ def build_arguments(build: Build, *, has_buildx: bool, dockerfile: str = "") -> 
         "--tag": (build.image, *build.tags),
         "--build-arg": _pairs(build.args),
         "--label": _pairs(build.labels),
-        "--build-context": _pairs(build.additional_contexts),
+        "--build-context": (
+            *_pairs(build.additional_contexts),
+            *(f"{name}=docker-image://{image}" for name, image in build.bases.items()),
+        ),
         "--ssh": _pairs(build.ssh),
-        "--secret": (f"id={name},{place}" for name, place in build.secrets.items()),
+        "--secret": (_fields(f"id={name}", place) for name, place in build.secrets.items()),
         "--ulimit": _pairs(build.ulimits),
         "--cache-from": build.cache_from,
         "--cache-to": build.cache_to,
@@ -126,7 +135,7 @@ def build_arguments(build: Build, *, has_buildx: bool, dockerfile: str = "") -> 
         "--add-host": build.extra_hosts,
         "--no-cache-filter": build.no_cache_filter,
     }
-    flags = {"--no-cache": build.no_cache, "--pull": build.pull}
+    flags = {"--no-cache": build.no_cache, "--pull": build.pull and not build.bases}
     return [
         *begin,
         *(f"{name}={value}" for name, value in options.items() if value),
@@ -148,18 +157,31 @@ def _pairs(values: Mapping[str, str] | Mapping[str, str | None]) -> Iterable[str
     return (name if value is None else f"{name}={value}" for name, value in values.items())
 
 
-def _has_buildx(environment: Mapping[str, str]) -> bool:
+def _fields(*parts: str) -> str:
+    """Join the parts of an option that Docker's client reads as a line of CSV."""
+    return ",".join('"' + p.replace('"', '""') + '"' if "," in p or '"' in p else p for p in parts)
+
+
+def _has_buildx(build: Build, engine: Endpoint) -> bool:
+    return _docker(["buildx", "version"], build, engine, subprocess.DEVNULL) == 0
+
+
+def _docker(arguments: list[str], build: Build, engine: Endpoint, output: int) -> int:
+    """Run Docker's client with the project's variables; returns its exit code."""
+    variables = {**os.environ, **build.environment}
+    environment = {k: v for k, v in variables.items() if k not in _OF_CLUSTER}
+    environment["DOCKER_HOST"] = engine.url
+    # such attestations have a timestamp, so that an unchanged image would get another digest
+    environment.setdefault("BUILDX_NO_DEFAULT_ATTESTATIONS", "1")
+    command = ["docker", *arguments]
+    sys.stderr.flush()
     try:
-        found = subprocess.run(
-            ["docker", "buildx", "version"], env=environment, capture_output=True, check=False
-        )
+        return subprocess.call(command, env=environment, stdout=output, stderr=output)
     except FileNotFoundError:
         raise UsageError(_NO_DOCKER) from None
-    return found.returncode == 0
-
-
-def _run(arguments: list[str], environment: Mapping[str, str]) -> int:
-    sys.stderr.flush()
-    return subprocess.run(
-        ["docker", *arguments], env=environment, stdout=sys.stderr.fileno(), check=False
-    ).returncode
+    except (OSError, ValueError) as error:  # a variable is too long, or has a null byte
+        reason = getattr(error, "strerror", None) or error
+        raise UsageError(
+            f"services.{build.service}.build: cannot start docker with the project's variables "
+            f"and arguments: {reason}"
+        ) from None

@@ -47,11 +47,15 @@ engine does not have it."""
 
 
 class Resolved(msgspec.Struct, frozen=True):
-    """Services with pinned images, warnings, and an error for each image without any digest."""
+    """Services with pinned images, warnings, and an error for each image without any digest.
+
+    `unbuilt` has the errors for those that the project can build.
+    """
 
     services: tuple[Json, ...]
     warnings: tuple[str, ...]
     refused: tuple[str, ...] = ()
+    unbuilt: tuple[str, ...] = ()
 
 
 def resolve_images(
@@ -61,6 +65,7 @@ def resolve_images(
     logins: Mapping[str, str],
     lookup: Lookup,
     local: Local,
+    built: Iterable[str] = (),
 ) -> Resolved:
     """Pin the images of services.
 
@@ -72,8 +77,9 @@ def resolve_images(
         logins: encoded registry logins by service name.
         lookup: queries a registry; called in threads.
         local: looks in the manager's engine; called if the registry returns no digest.
+        built: the images that the project can build.
     """
-    services = tuple(services)
+    services, built = tuple(services), {full_image(image) for image in built}
     queries = {
         spec["Name"]: (image_of(spec), logins.get(spec["Name"], ""))
         for spec in services
@@ -82,6 +88,7 @@ def resolve_images(
     results = _look_up_all(tuple(dict.fromkeys(queries.values())), lookup)
     warnings: list[str] = []
     refused: list[str] = []
+    unbuilt: list[str] = []
     pinned = []
     for spec in services:
         query = queries.get(spec["Name"])
@@ -91,15 +98,19 @@ def resolve_images(
         elif result is not None:
             known = _known(spec, observed, local)
             image = image_of(spec)
-            if known.text:
+            found = warnings if known.is_enough else refused
+            if not known.is_enough and full_image(image) in built:
+                found, text = unbuilt, _unbuilt_error(image, result)
+            elif known.text:
                 text = f"image {image}: its registry gave no digest ({result}){known.text}"
             else:
                 text = _tag_warning(image, result)
-            (warnings if known.is_enough else refused).append(text)
+            found.append(text)
             if known.pin is not None:
                 spec = with_digest(spec, known.pin)  # noqa: PLW2901 - the same service
         pinned.append(spec)
-    return Resolved(tuple(pinned), tuple(dict.fromkeys(warnings)), tuple(dict.fromkeys(refused)))
+    texts = (tuple(dict.fromkeys(found)) for found in (warnings, refused, unbuilt))
+    return Resolved(tuple(pinned), *texts)
 
 
 def _look_up_all(
@@ -271,6 +282,11 @@ def _tag_warning(image: str, reason: StackError) -> str:
         f"'stack image push {image}' gives all nodes the same one; if they "
         "have it already, deploy with --resolve-image never"
     )
+
+
+def _unbuilt_error(image: str, reason: StackError) -> str:
+    why = f", and its registry gave no digest ({reason})" if has_registry(image) else ""
+    return f"image {image} is not in the cluster yet{why}: a deployment or a plan needs --build"
 
 
 def _digest_of(spec: Json, image: str) -> str:

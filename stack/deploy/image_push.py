@@ -2,16 +2,19 @@
 
 The engine pushes to a registry in this process (`push_registry`), which sends what the cluster
 lacks. Blobs go in chunks: after a lost connection, or when the command is run again, the rest is
-sent.
+sent. A dry run has the engine push in the same way, which alone gives the digests, and sends
+nothing.
 """
 
 from __future__ import annotations
 
+import hashlib
+import json
 import os
 import re
 import time
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from queue import LifoQueue
 from threading import Lock
 from typing import BinaryIO, Final
@@ -31,6 +34,11 @@ RETRY_FOR_S: Final = 60.0
 COPY_FOR_S: Final = 600.0
 _PAUSE_S: Final = 1.0
 _NOT_IN_PATHS: Final = re.compile(r"[^a-z0-9._/-]+")
+_OUT_OF_REACH: Final = (
+    "the engine cannot reach this machine's loopback interface, as with rootless Docker before "
+    "29.5, Docker Desktop and engines on other hosts: name another engine in STACK_BUILD_HOST, or "
+    "push the image to a registry"
+)
 
 
 class BlobSender:
@@ -101,6 +109,25 @@ class BlobSender:
             self._clients.put(client)
 
 
+class _NoSender:
+    """Drops blobs. It says which ones the cluster has, as a manifest may depend on that."""
+
+    def __init__(self, client: EngineClient) -> None:
+        self._client = client
+        self._sharing = Lock()
+        self._sizes: dict[str, int] = {}
+
+    def size_of(self, digest: str) -> int | None:
+        if digest in self._sizes:
+            return self._sizes[digest]
+        with self._sharing:
+            found = _patiently(lambda: self._client.pushed_blob(digest))
+        return found["Received"] if found["Complete"] else None
+
+    def send(self, digest: str, size: int, content: BinaryIO) -> None:  # noqa: ARG002 (of `Target`)
+        self._sizes[digest] = size
+
+
 def check_server(client: EngineClient, images: Iterable[str]) -> None:
     """Check that the server takes images of these names, before a long build or push.
 
@@ -126,24 +153,42 @@ def push_images(
                 f"{image}: no such image on the Docker Engine at {engine.endpoint.url}"
             )
     sender = BlobSender(client, notify)
-    try:
-        with PushRegistry(sender) as registry:
-            return {
-                image: _push(engine, client, registry, sender, image, notify) for image in images
-            }
-    finally:
-        sender.close()
+    pushed = {}
+    with closing(sender), PushRegistry(sender) as registry:
+        for image in images:
+            before = sender.sent_bytes
+            digest = _digest(_push(engine, registry, image))
+            found = _copied(client, image, digest, notify)
+            notify(f"{image}: pushed, {_amount(sender.sent_bytes - before)} sent")
+            pushed[image] = Distribution(digest, tuple(found.get("Platforms") or ()))
+    return pushed
 
 
-def _push(
-    engine: LocalEngine,
-    client: EngineClient,
-    registry: PushRegistry,
-    sender: BlobSender,
-    image: str,
-    notify: Callable[[str], None],
-) -> Distribution:
-    before = sender.sent_bytes
+def as_if_pushed(
+    engine: LocalEngine, client: EngineClient, images: list[str]
+) -> dict[str, Distribution]:
+    """Return what `push_images` would, and change nothing in the cluster."""
+    found = {}
+    with PushRegistry(_NoSender(client)) as registry:
+        for image in images:
+            manifest = _push(engine, registry, image)
+            parts = [one.get("platform") or {} for one in json.loads(manifest).get("manifests", ())]
+            named = [(one.get("architecture"), one.get("os")) for one in parts]
+            platforms = tuple(
+                {"Architecture": architecture, "OS": system}
+                for architecture, system in dict.fromkeys(named or [engine.platform(image)])
+                if architecture and architecture != "unknown"  # as attestations have
+            )
+            found[image] = Distribution(_digest(manifest), platforms)
+    return found
+
+
+def _digest(manifest: bytes) -> str:
+    return f"sha256:{hashlib.sha256(manifest).hexdigest()}"
+
+
+def _push(engine: LocalEngine, registry: PushRegistry, image: str) -> bytes:
+    """Have the engine push an image; returns its manifest."""
     folder, slash, last = image.rpartition("/")
     name, _, tag = last.partition(":")
     tag = tag or "latest"
@@ -152,16 +197,18 @@ def _push(
     engine.tag(image, repository, tag)
     try:
         for progress in engine.push(repository, tag, registry.login):
-            if "error" in progress:
-                raise registry.error or StackError(f"cannot push {image}: {progress['error']}")
+            if "errorDetail" in progress or "error" in progress:  # deprecated since API 1.48
+                reason = (progress.get("errorDetail") or {}).get("message") or progress.get("error")
+                problem = f"cannot push {image}: {reason or 'the engine gives no reason'}"
+                raise registry.error or StackError(
+                    problem if registry.was_reached else f"{problem}: {_OUT_OF_REACH}"
+                )
     finally:
         engine.untag(f"{repository}:{tag}")
-    digest = registry.manifests.get(f"{path}:{tag}")
-    if digest is None:
+    manifest = registry.manifests.get(f"{path}:{tag}")
+    if manifest is None:
         raise StackError(f"cannot push {image}: the engine sent no manifest")
-    found = _copied(client, image, digest, notify)
-    notify(f"{image}: pushed, {_amount(sender.sent_bytes - before)} sent")
-    return Distribution(digest, tuple(found.get("Platforms") or ()))
+    return manifest
 
 
 def _copied(client: EngineClient, image: str, digest: str, notify: Callable[[str], None]) -> Json:

@@ -90,7 +90,7 @@ def check_plan(plan: PlanFile, wanted: StackSpec, observed: ObservedStack) -> No
     if plan.target != _digest(wanted, plan.salt):
         raise StackHasMoved(
             "the compose files, or variables in them, say something else than when the plan was "
-            "made, or registries have other digests for the images: create a new plan"
+            "made, or registries or builds give other digests for the images: create a new plan"
         )
     moved = list(_differences(plan.base, base_of(observed)))
     if moved:
@@ -124,7 +124,9 @@ def _differences(before: Base, after: Base) -> Iterator[str]:
 
 
 def _digest(wanted: StackSpec, salt: str) -> str:
-    text = json.dumps(msgspec.to_builtins(wanted), sort_keys=True).encode()
+    described = msgspec.to_builtins(wanted)
+    del described["built_images"]  # the digests count, whoever has built them
+    text = json.dumps(described, sort_keys=True).encode()
     import hashlib  # loads OpenSSL, and few stacks need it
 
     return hashlib.scrypt(text, salt=salt.encode(), n=16384, r=8, p=1, dklen=16).hex()

@@ -65,7 +65,8 @@ class PushRegistry(ThreadingHTTPServer):
     def __init__(self, target: Target) -> None:
         self.target = target
         self.error: StackError | None = None  # why a blob could not be sent
-        self.manifests: dict[str, str] = {}  # digests by "name:tag"
+        self.manifests: dict[str, bytes] = {}  # by "name:tag"
+        self.was_reached = False  # by anybody
         self._password = secrets.token_urlsafe(32)
         self._directory = tempfile.TemporaryDirectory(prefix="stack-push-")
         login = base64.b64encode(f"{_USER}:{self._password}".encode()).decode()
@@ -113,6 +114,7 @@ class _Handler(BaseHTTPRequestHandler):
 
     def handle(self) -> None:
         """Handle a connection. Engines try TLS first, and need an HTTP response to fall back."""
+        self.server.was_reached = True
         if self.connection.recv(1, socket.MSG_PEEK) == _TLS_HANDSHAKE:
             self.connection.recv(_CHUNK_BYTES)
             self.wfile.write(b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n")
@@ -197,7 +199,7 @@ class _Handler(BaseHTTPRequestHandler):
         digest = f"sha256:{hashlib.sha256(content).hexdigest()}"
         path = self.server.upload(secrets.token_hex(16))
         path.write_bytes(content)
-        self.server.manifests[f"{name}:{reference}"] = digest
+        self.server.manifests[f"{name}:{reference}"] = content
         self._send(digest, path)
 
     def _send(self, digest: str, path: Path) -> None:

@@ -38,8 +38,8 @@ def find_local_engine(environment: Mapping[str, str]) -> Endpoint:
         return usual
     if not os.path.exists(DOCKER_SOCKET):  # noqa: PTH110 - pathlib is slow to import
         raise UsageError(
-            f"no Docker Engine at {DOCKER_SOCKET} to build with: start it, or set {VARIABLE}, for "
-            "example to unix:///run/user/1000/docker.sock"
+            f"no Docker Engine at {DOCKER_SOCKET} to build with: start it, or set {VARIABLE} to "
+            "the socket of another one (a rootless engine can push images from release 29.5 on)"
         )
     return Endpoint("unix", DOCKER_SOCKET)
 
@@ -54,6 +54,11 @@ class LocalEngine(Connection):
         except NotFound:
             return False
         return True
+
+    def platform(self, image: str) -> tuple[str, str]:
+        """Return the architecture and the operating system that an image is made for."""
+        shown = self.request("GET", f"/images/{percent_encode(image, '/:@')}/json")
+        return shown.get("Architecture", ""), shown.get("Os", "")
 
     def tag(self, image: str, repository: str, tag: str) -> None:
         """Give an image a further name."""

@@ -30,6 +30,7 @@ class StackSpec(msgspec.Struct, frozen=True):
     configs: tuple[Json, ...] = ()  # bodies of POST /configs/create
     external_configs: tuple[str, ...] = ()  # must exist already
     notes: tuple[str, ...] = ()  # values that are not applied as they stand
+    built_images: tuple[str, ...] = ()  # as in `Compose`
 
 
 def stack_spec(compose: Compose) -> StackSpec:
@@ -52,6 +53,7 @@ def stack_spec(compose: Compose) -> StackSpec:
         configs=configs,
         external_configs=external_configs,
         notes=notes,
+        built_images=compose.built_images,
     )
 
 

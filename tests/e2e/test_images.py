@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import re
 from pathlib import Path
+from subprocess import CompletedProcess
 
 from tests.support.cluster import HOSTS, Cluster
 from tests.support.small_image import SMALL, import_small
+from tests.support.tools import tool
 
 REDIS = """
 version: "3.8"
@@ -49,19 +51,25 @@ def test_a_project_with_builds_runs_on_all_nodes(cluster: Cluster, tmp_path: Pat
     (tmp_path / "compose.yaml").write_text(COMPOSE)
     socket = cluster.lab.host(1).stackd_socket
 
+    def stack(*words: str, code: int = 0) -> CompletedProcess[str]:
+        command = ("stack", "-H", f"unix://{socket}", *words, "-c", str(tmp_path / "compose.yaml"))
+        done = cluster.lab.enter(LAPTOP, *command, "shop", check=False)
+        assert done.returncode == code, done.stderr
+        return done
+
     def deploy(text: str) -> dict[str, float]:
-        """Deploy from the folder; returns the kilobytes that were sent of each image."""
+        """Deploy what a plan has shown; returns the kilobytes that were sent of each image."""
         page.write_text(text)
-        command = ("stack", "-H", f"unix://{socket}", "deploy", "--build", "--stable", "0")
-        files = ("-c", str(tmp_path / "compose.yaml"))
-        said = cluster.lab.enter(LAPTOP, *command, *files, "shop").stderr
+        plan = str(tmp_path / "plan.json")
+        stack("diff", "--build", "-o", plan, code=10)
+        said = stack("deploy", "--build", "--plan", plan, "--stable", "0").stderr
         sent = re.findall(r"^shop-(\w+): pushed, ([0-9.]+) (kB|MB) sent$", said, re.MULTILINE)
         return {name: float(size) * (1000 if unit == "MB" else 1) for name, size, unit in sent}
 
     cluster.lab.enter(LAPTOP, "docker", "tag", "stackyard/test:1", "only-here")
     first = deploy("one")
     cluster.wait_running("shop_db", 1)
-    assert first["web"] > 1000  # the base as well
+    assert first["web"] > 1000  # the base as well: the plan has sent nothing
     assert first["worker"] < 100  # whose base is there now
     web = cluster.wait_running("shop_web", 3)
     assert {container.host for container in web} == set(HOSTS)
@@ -78,6 +86,66 @@ def test_a_project_with_builds_runs_on_all_nodes(cluster: Cluster, tmp_path: Pat
     assert second["worker"] == 0
     for container in cluster.wait_running("shop_web", 3, without=[one.id for one in web]):
         assert cluster.enter(container, "cat", "/srv/page").stdout == "two"
+
+
+LAYERED = """
+services:
+  app:
+    build:
+      dockerfile_inline: |
+        FROM lower
+        RUN --mount=type=secret,id=token cp /run/secrets/token /token && echo ${WORD} >/word
+      additional_contexts: {lower: "service:base"}
+      secrets: [token]
+      network: none
+    stop_grace_period: 1s
+  base:
+    build: {dockerfile_inline: "FROM stackyard/test:1\\nENV BASE=built"}
+    scale: 0
+secrets: {token: {environment: TOKEN}}
+"""
+
+
+def test_dry_runs_build_with_the_whole_project_and_push_nothing(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    (tmp_path / "compose.yaml").write_text(LAYERED)
+    (tmp_path / ".env").write_text("TOKEN=of-dot-env\nWORD=one\n")
+    (tmp_path / "docker").mkdir()
+    (tmp_path / "docker/cli-plugins").symlink_to(tool("buildx") / "cli-plugins")
+    plan, manager = str(tmp_path / "plan.json"), f"unix://{cluster.lab.host(1).stackd_socket}"
+
+    def stack(*words: str, code: int = 0, word: str = "one") -> str:
+        client = ("env", f"DOCKER_CONFIG={tmp_path}/docker", f"WORD={word}", "stack", "-H", manager)
+        project = ("-c", str(tmp_path / "compose.yaml"), "layered")
+        done = cluster.lab.enter(3, *client, *words, *project, check=False)
+        assert done.returncode == code, done.stderr
+        return done.stdout + done.stderr
+
+    def pushed() -> set[str]:
+        return {one["Digest"] for one in cluster.rows("image", "ls") if "layered" in one["Name"]}
+
+    assert "+ service layered_app: create" in stack("diff", code=10)
+    assert "+ service layered_app: create" in stack("deploy", "--build", "--dry-run", code=10)
+    assert pushed() == set()
+    stack("deploy", "--build", "--stable", "0")
+    (app,) = cluster.wait_running("layered_app", 1)
+    assert cluster.enter(app, "cat", "/token").stdout == "of-dot-env"
+    assert "BASE=built" in cluster.inspect(app)["Config"]["Env"]
+
+    before = pushed()
+    assert "stack layered: no changes" in stack("diff", "--build", "-o", plan)
+    refused = stack("deploy", "--build", "--plan", plan, word="two", code=1)
+    assert "create a new plan" in refused
+    assert pushed() == before
+
+
+def test_an_engine_that_cannot_reach_the_client_is_named_as_the_cause(cluster: Cluster) -> None:
+    """Like a rootless engine, that of another host has a loopback interface of its own."""
+    engine = f"STACK_BUILD_HOST=unix://{cluster.lab.host(3).engine_socket}"
+    client = ("env", engine, "stack", "-H", f"unix://{cluster.lab.host(1).stackd_socket}")
+    said = cluster.lab.enter(LAPTOP, *client, "image", "push", "stackyard/test:1", check=False)
+    assert "the engine cannot reach this machine's loopback interface" in said.stderr
 
 
 def test_an_image_pushed_by_a_token_is_used_only_by_its_stacks(cluster: Cluster) -> None:

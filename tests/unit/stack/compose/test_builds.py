@@ -6,6 +6,7 @@ from stack.compose.loader import load
 from stack.compose.source import Source, SourceFile
 from stack.deploy.build import build_arguments, pin_images
 from stack.deploy.image_digests import Distribution
+from stack.errors import ComposeError
 from stack.translate.stack_spec import stack_spec
 
 TEXT = """
@@ -36,9 +37,9 @@ secrets: {npm: {file: ./npmrc}}
 """
 
 
-def source() -> Source:
+def source(text: str = TEXT) -> Source:
     return Source(
-        files=(SourceFile("a.yml", TEXT.encode()),),
+        files=(SourceFile("a.yml", text.encode()),),
         directory="/srv/shop",
         environment={"TOKEN": "t"},
         read_file=lambda _: None,
@@ -110,3 +111,60 @@ def test_an_inline_dockerfile_is_passed_as_a_file() -> None:
     assert tool.dockerfile_inline == "FROM scratch\n"
     found = build_arguments(tool, has_buildx=True, dockerfile="/tmp/D")
     assert found[:4] == ["buildx", "build", "--load", "--file=/tmp/D"]
+
+
+LAYERED = """
+services:
+  app:
+    build:
+      additional_contexts: {lower: "service:middle", docs: ./docs}
+      pull: true
+  middle:
+    build: {additional_contexts: [lowest=service:base]}
+  base: {image: "team/base:1", build: .}
+"""
+
+
+def test_a_service_that_is_a_context_is_built_first_and_taken_from_the_engine() -> None:
+    builds = load(source(LAYERED), builds=True).builds
+    assert [one.service for one in builds] == ["base", "middle", "app"]
+    _, middle, app = (build_arguments(one, has_buildx=True) for one in builds)
+    assert "--build-context=lowest=docker-image://team/base:1" in middle
+    assert [word for word in app if word.startswith(("--build", "--pull"))] == [
+        "--builder=default",
+        "--build-context=docs=/srv/shop/docs",
+        "--build-context=lower=docker-image://shop-middle",
+    ]
+
+
+def test_builds_that_need_each_other_are_refused_at_a_line() -> None:
+    text = LAYERED.replace("build: .}", 'build: {additional_contexts: {top: "service:app"}}}')
+    with pytest.raises(ComposeError, match=r"a.yml:\d: services.\w+.build.additional_contexts: "):
+        load(source(text), builds=True)
+
+
+def test_keys_for_ssh_are_in_the_folder_of_the_project() -> None:
+    text = "services: {a: {build: {ssh: [default, git=keys/git, own=/etc/key]}}}"
+    (build,) = load(source(text), builds=True).builds
+    assert build.ssh == {"default": None, "git": "/srv/shop/keys/git", "own": "/etc/key"}
+
+
+SECRET = "services:\n  a:\n    build:\n      secrets: [npm]\nsecrets: {npm: %s}"
+
+
+@pytest.mark.parametrize("secret", ["{external: true}", "{driver: vault}"])
+def test_a_build_cannot_have_a_secret_of_the_cluster(secret: str) -> None:
+    said = r"a.yml:4: services.a.build.secrets\[0\]: a build cannot read secret 'npm'"
+    with pytest.raises(ComposeError, match=said):
+        load(source(SECRET % secret), builds=True)
+
+
+def test_a_secret_whose_variable_is_not_set_gives_a_warning() -> None:
+    assert load(source(SECRET % "{environment: TOKEN}"), builds=True).notices == ()
+    (notice,) = load(source(SECRET % "{environment: OTHER}"), builds=True).notices
+    assert str(notice).startswith("a.yml:4: services.a.build.secrets[0]: variable OTHER is not set")
+
+
+def test_the_file_of_a_secret_may_have_a_comma_in_its_name() -> None:
+    (build,) = load(source(SECRET % '{file: "a,b"}'), builds=True).builds
+    assert '--secret=id=npm,"src=/srv/shop/a,b"' in build_arguments(build, has_buildx=True)

@@ -10,6 +10,7 @@ import pytest
 from stack.compose.builds import Build
 from stack.deploy.build import build_images
 from stack.engine.endpoint import Endpoint
+from stack.errors import UsageError
 
 
 def test_a_build_uses_the_local_engine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -26,10 +27,19 @@ def test_a_build_uses_the_local_engine(tmp_path: Path, monkeypatch: pytest.Monke
     }
     for name, value in of_cluster.items():
         monkeypatch.setenv(name, value)
-    build = Build(service="web", image="shop-web", context=str(tmp_path))
+    of_project = {**of_cluster, "TOKEN": "of .env"}
+    build = Build(service="web", image="shop-web", context=str(tmp_path), environment=of_project)
     assert build_images([build], Endpoint("unix", "/run/docker.sock"), print) == ["shop-web"]
     given = dict(line.split("=", 1) for line in (tmp_path / "buildx").read_text().splitlines())
+    assert given["TOKEN"] == "of .env"
     assert {name: given.get(name) for name in of_cluster} == {
         **dict.fromkeys(of_cluster),
         "DOCKER_HOST": "unix:///run/docker.sock",
     }
+
+
+def test_a_variable_that_no_program_can_have_is_an_error_without_its_value() -> None:
+    build = Build(service="web", image="shop-web", context=".", environment={"A": "canary\0"})
+    with pytest.raises(UsageError, match=r"services\.web\.build: cannot start docker") as raised:
+        build_images([build], Endpoint("unix", "/nowhere"), print)
+    assert "canary" not in str(raised.value)

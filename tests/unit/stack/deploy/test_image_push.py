@@ -14,8 +14,10 @@ from typing import Any, BinaryIO
 
 import pytest
 
-from stack.deploy.image_push import CHUNK_BYTES, BlobSender
+from stack.deploy.image_push import CHUNK_BYTES, BlobSender, push_images
 from stack.deploy.push_registry import PushRegistry
+from stack.engine.endpoint import Endpoint
+from stack.engine.local_engine import LocalEngine
 from stack.errors import EngineError, EngineUnreachable, StackError
 
 
@@ -88,7 +90,7 @@ def test_a_layer_can_be_pushed_in_chunks_or_at_once(registry: PushRegistry, targ
     assert engine("PUT", f"{headers['Location']}?digest={digest_of(config)}", config)[0] == 201
     status, headers = engine("PUT", "/v2/shop-web/manifests/latest", b"manifest")
     assert (status, headers["Docker-Content-Digest"]) == (201, digest_of(b"manifest"))
-    assert registry.manifests == {"shop-web:latest": digest_of(b"manifest")}
+    assert registry.manifests == {"shop-web:latest": b"manifest"}
     assert set(target.blobs.values()) == {layer, config, b"manifest"}
 
 
@@ -183,3 +185,19 @@ def test_no_layer_is_sent_after_a_refusal() -> None:
         with pytest.raises(EngineError, match="no space"):
             sender.send(digest_of(layer), len(layer), io.BytesIO(layer))
     assert cluster.refusals == 1
+
+
+@pytest.mark.parametrize("failure", [{"error": "gone"}, {"errorDetail": {"message": "gone"}}])
+def test_the_reason_of_a_failed_push_is_read_in_both_forms(failure: dict[str, Any]) -> None:
+    """No engine leaves ``error`` out yet; API 1.48 announces it."""
+
+    class Failing(LocalEngine):
+        def request(self, *_: Any, **__: Any) -> Any:
+            return {}
+
+        def push(self, *_: Any) -> Iterator[dict[str, Any]]:
+            yield from ({"status": "Preparing"}, failure)
+
+    engine = Failing(Endpoint("unix", "/nowhere"))
+    with pytest.raises(StackError, match="cannot push web: gone"):
+        push_images(engine, Cluster(), ["web"], print)  # type: ignore[arg-type]
