@@ -20,7 +20,7 @@ from stack.check.project import Place
 from stack.compose import structure, tree
 from stack.compose.casts import cast
 from stack.compose.interpolation import interpolate_tree
-from stack.compose.keys import ROOT
+from stack.compose.keys import ROOT, Key
 from stack.compose.source import Source
 from stack.compose.yaml_reader import read_yaml
 from stack.errors import ComposeError
@@ -97,6 +97,8 @@ class _Specification:
                 yield place, structure.wrong_type(node, types or _types(error))
             elif error.validator == "enum":
                 yield place, f"invalid value: expected {structure.one_of(error.validator_value)}"
+            elif error.validator == "pattern" and (words := _row(error.absolute_path).note):
+                yield place, f"invalid value: expected {words}"
             else:  # the library's own message has the value, which may be secret
                 yield place, f"invalid value: {error.validator} is {error.validator_value}"
 
@@ -119,9 +121,11 @@ class _Specification:
         assert isinstance(parent, tree.Mapping)
         schema: Any = error.schema
         names, patterns = self._keys(schema)
-        problem = structure.unknown_key(str(name), names)
+        problem = structure.unknown_key(str(name), names, None if path else ROOT)
         if not names:
-            problem = f"invalid name {name!r}: must match {structure.one_of(sorted(patterns))}"
+            usual = "letters, digits, '.', '_' and '-'"
+            allowed = "lower-case letters" if "^[a-z]+$" in patterns else usual
+            problem = f"invalid name {name!r}: use {allowed}"
         return Place(place.path, parent.entries[str(name)].key_mark), problem
 
     def _keys(self, schema: Mapping[str, Any]) -> tuple[set[str], set[str]]:
@@ -141,6 +145,13 @@ def _accept(_validator: Any, _value: Any, _instance: Any, _schema: Any) -> Itera
 def _types(error: ValidationError) -> list[str]:
     value: Any = error.validator_value
     return [value] if isinstance(value, str) else list(value)
+
+
+def _row(steps: Iterable[str | int]) -> Key:
+    row = ROOT
+    for step in steps:
+        row = row.items or row.child(str(step))
+    return row
 
 
 def _located(root: tree.Node, steps: Iterable[str | int]) -> tuple[Place, tree.Node]:

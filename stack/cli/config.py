@@ -156,7 +156,8 @@ def _report_as_deployed(
             raise
         report([f"{error} (stack deploy fails)"], strict=False)
         return
-    further = [notice for notice in loaded.notices if notice not in reported]
+    said = set(reported)
+    further = [notice for notice in loaded.notices if notice not in said]
     report([*further, *notes], strict=project.strict)
 
 

@@ -42,7 +42,7 @@ _SOURCE_OPTIONS = (
         "profiles",
         multiple=True,
         metavar="NAME",
-        help="Profile to enable; '*' enables all. Repeatable.",
+        help="Profile to enable, in place of COMPOSE_PROFILES; '*' enables all. Repeatable.",
     ),
     click.option(
         "--project-directory",
@@ -107,7 +107,7 @@ def report(notices: Iterable[Notice | str], *, strict: bool) -> None:
 
     notices = list(notices)
     harmless = {str(one) for one in notices if not isinstance(one, str) and one.harmless}
-    refused = [str(one) for one in notices if str(one) not in harmless] if strict else []
+    refused = dict.fromkeys(str(one) for one in notices if strict and str(one) not in harmless)
     print_warnings(one for one in notices if str(one) not in refused)
     if refused:
         raise ComposeError("\n".join([*refused, "aborted because of --strict"]))

@@ -37,6 +37,14 @@ _ESCAPES = {
     "\\": "\\",
     "$": "$$",  # interpolation makes the two dollar signs one again
 }
+_UNSET = (
+    "the value has a variable that is not set, defaulting to an empty string: "
+    "for a literal dollar sign write $$, or put the value in single quotes"
+)
+_KEPT_COMMENT = (
+    "the comment becomes part of the value: "
+    "move it to a line of its own, or put the value in quotes, an empty one too"
+)
 
 
 class BadQuotes(Exception):
@@ -58,13 +66,13 @@ def read_env_text(
         file: its name, for messages.
         environment: where variables in values are looked up first.
         fallback: where they are looked up last, after the file itself.
-        warn: called for each use of a variable that is not set.
+        warn: called for each value with a variable that is not set, or with a comment in it.
 
     Raises:
         ComposeError: a line is not ``KEY=value``, or text follows a closing quote.
     """
     text = text.removeprefix("\ufeff").replace("\r\n", "\n")
-    unset: list[tuple[int, str]] = []  # positions of assignments, with their keys
+    doubts: list[tuple[int, str]] = []  # positions of assignments, with warnings
     values: dict[str, str] = {}
     first = environment.get if isinstance(environment, Mapping) else environment
 
@@ -83,14 +91,12 @@ def read_env_text(
         if text[position] == "#":
             position = _line_end(text, position)
             continue
-        position = _assignment(text, position, file, lookup, values, unset)
+        position = _assignment(text, position, file, lookup, values, doubts)
     line, counted = 1, 0
-    for use, key in unset:
+    for use, doubt in doubts:
         line += text.count("\n", counted, use)
         counted = use
-        problem = "the value has a variable that is not set, defaulting to an empty string"
-        remedy = "for a literal dollar sign write $$, or put the value in single quotes"
-        warn(Notice(Mark(file, line), f"{key}: {problem}: {remedy}"))
+        warn(Notice(Mark(file, line), doubt))
     return values
 
 
@@ -126,7 +132,7 @@ def _assignment(
     file: str,
     lookup: Lookup,
     values: dict[str, str],
-    unset: list[tuple[int, str]],
+    doubts: list[tuple[int, str]],
 ) -> int:
     """Parse one assignment into `values`; returns the position after it."""
     end = _line_end(text, position)
@@ -154,8 +160,19 @@ def _assignment(
     except BadTemplate:  # its message has the value, which may be secret
         problem = "unclosed quote or invalid variable (write $$ for a literal dollar sign)"
         raise fail(f"{key}: {problem}") from None
-    unset += ((position, key) for _ in missing[:1])  # its name may be part of a secret
+    if missing:  # its name may be part of a secret
+        doubts.append((position, f"{key}: {_UNSET}"))
+    if match["sign"] and _keeps_comment(text[match.end("sign") : end]):
+        doubts.append((position, f"{key}: {_KEPT_COMMENT}"))
     return end
+
+
+def _keeps_comment(written: str) -> bool:
+    """Whether a value has what looks like a comment; ``#fff`` right after the sign does not."""
+    value = written.lstrip(" \t")
+    if value.startswith("#"):
+        return value != written or value.startswith(("# ", "#\t"))
+    return not value.startswith(("'", '"')) and "\t#" in value.partition(" #")[0]
 
 
 def _value(

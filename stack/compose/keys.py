@@ -106,7 +106,7 @@ class Key(msgspec.Struct, frozen=True):
     # further checks
     accepts: str = ""  # JSON types, joined by "|", if they differ from the value's usual ones
     choices: tuple[str, ...] = ()
-    pattern: str = ""  # a regular expression that is searched in the string
+    pattern: str = ""  # a regular expression that is searched in the string; `note` explains it
     lowest: int | None = None
     highest: int | None = None
     distinct: bool = False  # duplicate items are an error
@@ -244,7 +244,9 @@ _HOOK = fields(
 
 _DEVICE_REQUEST = {
     "capabilities": DISTINCT_TEXTS,
-    "count": Key(accepts="string|integer", pattern="^(all|[-+]?[0-9]{1,9})$"),
+    "count": Key(
+        accepts="string|integer", pattern="^(all|[-+]?[0-9]{1,9})$", note="all or a number"
+    ),
     "device_ids": DISTINCT_TEXTS,
     "driver": TEXT,
     "options": also(KEY_VALUES, merge="deep"),
@@ -516,7 +518,11 @@ SERVICE = {
     "extra_hosts": HOSTS,
     "domainname": TEXT,
     "mac_address": TEXT,
-    "container_name": also(TEXT, pattern=r"[a-zA-Z0-9][a-zA-Z0-9_.-]+"),  # a name on networks
+    "container_name": also(  # a name on networks
+        TEXT,
+        pattern=r"[a-zA-Z0-9][a-zA-Z0-9_.-]+",
+        note="a letter or digit, then one or more letters, digits, '.', '_' or '-'",
+    ),
     # scheduling
     "deploy": _DEPLOY,
     "scale": also(INTEGER, keep=True, lowest=0),
@@ -528,6 +534,7 @@ SERVICE = {
         TEXT,
         pattern="always|never|build|if_not_present|missing|refresh|daily|weekly|"
         "every_([0-9]+[wdhms])+",
+        note="always, missing, never, build, if_not_present, refresh, daily, weekly or every_12h",
     ),
     "pull_refresh_after": ignored(TEXT),
     # permissions and namespaces

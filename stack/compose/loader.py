@@ -4,12 +4,13 @@ What happens to the files, in this order:
 
 `stack.compose.source` has chosen and read them: the files of -c, else those of COMPOSE_FILE, else
 the default names in this directory or the nearest parent.  It has also read the variables: those of
-the shell, then those of --env-file or .env.
+the shell, then those of --env-file, or of .env in the current and in the project's directory.
 
 `stack.compose.resolve` turns the files into one tree.  It chooses the project name first, since the
 files may use it as a variable.  Then it takes each YAML document in turn:
 
-1. Variables are interpolated, and strings such as "80" become numbers where the key wants one.
+1. Values that are lost by the way they are written get a warning.  Variables are interpolated, and
+   strings such as "80" become numbers where the key wants one.
 2. The structure is checked: unknown keys and wrong types are errors.
 3. Short syntax is expanded, so that ``8080:80`` becomes a mapping.
 4. A service with ``extends`` is merged over the service that it extends.  If that is in another
@@ -44,12 +45,22 @@ from stack.compose.keys import ROOT
 from stack.compose.network_drivers import cluster_driver
 from stack.compose.normalise import with_image_names
 from stack.compose.reader import Reader
-from stack.compose.resolve import Options, Resolved, resolve
+from stack.compose.resolve import Options, Resolved, project_name, resolve
 from stack.compose.service_reader import LoadContext, read_service
 from stack.compose.source import Source
-from stack.compose.tree import Mapping, Notice, fail, is_null
-from stack.compose.types import Compose, FileObject, Ipam, IpamConfig, Network, Volume
+from stack.compose.structure import one_of
+from stack.compose.tree import Mapping, Notice, entries_at, fail, is_null
+from stack.compose.types import (
+    Compose,
+    FileObject,
+    FormerReading,
+    Ipam,
+    IpamConfig,
+    Network,
+    Volume,
+)
 from stack.compose.unsupported import check_keys
+from stack.errors import UsageError
 
 if TYPE_CHECKING:
     from stack.compose.builds import Build
@@ -77,7 +88,7 @@ def load(
         source: files and variables.
         stack: the stack's name; "" for that of COMPOSE_PROJECT_NAME, of ``name:`` in the files, or
             of the directory, in this order.
-        profiles: profiles to enable in addition to those of COMPOSE_PROFILES.
+        profiles: profiles to enable in place of those of COMPOSE_PROFILES.
         builds: also return how to build images.
         resolved: the result of `resolve` for the same project, if the caller has it already.
 
@@ -87,6 +98,8 @@ def load(
     """
     if resolved is None:
         resolved = resolve(source, Options(stack=stack, profiles=profiles))
+    if not entries_at(resolved.root, "services"):
+        raise fail(resolved.root.mark, "", _no_services(resolved.all_profiles))
     root = with_image_names(resolved.root, resolved.name)
     found: tuple[Build, ...] = ()
     notices = list(resolved.notices)
@@ -99,9 +112,31 @@ def load(
     environment = resolved.environment
     context = LoadContext(environment, source.read_file, notices.append)
     compose = _project(root, resolved.name, context)
+    compose = msgspec.structs.replace(compose, former=_former_reading(source, stack))
     order = [file.name for file in source.files]
     in_order = sorted(dict.fromkeys(notices), key=lambda notice: _position(notice, order))
     return Loaded(compose, tuple(in_order), found)
+
+
+def _no_services(profiles: tuple[str, ...]) -> str:
+    if not profiles:
+        return "the project has no services"
+    names = one_of(map(repr, profiles))
+    return (
+        "the project has no services, as all have profiles and none of these is enabled: "
+        f"choose {names} with --profile or COMPOSE_PROFILES"
+    )
+
+
+def _former_reading(source: Source, stack: str) -> FormerReading | None:
+    former = source.former
+    if former is None:
+        return None
+    try:
+        name = stack or project_name(Source(source.files, former.directory, former.environment))
+    except UsageError:  # then they deployed nothing
+        return None
+    return FormerReading(name=name, cause=former.cause)
 
 
 def _position(notice: Notice, files: list[str]) -> tuple[int, int]:
@@ -112,9 +147,7 @@ def _position(notice: Notice, files: list[str]) -> tuple[int, int]:
 def _project(root: Mapping, name: str, context: LoadContext) -> Compose:
     reader = Reader(root, "", ROOT)
     below = reader.below("services")
-    if below.node is None or not below.node.entries:
-        raise fail(root.mark, "", "the project has no services")
-    for key, entry in below.node.entries.items():
+    for key, entry in entries_at(root, "services").items():
         if is_null(entry.value):
             raise fail(entry.key_mark, f"services.{key}", "empty service: it needs an image")
     services = tuple(read_service(key, item, context) for key, item in below.children())

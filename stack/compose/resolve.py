@@ -19,6 +19,7 @@ from stack.compose.env_file import read_env_text
 from stack.compose.extends import Extender, extended_part, without_nulls
 from stack.compose.interpolation import interpolate_tree
 from stack.compose.keys import ROOT
+from stack.compose.lost_values import lost_values
 from stack.compose.merge import finish, merge_values, without_ineffective_nulls
 from stack.compose.normalise import normalise, set_defaults
 from stack.compose.paths import BaseDirectory, resolve_paths
@@ -83,7 +84,7 @@ class Options(msgspec.Struct, frozen=True):
     """Options of `resolve`."""
 
     stack: str = ""  # the name that the user gave
-    profiles: tuple[str, ...] = ()  # in addition to COMPOSE_PROFILES
+    profiles: tuple[str, ...] = ()  # in place of COMPOSE_PROFILES
     interpolates: bool = True  # False keeps variables and env_file as written
     reads_env_files: bool = True  # and label_file
 
@@ -105,9 +106,9 @@ def resolve(source: Source, options: Options = _DEFAULT) -> Resolved:
     whole = normalise(
         loader.load(documents, source.directory, environment, ()), name, source.directory
     )
-    environment_profiles = source.environment.get("COMPOSE_PROFILES", "").split(",")
-    profiles = (*options.profiles, *(one for one in environment_profiles if one))
-    active = _only_enabled(whole, profiles)
+    # Without any profile the one named "" is enabled; files use that for "by default".
+    listed = source.environment.get("COMPOSE_PROFILES", "").split(",")
+    active = _only_enabled(whole, options.profiles or map(str.strip, listed))
     if options.interpolates:
         check_services(active, entries_at(whole, "services"))
         if options.reads_env_files:
@@ -121,6 +122,12 @@ def resolve(source: Source, options: Options = _DEFAULT) -> Resolved:
         notices=tuple(loader.notices),
         all_profiles=_all_profiles(whole),
     )
+
+
+def project_name(source: Source) -> str:
+    """The name that `resolve` gives a project if the user gives none, with the same errors."""
+    documents = _top_maps([(file.name, _read(file.name, file.content)) for file in source.files])
+    return _project_name(source, [tree for _, tree in documents], _DEFAULT)
 
 
 def _only_enabled(root: Mapping, profiles: Iterable[str]) -> Mapping:
@@ -248,6 +255,8 @@ class _ProjectLoader:
     def _prepare(
         self, document: Mapping, environment: dict[str, str], base: Node | None = None
     ) -> Mapping:
+        for notice in lost_values(document, environment):
+            self.warn(notice)
         tree: Node = without_ineffective_nulls(without_nulls(document), base, ROOT)
         if self._interpolates:
             tree = interpolate_tree(tree, environment.get, self._warn_unset)

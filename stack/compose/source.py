@@ -14,7 +14,7 @@ import msgspec
 
 from stack.compose.env_file import read_env_text
 from stack.compose.text_encoding import decode_text
-from stack.compose.tree import Notice
+from stack.compose.tree import Mark, Notice
 from stack.errors import ComposeError
 
 TYPE_CHECKING = False
@@ -22,11 +22,12 @@ if TYPE_CHECKING:
     from typing import BinaryIO
 
 STDIN = "-"
-DEFAULT_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
+DEFAULT_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
 _OVERRIDES = (
-    "compose.override.yaml", "compose.override.yml",
-    "docker-compose.override.yaml", "docker-compose.override.yml",
+    "compose.override.yml", "compose.override.yaml",
+    "docker-compose.override.yml", "docker-compose.override.yaml",
 )  # fmt: skip
+"""Of each of the two lists the first file counts; the order is that of Compose."""
 
 
 class SourceFile(msgspec.Struct, frozen=True):
@@ -105,6 +106,14 @@ def read_from_disk(path: str) -> bytes | None:
         raise ComposeError(f"{path}: cannot read the file: {reason}") from None
 
 
+class FormerSource(msgspec.Struct, frozen=True):
+    """The directory and variables that earlier releases took; stacks may be named after them."""
+
+    directory: str
+    environment: Mapping[str, str]
+    cause: str  # continues "earlier releases …"
+
+
 class Source(msgspec.Struct, frozen=True):
     """The input of the loader.
 
@@ -117,7 +126,8 @@ class Source(msgspec.Struct, frozen=True):
     environment: Mapping[str, str]  # of .env and the shell, which wins
     home: str = ""
     read_file: Callable[[str], bytes | None] = read_from_disk
-    notices: tuple[Notice, ...] = ()  # about the files with variables
+    notices: tuple[Notice, ...] = ()  # about the choice of files, and those with variables
+    former: FormerSource | None = None  # if it differs
 
 
 def read_source(
@@ -133,8 +143,10 @@ def read_source(
             names in this directory or the nearest parent.
         shell: environment variables. Default: those of the process.
         env_files: the values of --env-file; later ones win. Default: COMPOSE_ENV_FILES, else
-            ``.env`` in the project's directory.
-        directory: the project's directory. Default: that of the first file.
+            ``.env`` in the project's directory. Without `names` that of the current directory
+            comes first, and the project's adds what is missing.
+        directory: the project's directory, which then stands for the current one too. Default: that
+            of the first file that is not standard input.
 
     Raises:
         ComposeError: a file is missing or cannot be read.
@@ -144,16 +156,34 @@ def read_source(
     listed = shell.get("COMPOSE_ENV_FILES", "").split(",")
     env_files = env_files or tuple(name for name in listed if name)
     start = os.path.abspath(directory) if directory else here
-    if not names:
-        names = _named_files(_environment(start, shell, env_files)[0])
-    names = names or _default_names(start)
+    notices: list[Notice] = []
+    first_files = env_files or (() if names else _default_env_file(start, shell))
+    environment = first = _environment(first_files, shell, notices.append)
+    names = names or _named_files(first) or _default_names(start, notices.append)
     files = tuple(_read(name) for name in names)
-    project_directory = start
-    if not directory and names[0] != STDIN:
-        project_directory = os.path.dirname(os.path.abspath(names[0]))
-    environment, notices = _environment(project_directory, shell, env_files)
+    folders = (os.path.dirname(os.path.abspath(name)) for name in names if name != STDIN)
+    project = start if directory else next(folders, start)
+    is_elsewhere = project != start and not os.path.samefile(project, start)
+    if not env_files and (is_elsewhere or not first_files):
+        environment = _environment(_default_env_file(project, shell), first, notices.append)
+    former = None
+    if is_elsewhere and names[0] == STDIN:
+        cause = "took the current directory as the project's when the first file was standard input"
+        former = _former(start, first, () if env_files else _default_env_file(start, shell), cause)
+    elif is_elsewhere and not env_files and first != shell:
+        cause = f"did not use the variables of {os.path.join(start, '.env')}"
+        former = _former(project, shell, _default_env_file(project, shell), cause)
     home = shell.get("HOME", "")
-    return Source(files, project_directory, environment, home, notices=notices)
+    return Source(files, project, environment, home, notices=tuple(notices), former=former)
+
+
+def _former(
+    directory: str, given: Mapping[str, str], env_files: tuple[str, ...], cause: str
+) -> FormerSource | None:
+    try:
+        return FormerSource(directory, _environment(env_files, given, lambda _: None), cause)
+    except ComposeError:  # then they deployed nothing
+        return None
 
 
 def _current_directory() -> str:
@@ -168,23 +198,51 @@ def _named_files(environment: Mapping[str, str]) -> tuple[str, ...]:
     return tuple(name for name in environment.get("COMPOSE_FILE", "").split(separator) if name)
 
 
-def _default_names(start: str) -> tuple[str, ...]:
+def _default_names(start: str, warn: Callable[[Notice], None]) -> tuple[str, ...]:
     directory = start
     while True:
         inside = "" if directory == os.getcwd() else directory  # for short names in messages
-        main = _first_file(inside, DEFAULT_NAMES)
+        main = _first_file(inside, DEFAULT_NAMES, warn)
         if main:
-            override = _first_file(inside, _OVERRIDES)
+            override = _first_file(inside, _OVERRIDES, warn)
             return (main, override) if override else (main,)
         above = os.path.dirname(directory)
         if above == directory:
-            raise ComposeError(f"no compose file found in {start} or its parents: use -c FILE")
+            raise ComposeError(f"no compose file found in {start} or its parents: {_remedy(start)}")
         directory = above
 
 
-def _first_file(directory: str, names: tuple[str, ...]) -> str:
+def _first_file(directory: str, names: tuple[str, ...], warn: Callable[[Notice], None]) -> str:
     paths = (os.path.join(directory, name) for name in names)
-    return next((path for path in paths if os.path.isfile(path)), "")
+    found = [path for path in paths if os.path.isfile(path)]
+    for other in found[1:]:
+        if not os.path.samefile(other, found[0]):  # a link serves older tools
+            problem = f"not read, as {found[0]} comes first: remove one of them, or choose with -c"
+            warn(Notice(Mark(other), problem))
+    return found[0] if found else ""
+
+
+_SIMILAR_SHOWN = 5
+
+
+def _remedy(directory: str) -> str:
+    """Name the files that may be meant, such as DOCKER-COMPOSE.YML or compose.yaml.txt."""
+    from difflib import get_close_matches  # only for errors
+
+    try:
+        names = sorted(entry.name for entry in os.scandir(directory) if not entry.is_dir())
+    except OSError:
+        names = []
+    similar = [
+        name
+        for name in names
+        if ("compose" in name.lower() and (".yml" in name.lower() or ".yaml" in name.lower()))
+        or get_close_matches(name.lower(), DEFAULT_NAMES, cutoff=0.8)
+    ]
+    if not similar:
+        return "use -c FILE"
+    shown = ", ".join(map(repr, similar[:_SIMILAR_SHOWN]))
+    return f"only {shown}; rename the file to {DEFAULT_NAMES[0]}, or use -c FILE"
 
 
 def _read(name: str) -> SourceFile:
@@ -196,19 +254,21 @@ def _read(name: str) -> SourceFile:
         raise ComposeError(f"{name}: cannot read the compose file: {error.strerror}") from None
 
 
-def _environment(
-    directory: str, shell: Mapping[str, str], env_files: tuple[str, ...]
-) -> tuple[dict[str, str], tuple[Notice, ...]]:
+def _default_env_file(directory: str, shell: Mapping[str, str]) -> tuple[str, ...]:
     disabled = shell.get("COMPOSE_DISABLE_ENV_FILE", "").lower() in ("1", "true", "yes", "on")
-    default = os.path.join(directory, ".env")
-    if not env_files and not disabled and os.path.isfile(default):
-        env_files = (default,)
+    path = os.path.join(directory, ".env")
+    return (path,) if not disabled and os.path.isfile(path) else ()
+
+
+def _environment(
+    env_files: tuple[str, ...], given: Mapping[str, str], warn: Callable[[Notice], None]
+) -> dict[str, str]:
+    """Add the variables of files to the given ones, which win."""
     values: dict[str, str] = {}
-    notices: list[Notice] = []
     for name in env_files:
         content = read_from_disk(name)
         if content is None:
             raise ComposeError(f"{name}: environment file not found")
-        text, known = decode_text(content, name), {**values, **shell}
-        values.update(read_env_text(text, name, known, warn=notices.append))
-    return {**values, **shell}, tuple(notices)
+        text, known = decode_text(content, name), {**values, **given}
+        values.update(read_env_text(text, name, known, warn=warn))
+    return {**values, **given}

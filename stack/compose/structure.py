@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from functools import lru_cache
 
 from stack.compose.keys import ROOT, Key
+from stack.compose.text_encoding import BLANKS, odd_blank
 from stack.compose.tree import (
     DATE,
     RESET,
@@ -51,7 +52,10 @@ _TYPE_NAMES = {
     "null": "null",
 }
 _USUAL_CUTOFF = 0.6  # that of difflib
+_COLLECTION = r"(?:-|[A-Za-z_][\w.-]*(?P<sign>[:=]))(?P<next>[^ ])"
+"""The beginning of a string that was meant as a list or a mapping."""
 _TEXT = Key(value="text")
+_PAIR = Key(value="text")  # NAME=VALUE
 _NAME = Key(value="text", accepts="string|number|boolean|null")
 _OPTION = Key(value="text", accepts="string|number")
 _EMPTY_OPTION = Key(value="text", accepts="string|number|null")
@@ -108,6 +112,10 @@ def unknown_key(name: str, known: Iterable[str], row: Key | None = None) -> str:
 
     That may be one further down, as `deploy.replicas` for `replicas`, if `row` is given.
     """
+    if name.endswith(BLANKS):
+        return odd_blank(f"unknown key {name!r}: it ends with", name[-1])
+    if row is ROOT and " " in name:
+        return "text that is no key, as a title or a prompt: remove the line, or add #"
     near = _near_name(name, known, 0.85) or _place_below(name, row) or _near_name(name, known)
     near = near or _place_below(name, row, _USUAL_CUTOFF)
     hint = f" (did you mean '{near}'?)" if near else ""
@@ -134,7 +142,21 @@ def _place_below(name: str, row: Key | None, cutoff: float = 1.0) -> str:
 
 def wrong_type(node: Node, types: Iterable[str]) -> str:
     """The message for a value that has none of the given JSON types."""
-    return f"must be {one_of(_TYPE_NAMES[name] for name in types)}, not {_shown(node)}"
+    types = tuple(types)
+    problem = f"must be {one_of(_TYPE_NAMES[name] for name in types)}, not"
+    meant = None
+    if isinstance(node, Scalar) and not {"array", "object"}.isdisjoint(types):
+        meant = re.match(_COLLECTION, node.text) if isinstance(node.value, str) else None
+    if meant is None:
+        return f"{problem} {_shown(node)}"
+    sign = meant["sign"] or "-"  # the text is not shown: it may be a block of variables
+    if meant["next"] in BLANKS:
+        remedy = odd_blank(f"the {sign!r} is followed by", meant["next"])
+    elif sign == "-" or (sign == ":" and "object" in types):
+        remedy = f"put a space after the {sign!r}"
+    else:
+        remedy = "begin each line with '- '" if "array" in types else "write 'NAME: VALUE'"
+    return f"{problem} a string: {remedy}"
 
 
 def one_of(names: Iterable[str]) -> str:
@@ -162,6 +184,8 @@ def _misfit(node: Node, key: Key, accepted: tuple[str, ...]) -> str:
     if key.value in _TYPED and len(names) > 1:
         names.remove("string")  # accepted for the sake of variables
     problem = wrong_type(node, names)
+    if isinstance(node, Mapping) and key is _PAIR:
+        return f"{problem}: write NAME=VALUE, in quotes if the value has a colon"
     if not isinstance(node, Scalar) or node.value is None:
         return problem
     if key.value == "duration":
@@ -186,12 +210,9 @@ def _check_scalar(node: Scalar, key: Key, path: str) -> None:
     value = node.value
     if isinstance(value, str):
         if key.choices and value not in key.choices:
-            near = _near_name(value, key.choices)
-            hint = f" (did you mean {near!r}?)" if near else ""
-            problem = f"invalid value {value!r}: expected {one_of(key.choices)}{hint}"
-            raise fail(node.mark, path, problem)
+            raise fail(node.mark, path, _invalid(value, one_of(key.choices), key.choices))
         if key.pattern and not re.search(key.pattern, value):
-            raise fail(node.mark, path, f"invalid value {value!r}: must match {key.pattern}")
+            raise fail(node.mark, path, _invalid(value, key.note, key.pattern.split("|")))
         if key.form == "gpus" and value != "all":
             problem = f"invalid value {value!r}: expected 'all' or a list of devices"
             raise fail(node.mark, path, problem)
@@ -200,6 +221,12 @@ def _check_scalar(node: Scalar, key: Key, path: str) -> None:
             raise fail(node.mark, path, f"{node.text} is below the minimum of {key.lowest}")
         if key.highest is not None and value > key.highest:
             raise fail(node.mark, path, f"{node.text} is above the maximum of {key.highest}")
+
+
+def _invalid(value: str, expected: str, words: Iterable[str]) -> str:
+    near = _near_name(value, (word for word in words if "(" not in word and "[" not in word))
+    hint = f" (did you mean {near!r}?)" if near else ""
+    return f"invalid value {value!r}: expected {expected}{hint}"
 
 
 def _check_items(node: Sequence, key: Key, path: str) -> None:
@@ -221,6 +248,8 @@ def _item_row(key: Key) -> Key | None:
     """The row of a list's items; None when they are not checked."""
     if key.items is not None:
         return key.items
+    if key.form == "key_values":
+        return _PAIR
     if key.value in ("texts", "words", "text_map"):
         return _TEXT
     return _TEXT if key.form in ("names", "dependencies") else None

@@ -45,6 +45,7 @@ class Scalar(msgspec.Struct, frozen=True, eq=False, gc=False):
     value: ScalarValue
     mark: Mark
     tag: str = ""
+    is_cut: bool = False  # YAML took the beginning of the text for a tag, anchor or comment
 
     @property
     def text(self) -> str:

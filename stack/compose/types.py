@@ -307,6 +307,13 @@ class FileObject(DeclaredObject, frozen=True, kw_only=True):
         return f"FileObject({self.key!r})"  # never the content
 
 
+class FormerReading(_Part, frozen=True, kw_only=True):
+    """The stack's name for earlier releases, which took other variables or another directory."""
+
+    name: str
+    cause: str  # continues "earlier releases …"
+
+
 class Compose(_Part, frozen=True, kw_only=True):
     """A whole project; `networks` holds those that services join, "default" included."""
 
@@ -317,3 +324,4 @@ class Compose(_Part, frozen=True, kw_only=True):
     configs: Mapping[str, FileObject] = {}
     secrets: Mapping[str, FileObject] = {}
     built_images: tuple[str, ...] = ()  # those of services with a `build` that is not carried out
+    former: FormerReading | None = None

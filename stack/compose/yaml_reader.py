@@ -16,8 +16,20 @@ from yaml.composer import Composer, ComposerError
 from yaml.error import YAMLError
 from yaml.events import AliasEvent
 
-from stack.compose.text_encoding import decode_text
-from stack.compose.tree import DATE, Entry, Mapping, Mark, Node, Scalar, ScalarValue, Sequence, fail
+from stack.compose.text_encoding import BLANKS, decode_text, odd_blank
+from stack.compose.tree import (
+    DATE,
+    OVERRIDE,
+    RESET,
+    Entry,
+    Mapping,
+    Mark,
+    Node,
+    Scalar,
+    ScalarValue,
+    Sequence,
+    fail,
+)
 from stack.errors import ComposeError
 
 MAX_EXPANDED_NODES = 60_000
@@ -27,6 +39,10 @@ MAX_DEPTH = 100
 """Maximum nesting of mappings and lists."""
 
 _PLAIN = "plain"
+_LOST_WORD = re.compile(r"&|[ \t]+#[^\s#]+\s*$")
+"""In the place of an empty value: an anchor, or a comment that looks like a value, as #fff."""
+_STANDARD_TAGS = ("str", "int", "float", "bool", "null", "binary", "timestamp", "seq", "map")
+_KNOWN_TAGS = {_PLAIN, RESET, OVERRIDE, *(f"tag:yaml.org,2002:{one}" for one in _STANDARD_TAGS)}
 
 
 def _parser() -> Any:
@@ -67,7 +83,7 @@ def read_yaml(text: str | bytes, file: str) -> list[Node]:
 
 def _documents(loader_type: type[_Loader], text: str, file: str) -> list[Node]:
     loader = loader_type(text)
-    builder = _TreeBuilder(file)
+    builder = _TreeBuilder(file, text)
     documents: list[Node] = []
     try:
         while loader.check_node():
@@ -118,8 +134,9 @@ class _RepeatedAnchorLoader(_LatestAnchors, _Loader):
 class _TreeBuilder:
     """Converts the parser's nodes of one file to trees; a shared mapping or list stays shared."""
 
-    def __init__(self, file: str) -> None:
+    def __init__(self, file: str, text: str) -> None:
         self._file = file
+        self._lines = text.splitlines()
         self._built: dict[int, tuple[Node, int]] = {}  # mappings and lists, with their sizes
         self._open: set[int] = set()
         self._size = 0  # nodes so far, with aliases expanded
@@ -133,7 +150,7 @@ class _TreeBuilder:
     def _node(self, source: nodes.Node) -> Node:
         if isinstance(source, nodes.ScalarNode) and len(self._open) < MAX_DEPTH:
             self._size += 1
-            return Scalar(_scalar(source), self._mark(source), _own_tag(source))
+            return self._scalar(source)
         known = self._built.get(id(source))
         if known:
             self._size += known[1]
@@ -163,6 +180,18 @@ class _TreeBuilder:
         self._open.discard(id(source))
         self._built[id(source)] = (built, size)
         return built
+
+    def _scalar(self, source: nodes.ScalarNode) -> Scalar:
+        mark = self._mark(source)
+        if source.tag not in _KNOWN_TAGS:
+            return Scalar(source.value, mark, is_cut=True)
+        if source.tag == _PLAIN and mark.line <= len(self._lines):
+            line, start = self._lines[mark.line - 1], mark.column - 1
+            if line.startswith("!", start):  # the parser does not tell of a lone one
+                return Scalar(source.value, mark, is_cut=True)
+            if not source.value and _LOST_WORD.match(line, start):
+                return Scalar(None, mark, is_cut=True)
+        return Scalar(_scalar(source), mark, _own_tag(source))
 
     def _mapping(self, source: nodes.MappingNode, mark: Mark) -> Node:
         entries: dict[str, Entry] = {}
@@ -207,12 +236,12 @@ def _is_merge_key(source: nodes.Node) -> bool:
 
 def _key(source: nodes.Node, mark: Mark) -> str:
     if not isinstance(source, nodes.ScalarNode):
-        raise fail(mark, "", "a key must be a string")
+        raise fail(mark, "", "a key must be a string: put a value that begins with {{ in quotes")
     value = _scalar(source)
     if source.value.isidentifier() and isinstance(value, str):
         return value  # as nearly all keys
-    if source.value[:1] in _BLANKS and not source.style:
-        raise fail(mark, "", _odd_blank(source.value[0]))
+    if source.value[:1] in BLANKS and not source.style:
+        raise fail(mark, "", odd_blank("the line is indented with", source.value[0]))
     if not isinstance(value, str) or _is_date(source):
         raise fail(mark, "", f"key {source.value!r} is not a string: put it in quotes")
     return value
@@ -309,7 +338,7 @@ def plain_scalar(text: str) -> ScalarValue:
 @lru_cache(maxsize=1024)  # keys and values such as "protocol" and "tcp" come again and again
 def stays_text(text: str) -> bool:
     """Whether every tool reads a string as a string without quotes, as a key too."""
-    if text[:1] in _BLANKS or (text[4:5] == "-" and _DATE.fullmatch(text)):
+    if text[:1] in BLANKS or (text[4:5] == "-" and _DATE.fullmatch(text)):
         return False
     if not isinstance(plain_scalar(text), str):
         return False
@@ -317,37 +346,7 @@ def stays_text(text: str) -> bool:
     return not (text[0] in "0123456789+-." and _FLOAT.fullmatch(text))
 
 
-_BLANKS = tuple("\u00a0\u2002\u2003\u2007\u2009\u200b\u202f\u3000")
-"""Characters that look like a space in an editor, or like nothing, and do not indent."""
-_ODD_INDENTATION = re.compile(f"^[ \t]*([{''.join(_BLANKS)}])", re.MULTILINE)
-_FORBIDDEN = re.compile("[^\t\n\r\x20-\x7e\x85\xa0-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
-
-
-def _odd_blank(character: str) -> str:
-    name = "a no-break space" if character == "\u00a0" else f"U+{ord(character):04X}"
-    return f"the line is indented with {name}: use ordinary spaces"
-
-
 def _syntax_error(error: YAMLError, file: str, text: str) -> ComposeError:
-    forbidden = _FORBIDDEN.search(text)
-    if forbidden:
-        line = text.count("\n", 0, forbidden.start()) + 1
-        problem = f"control character U+{ord(forbidden[0]):04X}"
-        remedy = "remove it, or write it as an escape in double quotes"
-        return fail(Mark(file, line), "", f"{problem}: {remedy}")
-    mark = getattr(error, "problem_mark", None) or getattr(error, "context_mark", None)
-    odd = _ODD_INDENTATION.search(text)
-    if odd and mark is not None:
-        line = text.count("\n", 0, odd.start()) + 1
-        if line <= mark.line + 1:
-            return fail(Mark(file, line), "", _odd_blank(odd[1]))
-    problem = getattr(error, "problem", None) or getattr(error, "reason", None) or str(error)
-    context = getattr(error, "context", None)
-    if "cannot start any token" in problem:
-        problem += ": indent with spaces, not tabs, and quote strings that begin with @ or `"
-    elif context and context not in problem:
-        problem = f"{problem} ({context})"
-    if mark is None:
-        return ComposeError(f"{file}: invalid YAML: {problem}")
-    place = f"{file}:{mark.line + 1}:{mark.column + 1}"
-    return ComposeError(f"{place}: invalid YAML: {problem}")
+    from stack.compose.yaml_errors import syntax_error  # its patterns take time to compile
+
+    return syntax_error(error, file, text)

@@ -126,6 +126,7 @@ def _differences(before: Base, after: Base) -> Iterator[str]:
 def _digest(wanted: StackSpec, salt: str) -> str:
     described = msgspec.to_builtins(wanted)
     del described["built_images"]  # the digests count, whoever has built them
+    del described["former"]  # it names a directory, and plans travel
     text = json.dumps(described, sort_keys=True).encode()
     import hashlib  # loads OpenSSL, and few stacks need it
 

@@ -39,10 +39,19 @@ def read_stack(client: EngineClient, wanted: StackSpec) -> ObservedStack:
     Raises:
         MissingNetwork: an external network that a service joins cannot be used.
         MissingFile: an external secret or config does not exist.
+        UsageError: the project exists under the name that earlier releases gave it.
         EngineError: the API refused, for example because the node is not a manager.
     """
     label = stack_label(wanted.name)
     services = client.services({"label": label}, status=True)
+    volumes = _volumes(client, wanted)
+    moved: tuple[str, ...] = ()
+    if wanted.former is not None:
+        from stack.deploy.former_stack import other_mounts, refuse_second_stack  # as few have
+
+        if not services:
+            refuse_second_stack(client, wanted, wanted.former, volumes)
+        moved = tuple(other_mounts(wanted, wanted.former, services))
     own = {request["Name"] for request in wanted.networks}
     networks = [  # a local one with the stack's label cannot stand for a wanted one
         network
@@ -68,7 +77,7 @@ def read_stack(client: EngineClient, wanted: StackSpec) -> ObservedStack:
             *other_networks(wanted.networks, networks),
             *other_modes(wanted.services, services),
         ),
-        other_volumes=tuple(other_volumes(wanted.services, _volumes(client, wanted))),
+        other_volumes=(*other_volumes(wanted.services, volumes), *moved),
     )
 
 

@@ -7,7 +7,7 @@ from typing import TypeVar
 
 import msgspec
 
-from stack.compose.types import Compose, DeclaredObject
+from stack.compose.types import Compose, DeclaredObject, FormerReading
 from stack.engine.payloads import Json
 from stack.translate.networks import network_request
 from stack.translate.object_names import full_name, is_predefined
@@ -31,6 +31,7 @@ class StackSpec(msgspec.Struct, frozen=True):
     external_configs: tuple[str, ...] = ()  # must exist already
     notes: tuple[str, ...] = ()  # values that are not applied as they stand
     built_images: tuple[str, ...] = ()  # as in `Compose`
+    former: FormerReading | None = None
 
 
 def stack_spec(compose: Compose) -> StackSpec:
@@ -54,6 +55,7 @@ def stack_spec(compose: Compose) -> StackSpec:
         external_configs=external_configs,
         notes=notes,
         built_images=compose.built_images,
+        former=compose.former,
     )
 
 

@@ -39,6 +39,7 @@ class EngineServer:
         self.audit: list[Json] | None = None  # None for a server that has no such log
         self.log_queries: list[dict[str, str]] = []
         self.tasks: list[Json] = []
+        self.volumes: list[Json] = []  # of all nodes
         self.nodes: list[Json] = [
             {
                 "ID": "node1",
@@ -112,6 +113,8 @@ class EngineServer:
                     raise Failure(500, "connection refused")
                 platform = {"architecture": "amd64", "os": "linux"}
                 return {"Descriptor": {"digest": digest}, "Platforms": [platform]}
+            case "GET", ["stackyard", "volumes"] if self.volumes:
+                return {"Volumes": self.volumes}
             case "GET", ["stackyard", "images", "blobs", digest] if self.pushers:
                 who = self.pushers.get(digest)
                 return {"Received": 0, "Complete": False, **({"PushedBy": who} if who else {})}

@@ -44,7 +44,7 @@ def test_every_violation_has_its_line() -> None:
         "a.yml:5: services.web.environment: must be a mapping or a list, not a number (5)",
         "a.yml:6: services.web.deploy.update_config.order: invalid value: expected start-first or stop-first",
         "a.yml:7: services.web.oom_score_adj: invalid value: maximum is 1000",
-        "a.yml:8: services: invalid name 'a b': must match ^[a-zA-Z0-9._-]+$",
+        "a.yml:8: services: invalid name 'a b': use letters, digits, '.', '_' and '-'",
         "a.yml:9: secrets.a: unknown key 'fil' (did you mean 'file'?)",
     ]
 

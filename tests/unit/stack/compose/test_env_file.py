@@ -73,7 +73,7 @@ def test_an_error_names_the_line_and_not_the_value(text: str, message: str) -> N
     ],
 )  # fmt: skip
 def test_values_equal_those_of_docker_compose(text: str, value: str) -> None:
-    assert read(text) == ({"A": value}, [])
+    assert read(text)[0] == {"A": value}
 
 
 def test_outer_variables_have_the_lowest_precedence() -> None:

@@ -1,12 +1,15 @@
 """What is read from disk and environment: compose files, .env, variables."""
 
+import io
+import os
 from pathlib import Path
 from textwrap import dedent
+from typing import Any
 
 import pytest
 
 from stack.compose.loader import load
-from stack.compose.source import Source, read_source
+from stack.compose.source import Source, SourceFile, read_source
 from stack.errors import ComposeError
 
 
@@ -107,6 +110,162 @@ def test_the_project_directory_can_be_chosen(
     assert [file.content for file in found.files] == [b"there"]
     (tmp_path / "x.env").write_text("A=x\n")  # by the folder of the shell
     assert given(read_source((), {}, ("x.env",), directory="there")) == {"A": "x"}
+
+
+def write(files: dict[str, str]) -> None:
+    for name, text in files.items():
+        Path(name).parent.mkdir(exist_ok=True)
+        Path(name).write_text(text)
+
+
+@pytest.fixture
+def top(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """A current directory with a .env, and a compose file with another one below it."""
+    monkeypatch.chdir(tmp_path)
+    write(
+        {
+            ".env": "COMPOSE_FILE=docker/compose.yaml\nA=top\nC=${B-unknown}\n",
+            "docker/.env": "A=low\nB=low-$A\n",
+            "docker/compose.yaml": "services: {web: {image: i}}",
+            "docker/sub/.env": "A=sub\n",
+            "other.env": "COMPOSE_FILE=docker/compose.yaml\nA=other\n",
+        }
+    )
+    return tmp_path
+
+
+@pytest.mark.parametrize(
+    ("folder", "arguments", "values"),
+    [  # as Compose 5.5 has them
+        (".", {}, "top low-top unknown"),
+        (".", {"shell": {"A": "shell"}}, "shell low-shell unknown"),
+        (".", {"shell": {"COMPOSE_FILE": "docker/compose.yaml"}}, "top low-top unknown"),
+        (".", {"names": ("docker/compose.yaml",)}, "low low-low -"),
+        (".", {"env_files": ("other.env",)}, "other - -"),
+        (".", {"directory": "."}, "top - unknown"),
+        (".", {"directory": "docker"}, "low low-low -"),
+        ("docker/sub", {}, "sub low-sub -"),
+        ("docker/sub", {"shell": {"COMPOSE_DISABLE_ENV_FILE": "1"}}, "- - -"),
+    ],
+)
+def test_the_env_file_of_the_current_directory_comes_before_that_of_the_project(
+    top: Path, monkeypatch: pytest.MonkeyPatch, folder: str, arguments: dict[str, Any], values: str
+) -> None:
+    monkeypatch.chdir(top / folder)
+    found = read_source(**{"names": (), "shell": {}, **arguments})
+    assert " ".join(found.environment.get(name, "-") for name in "ABC") == values
+
+
+@pytest.mark.usefixtures("top")
+def test_the_env_file_of_the_current_directory_names_the_stack_and_its_profiles() -> None:
+    write({"docker/compose.yaml": "services: {web: {image: i, profiles: [full]}}"})
+    with Path(".env").open("a") as file:
+        file.write("COMPOSE_PROJECT_NAME=shop\nCOMPOSE_PROFILES=full\n")
+    compose = load(read_source((), {})).compose
+    assert (compose.name, [service.name for service in compose.services]) == ("shop", ["web"])
+
+
+@pytest.mark.usefixtures("top")
+def test_an_env_file_that_can_be_read_only_once_gives_files_and_variables() -> None:
+    reading, writing = os.pipe()
+    os.write(writing, b"COMPOSE_FILE=docker/compose.yaml\nA=piped\n")
+    os.close(writing)
+    found = read_source((), {}, (f"/dev/fd/{reading}",))
+    os.close(reading)
+    assert found.environment["A"] == "piped"
+
+
+def test_standard_input_does_not_choose_the_directory_if_a_file_follows(
+    top: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"services: {}")))
+    found = read_source(("-", "docker/compose.yaml"), {})
+    assert (found.directory, found.environment["A"]) == (f"{top}/docker", "low")
+    assert found.former is not None
+    assert (found.former.directory, found.former.environment["A"]) == (str(top), "top")
+    found = read_source(("-",), {})
+    assert (found.directory, found.environment["A"], found.former) == (str(top), "top", None)
+
+
+@pytest.mark.parametrize(
+    ("read", "other"),
+    [
+        ("compose.yaml", "docker-compose.yml"),
+        ("compose.yaml", "compose.yml"),
+        ("docker-compose.yml", "docker-compose.yaml"),
+        ("compose.override.yml", "compose.override.yaml"),
+        ("docker-compose.override.yml", "docker-compose.override.yaml"),
+    ],
+)
+def test_a_default_file_that_is_not_read_gets_a_warning_unless_it_is_a_link(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, read: str, other: str
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    write({read: "", other: ""} | ({"compose.yaml": ""} if "override" in read else {}))
+    found = read_source((), {})
+    assert found.files[-1].name == read
+    assert [str(notice) for notice in found.notices] == [
+        f"{other}: not read, as {read} comes first: remove one of them, or choose with -c"
+    ]
+    assert not read_source((other,), {}).notices
+    Path(other).unlink()
+    Path(other).symlink_to(read)
+    assert not read_source((), {}).notices
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "DOCKER-COMPOSE.YML", "docker-compose.yml.txt", "docker_compose.yml", "docker-compse.yml",
+        "compose.prod.yaml", "docker-compose", "compose.yaml ",
+    ],
+)  # fmt: skip
+def test_a_file_with_nearly_a_default_name_is_named(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    write({name: "", "README.md": "", "composer.json": "", "config.yaml": ""})
+    with pytest.raises(ComposeError) as caught:
+        read_source((), {})
+    assert str(caught.value).endswith(
+        f": only {name!r}; rename the file to compose.yaml, or use -c FILE"
+    )
+
+
+WITH_PROFILES = b"""
+services:
+  usual: {image: i, profiles: ["", full]}
+  debug: {image: i, profiles: [debug]}
+  more: {image: i, profiles: [full]}
+"""
+
+
+@pytest.mark.parametrize(
+    ("variable", "options", "services"),
+    [  # as Compose 5.5 has them
+        (None, (), "usual"),
+        ("", (), "usual"),
+        (" debug ", (), "debug"),
+        ("debug,", (), "usual debug"),
+        ("debug, full", (), "usual debug more"),
+        ("*", (), "usual debug more"),
+        (None, ("debug",), "debug"),
+        ("debug", ("full",), "usual more"),
+        ("debug", ("",), "usual"),
+    ],
+)
+def test_profiles_are_those_of_the_options_else_of_the_variable_else_the_empty_one(
+    variable: str | None, options: tuple[str, ...], services: str
+) -> None:
+    environment = {} if variable is None else {"COMPOSE_PROFILES": variable}
+    source = Source((SourceFile("a.yml", WITH_PROFILES),), "/shop", environment)
+    assert " ".join(one.name for one in load(source, "", options).compose.services) == services
+
+
+def test_profiles_that_leave_no_service_are_named() -> None:
+    source = Source((SourceFile("a.yml", WITH_PROFILES),), "/shop", {})
+    with pytest.raises(ComposeError, match=r"no services.*'debug' or 'full' with --profile"):
+        load(source, "", ("ful",))
 
 
 def test_an_env_file_may_be_utf_16(tmp_path: Path) -> None:

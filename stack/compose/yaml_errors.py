@@ -1,0 +1,119 @@
+"""Finds the cause of an error of the YAML parser, for `stack.compose.yaml_reader`.
+
+The parser says where it gave up, often a line after the mistake, and in words of its grammar.  No
+message has text of the file, which may be secret.
+"""
+
+from __future__ import annotations
+
+import re
+
+from yaml.error import YAMLError
+
+from stack.compose.text_encoding import BLANKS, odd_blank
+from stack.compose.tree import Mark, fail
+from stack.errors import ComposeError
+
+_FORBIDDEN = re.compile("[^\t\n\r\x20-\x7e\x85\xa0-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
+_KEY = re.compile(r"""(?:- +)?["']?[\w./<-]+["']? *:(?P<next>.?)""")
+_ODD_BLANK = re.compile(f"""(?:-|(?:- +)?["']?[\\w./<-]+["']? *:)([{"".join(BLANKS)}])""")
+_NO_COLON = "could not find expected ':'"
+_SECOND_COLON = "mapping values are not allowed"
+_QUOTE = "put the value in quotes"
+_REMEDIES = {
+    "undefined alias": f"define the anchor above, or {_QUOTE} if it begins with *",
+    "scanning an alias": f"{_QUOTE}, as it begins with *",
+    "scanning an anchor": f"{_QUOTE}, as it begins with &",
+    " tag": f"{_QUOTE}, as it begins with !",
+    "block scalar": f"{_QUOTE} if it begins with | or >, or indent the lines of a block alike",
+    "entries are not allowed": f"begin a list on a line of its own, or {_QUOTE}",
+    "keys are not allowed": _QUOTE,
+    "block node": _QUOTE,
+    "escape": "write \\\\ for a backslash, or use single quotes",
+    "quoted scalar": "close the quote",
+}
+"""By words of the parser's message."""
+
+
+def syntax_error(error: YAMLError, file: str, text: str) -> ComposeError:
+    """Return the error to show for one of the parser."""
+    forbidden = _FORBIDDEN.search(text)
+    if forbidden:
+        line = text.count("\n", 0, forbidden.start()) + 1
+        problem = f"control character U+{ord(forbidden[0]):04X}"
+        remedy = "remove it, or write it as an escape in double quotes"
+        return fail(Mark(file, line), "", f"{problem}: {remedy}")
+    problem = getattr(error, "problem", None) or getattr(error, "reason", None) or str(error)
+    if "undefined" in problem:  # the parser in Python adds the name
+        problem = problem.partition(" '")[0]
+    context = getattr(error, "context", None)
+    began = getattr(error, "context_mark", None)
+    mark = getattr(error, "problem_mark", None) or began
+    if mark is None:
+        return ComposeError(f"{file}: invalid YAML: {problem}")
+    if began is not None and (_NO_COLON in problem or "end of stream" in problem):
+        mark = began
+    lines = [*text.splitlines(), "", ""]  # the parser may stop after the last one
+    read = [
+        (number, line.lstrip(" \t"))
+        for number, line in enumerate(lines[: mark.line + 1], 1)
+        if line.lstrip(" \t")[:1] not in ("", "#") and not line.startswith(("---", "%"))
+    ]
+    before, after = lines[mark.line][: mark.column], lines[mark.line][mark.column :]
+    found = _foreign_line(read, lines) or _wrong_line(read, problem, before)
+    if found:
+        return fail(Mark(file, found[0]), "", found[1])
+    if context and context not in problem and "any token" not in problem:
+        problem = f"{problem} ({context})"
+    remedy = _remedy(problem, before, after)
+    place = f"{file}:{mark.line + 1}:{mark.column + 1}"
+    return ComposeError(f"{place}: invalid YAML: {problem}{remedy and ': '}{remedy}")
+
+
+def _foreign_line(read: list[tuple[int, str]], lines: list[str]) -> tuple[int, str] | None:
+    """Find what came along when the file was copied from a page or a terminal."""
+    for number, _ in read[:1] + read[-1:]:
+        if lines[number - 1].startswith(("```", "~~~")):
+            return number, "the line is a fence of Markdown: remove it, and its counterpart"
+    for number, line in read:
+        if line.startswith(BLANKS):
+            return number, odd_blank("the line is indented with", line[0])
+    for number, line in read[:1]:
+        key = _KEY.match(line)
+        is_yaml = (key and key["next"] not in ("~", "/")) or line.startswith(("{", "- ", "&", "!"))
+        if not is_yaml and any(_KEY.match(later) for later in lines[number:]):
+            return number, "text above the first key, as a title or a prompt: remove it, or add #"
+    return None
+
+
+def _wrong_line(read: list[tuple[int, str]], problem: str, before: str) -> tuple[int, str] | None:
+    """Find the line that was meant as a key or an item and is read as text."""
+    is_continued = _SECOND_COLON in problem and ": " not in before
+    for number, line in read[-2:] if is_continued else read[-1:]:
+        if odd := _ODD_BLANK.match(line):
+            return number, odd_blank(f"the {odd[0][-2]!r} is followed by", odd[1])
+    if _NO_COLON not in problem and not is_continued:
+        return None
+    for number, line in read[-2:-1] if is_continued else read[-1:]:
+        key = _KEY.match(line)
+        if key and key["next"].strip() and not line.startswith("- "):
+            return number, "no space after the colon: write 'key: value'"
+        if not key and not line.startswith("- "):
+            return number, "the line is neither 'key: value' nor '- item': mend it, or add #"
+    return None
+
+
+def _remedy(problem: str, before: str, after: str) -> str:
+    if "any token" in problem and not after.startswith("\t"):
+        return f"{_QUOTE}, as it begins with {after[:1]}"
+    if "any token" in problem or "tab character" in problem:
+        return "indent with spaces, not tabs"
+    if _SECOND_COLON in problem and ": " in before:
+        return f"{_QUOTE}, as it has a colon"
+    if _SECOND_COLON in problem:
+        return "the line continues the value above it: indent both alike"
+    if "expected key" in problem or "expected '-'" in problem or "<block end>" in problem:
+        if before.strip():
+            return "put the whole value in quotes"
+        return "check the indentation, and do not mix '- item' with 'key: value'"
+    return next((remedy for words, remedy in _REMEDIES.items() if words in problem), "")
