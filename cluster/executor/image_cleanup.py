@@ -2,7 +2,7 @@
 
 An image stays if the leader names it, or if a container has it, running or not. Containers of tasks
 that have ended do not count: they go with their image. Images that were built, imported or loaded
-on this node stay too: no other place may have them.
+on this node stay too, with a name or without: no other place may have them.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from cluster.errors import ClusterError, FailedPrecondition, NotFound
 from cluster.executor.create_payload import CLUSTER_LABEL
 from cluster.executor.disks import engine_directories, measure
 from cluster.model.ids import ClusterId
-from cluster.model.image_origin import CONTAINERD_STORE, tagged_name
+from cluster.model.image_origin import CONTAINERD_STORE, repository, tagged_name
 from cluster.model.node_images import ImagesOrder, ImagesReport
 
 Json = dict[str, Any]
@@ -39,7 +39,7 @@ class LocalImage(msgspec.Struct, frozen=True):
     @property
     def names(self) -> tuple[str, ...]:
         """All names by which it has to be removed."""
-        return self.tags or self.digests or (self.id,)
+        return self.tags or self.digests
 
     @property
     def keys(self) -> set[str]:
@@ -58,16 +58,16 @@ def unused_images(
     """Return the images that can be removed.
 
     `used` are names that services and kept revisions have for images. With `has_containerd_store`
-    the engine gives digests to all images, wherever they are from.
+    the engine gives digests to all named images, wherever they are from.
     """
     in_containers = {one.get("ImageID") for one in containers}
     keys = set(map(_key, used))
     found = []
     for image in map(_local_image, listed):
-        is_elsewhere = (
-            not image.tags
-            or (bool(image.digests) and not has_containerd_store)
-            or all("@" in name or was_pulled(name, image.id) for name in image.tags)
+        origins = () if has_containerd_store else {repository(one) for one in image.digests}
+        is_elsewhere = bool(image.tags or image.digests) and all(
+            "@" in name or repository(name) in origins or was_pulled(name, image.id)
+            for name in image.tags
         )
         if is_elsewhere and image.id not in in_containers and keys.isdisjoint(image.keys):
             found.append(image)

@@ -22,6 +22,8 @@ LISTED = [
     image("old", ["<none>:<none>"], [f"127.0.0.1:2374/shop-web@{ONE}"]),
     image("pulled", ["old:1", "old:2"], ["old@sha256:4"]),
     image("without a name", ["<none>:<none>"], ["<none>@<none>"]),
+    image("without a name, in containerd's store", [], []),
+    image("pulled, and given another name", ["own:1"], ["nginx@sha256:5"]),
 ]
 CONTAINERS = [{"ImageID": "running"}, {"ImageID": "stopped"}]
 USED = (f"shop-web:latest@{TWO}", "docker.io/library/redis:8")
@@ -32,7 +34,7 @@ def test_used_and_locally_built_images_are_kept(has_containerd_store: bool) -> N
     """With containerd's store, images that were built here have digests too."""
     listed = [
         {**one, "RepoDigests": one["RepoDigests"] or [f"mine@{ONE}"]}
-        if has_containerd_store
+        if has_containerd_store and one["RepoTags"]
         else one
         for one in LISTED
     ]
@@ -43,9 +45,8 @@ def test_used_and_locally_built_images_are_kept(has_containerd_store: bool) -> N
         lambda name, image_id: (name[:3], image_id) == ("old", "pulled"),
         has_containerd_store=has_containerd_store,
     )
-    assert [one.id for one in found] == ["old", "pulled", "without a name"]
+    assert [one.id for one in found] == ["old", "pulled"]
     assert [one.names for one in found] == [
         (f"127.0.0.1:2374/shop-web@{ONE}",),
         ("old:1", "old:2"),
-        ("without a name",),
     ]
