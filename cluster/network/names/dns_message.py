@@ -115,6 +115,11 @@ def error_response(query: Query, code: int) -> bytes:
     return _message(query, code, 0, b"", 0, b"", 0)
 
 
+def can_be_encoded(name: bytes) -> bool:
+    """Whether a dotted name keeps the limits of RFC 1035, 2.3.4, which Docker's names need not."""
+    return len(name) <= 253 and all(0 < len(label) <= 63 for label in name.split(b"."))
+
+
 def encode_name(name: bytes) -> bytes:
     """Return a dotted name as labels."""
     return b"".join(bytes([len(part)]) + part for part in name.split(b".")) + b"\x00"

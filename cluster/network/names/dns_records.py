@@ -23,6 +23,7 @@ from cluster.model.network_view import (
     ServiceEndpoint,
     TaskEndpoint,
 )
+from cluster.network.names.dns_message import can_be_encoded
 
 REVERSE_SUFFIX: Final = b".in-addr.arpa"
 SEARCH_SUFFIX: Final = b"." + SEARCH_DOMAIN.encode()
@@ -226,8 +227,9 @@ def _reverse(zones: tuple[Zone, ...], name: bytes, *, may_forward: bool) -> Look
     except ValueError:
         return Lookup(may_forward=may_forward)
     for zone in zones:
-        pointer = zone.reverse.get(address.packed)
-        if pointer:
-            return Lookup((), pointer=pointer, exists=True)
+        whole = zone.reverse.get(address.packed, b"")
+        for pointer in (whole, whole.removesuffix(zone.suffix)):  # both lead back to the address
+            if can_be_encoded(pointer):
+                return Lookup((), pointer=pointer, exists=True)
     is_internal_name = any(address in ipaddress.IPv4Network(zone.view.subnet) for zone in zones)
     return Lookup(may_forward=may_forward and not is_internal_name)

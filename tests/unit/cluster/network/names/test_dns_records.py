@@ -106,6 +106,27 @@ def test_addresses_resolve_to_names() -> None:
     assert pointer(b"x.in-addr.arpa") == Lookup(may_forward=True)
 
 
+@pytest.mark.parametrize(
+    ("network", "container", "pointer"),
+    [
+        ("n" * 63, "web", "web." + "n" * 63),
+        ("n" * 64, "web", "web"),
+        ("a..b", "web", "web"),
+        ("front.", "web", "web"),
+        (".".join(["n" * 62] * 4), "web", "web"),
+        ("front", "c" * 64, ""),
+    ],
+)
+def test_an_address_resolves_to_no_name_that_dns_cannot_carry(
+    network: str, container: str, pointer: str
+) -> None:
+    usual = next(one for one in view().networks if one.id == "front000")
+    named = replace(usual, name=network, tasks=[replace(t, name=container) for t in usual.tasks])
+    directory = build_directory(replace(view(), networks=(named,)))
+    found = look_up(directory, "front000", "10.0.1.11", b"11.1.0.10.in-addr.arpa")
+    assert (found.pointer.decode(), found.exists) == (pointer, bool(pointer))
+
+
 def test_an_unchanged_network_keeps_its_zone() -> None:
     before = build_directory(view())
     after = build_directory(view(front(), back()), before)
