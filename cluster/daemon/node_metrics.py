@@ -29,7 +29,7 @@ from cluster.model.network_counters import NodeCounters
 from cluster.model.stack import stack_of
 from cluster.model.task import Task
 from cluster.model.units import SECOND_NS
-from cluster.model.usage import HostCounters, UsageCounters
+from cluster.model.usage import HostCounters, TaskCounters, UsageCounters
 from cluster.open_files import file_limit
 from stack.version import package_version
 
@@ -172,8 +172,8 @@ def add_usage(page: MetricsPage, counters: UsageCounters, tasks: Mapping[TaskId,
             continue
         labels = _labels(task, one.container_id)
         page.add(of_containers.LAST_SEEN, counters.at, *labels)
-        for member, metric in of_containers.COUNTERS.items():
-            page.add(metric, getattr(one, member), *labels)
+        for member in of_containers.COUNTERS:
+            _add_counter(page, one, member, labels)
         page.add(of_containers.TASKS_STATE, one.processes, *labels, "all")
 
 
@@ -182,10 +182,23 @@ def _add_host(page: MetricsPage, host: HostCounters) -> None:
     page.add(of_containers.MACHINE_MEMORY, host.memory_total_bytes)
     page.add(of_containers.HOST_LOAD, host.load1)
     for member in _OF_HOST:
-        page.add(of_containers.COUNTERS[member], getattr(host, member), *_HOST)
+        _add_counter(page, host, member, _HOST)
     if host.disk_total_bytes:
-        page.add(of_containers.DISK_USED, host.disk_bytes, *_HOST)
-        page.add(of_containers.DISK_SIZE, host.disk_total_bytes, *_HOST)
+        page.add(of_containers.DISK_USED, host.disk_bytes, *_HOST, host.disk_device)
+        page.add(of_containers.DISK_SIZE, host.disk_total_bytes, *_HOST, host.disk_device)
+
+
+def _add_counter(
+    page: MetricsPage, counters: HostCounters | TaskCounters, member: str, labels: tuple[str, ...]
+) -> None:
+    """Add a counter, by device if it has a label for that; the label is empty without any."""
+    metric, total = of_containers.COUNTERS[member], getattr(counters, member)
+    if len(metric.labels) == len(labels):
+        page.add(metric, total, *labels)
+        return
+    parts = counters.by_device.get(member) or {"total" if member == "cpu_s" else "": total}
+    for device, value in parts.items():
+        page.add(metric, value, *labels, device)
 
 
 def _labels(task: Task, container_id: str) -> tuple[str, ...]:

@@ -23,7 +23,12 @@ _UNLIMITED_BYTES: Final = 1 << 62
 _READ_BYTES: Final = 64 * 1024
 
 Counters = dict[str, Any]
-"""What is counted for a control group, by the member of `TaskCounters`."""
+"""What is counted for a control group, by the member of `TaskCounters`.
+
+Disks in ``by_device`` have their numbers as names: ``254:0``.
+"""
+
+_ByDisk = dict[bytes, dict[str, int]]
 
 
 class GroupMount(NamedTuple):
@@ -124,7 +129,7 @@ def _read_version_1(directories: Mapping[str, str], *, for_rates: bool) -> Count
     stat = _pairs(_read_counters(f"{memory}/memory.stat")) if memory else {}
     limit = int(stat.get(b"hierarchical_memory_limit", 0))
     transferred = _operations(f"{disk}/blkio.throttle.io_service_bytes_recursive") if disk else {}
-    operations: dict[bytes, int] = {}
+    operations: _ByDisk = {}
     if disk and not for_rates:
         operations = _operations(f"{disk}/blkio.throttle.io_serviced_recursive")
     return {
@@ -136,10 +141,12 @@ def _read_version_1(directories: Mapping[str, str], *, for_rates: bool) -> Count
         "memory_rss_bytes": int(stat.get(b"total_rss", 0)),
         "memory_cache_bytes": int(stat.get(b"total_cache", 0)),
         "memory_limit_bytes": limit if limit < _UNLIMITED_BYTES else 0,
-        "read_bytes": transferred.get(b"Read", 0),
-        "written_bytes": transferred.get(b"Write", 0),
-        "reads": operations.get(b"Read", 0),
-        "writes": operations.get(b"Write", 0),
+        **_with_sums(
+            read_bytes=transferred.get(b"Read", {}),
+            written_bytes=transferred.get(b"Write", {}),
+            reads=operations.get(b"Read", {}),
+            writes=operations.get(b"Write", {}),
+        ),
         "processes": _number(f"{processes}/pids.current") if processes and not for_rates else 0,
     }
 
@@ -161,10 +168,12 @@ def _read_version_2(directory: str, *, for_rates: bool) -> Counters:
         "memory_rss_bytes": int(stat.get(b"anon", 0)),
         "memory_cache_bytes": int(stat.get(b"file", 0)),
         "memory_limit_bytes": limit,
-        "read_bytes": disk.get(b"rbytes", 0),
-        "written_bytes": disk.get(b"wbytes", 0),
-        "reads": disk.get(b"rios", 0),
-        "writes": disk.get(b"wios", 0),
+        **_with_sums(
+            read_bytes=disk.get(b"rbytes", {}),
+            written_bytes=disk.get(b"wbytes", {}),
+            reads=disk.get(b"rios", {}),
+            writes=disk.get(b"wios", {}),
+        ),
         "processes": processes,
     }
 
@@ -180,24 +189,32 @@ def _pairs(content: bytes) -> dict[bytes, bytes]:
     return dict(zip(words[::2], words[1::2], strict=False))
 
 
-def _operations(path: str) -> dict[bytes, int]:
-    """Sum lines such as ``254:0 Read 4096`` over all devices."""
-    sums: dict[bytes, int] = {}
+def _with_sums(**by_device: dict[str, int]) -> Counters:
+    sums = {member: sum(parts.values()) for member, parts in by_device.items()}
+    return {**sums, "by_device": by_device}
+
+
+def _operations(path: str) -> _ByDisk:
+    """Read lines such as ``254:0 Read 4096``."""
+    found: _ByDisk = {}
     for line in _optional(path).splitlines():
         words = line.split()
         if len(words) == 3:  # the last line has the total of all
-            sums[words[1]] = sums.get(words[1], 0) + int(words[2])
-    return sums
+            found.setdefault(words[1], {})[words[0].decode()] = int(words[2])
+    return found
 
 
-def _device_counters(content: bytes) -> dict[bytes, int]:
-    """Sum lines such as ``254:0 rbytes=4096 wbytes=0`` over all devices."""
-    sums: dict[bytes, int] = {}
+def _device_counters(content: bytes) -> _ByDisk:
+    """Read lines such as ``254:0 rbytes=4096 wbytes=0``."""
+    found: _ByDisk = {}
+    disk = ""
     for word in content.split():
         key, is_pair, value = word.partition(b"=")
-        if is_pair:
-            sums[key] = sums.get(key, 0) + int(value)
-    return sums
+        if not is_pair:
+            disk = word.decode()
+        elif value.isdigit():  # some controllers add fractions
+            found.setdefault(key, {})[disk] = int(value)
+    return found
 
 
 def _number(path: str) -> int:

@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
+from functools import cache, partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -67,6 +68,7 @@ class UsageReader:
         self._root = str(root).rstrip("/")
         self._uptime = uptime
         self._host = HostReader(root)
+        self._disk_name = cache(partial(_disk_name, root))
         self._mounts: dict[str, GroupMount] = {}
         self._places: dict[RunningContainer, _Place] = {}
 
@@ -120,19 +122,26 @@ class UsageReader:
         self, container: RunningContainer, place: _Place, *, for_rates: bool
     ) -> TaskCounters:
         # the network first: if the group still exists after that, the process ID was not reused
-        traffic = self._traffic(container.pid) if place.has_network else Traffic()
+        interfaces = self._interfaces(container.pid) if place.has_network else {}
+        group = read_group(place.directories, for_rates=for_rates)
+        disks = {
+            member: {self._disk_name(number): value for number, value in parts.items()}
+            for member, parts in group.pop("by_device", {}).items()
+            if not for_rates
+        }
         return TaskCounters(
             task_id=container.task_id,
             container_id=container.container_id,
             started_at=place.started_at,
-            **traffic._asdict(),
-            **read_group(place.directories, for_rates=for_rates),
+            by_device={} if for_rates else disks | _by_interface(interfaces),
+            **total_traffic(interfaces.values())._asdict(),
+            **group,
         )
 
-    def _traffic(self, pid: int) -> Traffic:
+    def _interfaces(self, pid: int) -> dict[str, Traffic]:
         devices = device_traffic(read_file(f"{self._root}/proc/{pid}/net/dev"))
         devices.pop("lo", None)
-        return total_traffic(devices.values())
+        return devices
 
 
 class Traffic(NamedTuple):
@@ -152,6 +161,7 @@ class HostReader:
         self._proc = f"{str(root).rstrip('/')}/proc"
         self._devices = root / "sys/class/net"
         self._is_hardware: dict[str, bool] = {}
+        self._device_of = cache(partial(_mounted_device, f"{self._proc}/self/mountinfo"))
 
     def read(self, disk: str) -> HostCounters:
         """Read all; `disk` is a directory on the disk to report, "" for none.
@@ -168,7 +178,8 @@ class HostReader:
         )
         memory_bytes = int(memory[b"MemTotal:"]) * 1024
         used, size = _disk(disk)
-        traffic = self._traffic()
+        interfaces = self._interfaces()
+        traffic = total_traffic(interfaces.values())
         return HostCounters(
             cores=len(processors) - 1,
             cpu_s=sum(int(total[field]) for field in _BUSY) / _TICKS_PER_S,
@@ -179,10 +190,12 @@ class HostReader:
             received_bytes=traffic.received_bytes,
             sent_bytes=traffic.sent_bytes,
             load1=float(read_file(f"{self._proc}/loadavg").split(maxsplit=1)[0]),
+            disk_device=self._device_of(disk) if size else "",
+            by_device=_by_interface(interfaces),
         )
 
-    def _traffic(self) -> Traffic:
-        """Sum the host's hardware, so that bridges, VLANs and tunnels do not count twice.
+    def _interfaces(self) -> dict[str, Traffic]:
+        """Read the host's hardware, so that bridges, VLANs and tunnels do not count twice.
 
         A device of Azure counts what its faster part has passed on, which is hardware too. A host
         in a container has no hardware: then all devices that lead out of it count.
@@ -193,15 +206,14 @@ class HostReader:
             name: known[name] if name in known else (self._devices / name / "device").exists()
             for name in devices
         }
-        hardware = [
-            devices[name]
+        hardware = {
+            name: devices[name]
             for name, found in self._is_hardware.items()
             if found and not (self._devices / name / "master/device").exists()
-        ]
-        return total_traffic(
-            hardware
-            or [found for name, found in devices.items() if not name.startswith(_SOFTWARE_DEVICES)]
-        )
+        }
+        return hardware or {
+            name: found for name, found in devices.items() if not name.startswith(_SOFTWARE_DEVICES)
+        }
 
 
 def device_traffic(content: bytes) -> dict[str, Traffic]:
@@ -219,6 +231,31 @@ def device_traffic(content: bytes) -> dict[str, Traffic]:
 def total_traffic(devices: Iterable[Traffic]) -> Traffic:
     """Return the sum of any number of devices."""
     return Traffic(*map(sum, zip(Traffic(), *devices, strict=True)))
+
+
+def _by_interface(interfaces: Mapping[str, Traffic]) -> dict[str, dict[str, int]]:
+    return {
+        member: {name: traffic[index] for name, traffic in interfaces.items()}
+        for index, member in enumerate(Traffic._fields)
+    }
+
+
+def _disk_name(root: Path, number: str) -> str:
+    """Return ``/dev/sda`` for ``8:0``, or the number if the kernel has no name for it."""
+    try:
+        return f"/dev/{(root / 'sys/dev/block' / number).readlink().name}"
+    except OSError:
+        return number
+
+
+def _mounted_device(mountinfo: str, directory: str) -> str:
+    """Return the source of the mount that has a directory, as ``df`` shows it."""
+    path, found = Path(directory).resolve(), {"": ""}
+    for line in read_file(mountinfo).decode(errors="replace").splitlines():
+        place, _, system = line.partition(" - ")
+        if path.is_relative_to(point := place.split()[4]):
+            found[point] = system.split(" ")[1]
+    return found[max(found, key=len)]
 
 
 def _disk(directory: str) -> tuple[int, int]:

@@ -24,10 +24,12 @@ _LABELS: Final = (
 
 LAST_SEEN: Final = gauge("container_last_seen", "When its counters were read.", *_LABELS)
 COUNTERS: Final[Mapping[str, Metric]] = {
-    member: metric._replace(name=f"container_{metric.name}", labels=_LABELS)
+    member: metric._replace(name=f"container_{metric.name}", labels=(*_LABELS, *metric.labels))
     for member, metric in {
         "started_at": gauge("start_time_seconds", "When it started."),
-        "cpu_s": counter("cpu_usage_seconds_total", "CPU time that it has used."),
+        "cpu_s": counter(
+            "cpu_usage_seconds_total", 'CPU time that it has used; the only cpu is "total".', "cpu"
+        ),
         "cpu_user_s": counter("cpu_user_seconds_total", "CPU time in its programs."),
         "cpu_system_s": counter(
             "cpu_system_seconds_total", "CPU time in the kernel on their behalf."
@@ -42,14 +44,16 @@ COUNTERS: Final[Mapping[str, Metric]] = {
         "memory_limit_bytes": gauge(
             "spec_memory_limit_bytes", "Memory that it may use; 0 without a limit."
         ),
-        "received_bytes": counter("network_receive_bytes_total", "Bytes received."),
-        "received_packets": counter("network_receive_packets_total", "Packets received."),
-        "sent_bytes": counter("network_transmit_bytes_total", "Bytes sent."),
-        "sent_packets": counter("network_transmit_packets_total", "Packets sent."),
-        "reads": counter("fs_reads_total", "Reads from disks."),
-        "writes": counter("fs_writes_total", "Writes to disks."),
-        "read_bytes": counter("fs_reads_bytes_total", "Bytes read from disks."),
-        "written_bytes": counter("fs_writes_bytes_total", "Bytes written to disks."),
+        "received_bytes": counter("network_receive_bytes_total", "Bytes received.", "interface"),
+        "received_packets": counter(
+            "network_receive_packets_total", "Packets received.", "interface"
+        ),
+        "sent_bytes": counter("network_transmit_bytes_total", "Bytes sent.", "interface"),
+        "sent_packets": counter("network_transmit_packets_total", "Packets sent.", "interface"),
+        "reads": counter("fs_reads_total", "Reads from disks.", "device"),
+        "writes": counter("fs_writes_total", "Writes to disks.", "device"),
+        "read_bytes": counter("fs_reads_bytes_total", "Bytes read from disks.", "device"),
+        "written_bytes": counter("fs_writes_bytes_total", "Bytes written to disks.", "device"),
     }.items()
 }
 """By the member of `TaskCounters`; `HostCounters` has some of them too."""
@@ -58,9 +62,10 @@ DISK_USED: Final = gauge(
     "container_fs_usage_bytes",
     "Of the host: bytes in use on the disk with the engine's data.",
     *_LABELS,
+    "device",
 )
 DISK_SIZE: Final = gauge(
-    "container_fs_limit_bytes", "Of the host: the size of that disk.", *_LABELS
+    "container_fs_limit_bytes", "Of the host: the size of that disk.", *_LABELS, "device"
 )
 TASKS_STATE: Final = gauge(
     "container_tasks_state",

@@ -7,6 +7,7 @@ Nothing here is stored in the cluster's state.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Final
 
 from cluster.model.ids import NodeId, ServiceId, TaskId
@@ -21,6 +22,9 @@ LONG_STEP_S: Final = 120
 
 SHORT_HISTORY_S: Final = 3600
 LONG_HISTORY_S: Final = 24 * 3600
+
+ByDevice = Mapping[str, Mapping[str, int]]
+"""The parts of a sum by the member that has it, then by network interface or disk."""
 
 
 class NodeUsage(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -87,6 +91,8 @@ class HostCounters(ObjectStruct, frozen=True, kw_only=True, gc=False):
     received_bytes: int = 0
     sent_bytes: int = 0
     load1: float = 0.0
+    disk_device: str = ""
+    by_device: ByDevice = {}
 
 
 class TaskCounters(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -117,6 +123,7 @@ class TaskCounters(ObjectStruct, frozen=True, kw_only=True, gc=False):
     reads: int = 0
     writes: int = 0
     processes: int = 0
+    by_device: ByDevice = {}
 
 
 class UsageCounters(ObjectStruct, frozen=True, kw_only=True, gc=False):

@@ -2,14 +2,26 @@
 
 from __future__ import annotations
 
+import re
+from pathlib import Path
+
+import pytest
 from msgspec.structs import replace
 
 from cluster.daemon.node_metrics import add_usage
+from cluster.executor.usage_reader import RunningContainer, UsageReader
 from cluster.metrics.page import MetricsPage
 from cluster.model.ids import TaskId
 from cluster.model.usage import HostCounters, TaskCounters, UsageCounters
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.support.builders import make_service, make_task
+from tests.unit.cluster.executor.recorded_hosts import (
+    CONTAINER,
+    PID,
+    VERSION_1,
+    VERSION_2,
+    write_host,
+)
 
 
 def test_a_container_has_the_labels_that_dashboards_group_by() -> None:
@@ -30,8 +42,45 @@ def test_a_container_has_the_labels_that_dashboards_group_by() -> None:
         'container_label_com_docker_swarm_task_name="shop_web.2.t1",'
         'container_label_com_docker_stack_namespace="shop"'
     )
-    assert f"container_cpu_usage_seconds_total{{{labels}}} 1.5" in lines
+    assert f'container_cpu_usage_seconds_total{{{labels},cpu="total"}} 1.5' in lines
     assert f"container_last_seen{{{labels}}} 7" in lines
     assert f'container_tasks_state{{{labels},state="all"}} 3' in lines
     assert any(line.startswith('container_network_receive_bytes_total{id="/",') for line in lines)
     assert "c0" not in "".join(lines)
+
+
+@pytest.mark.parametrize(
+    ("files", "read_bytes"),
+    [
+        (VERSION_1, {"/dev/vda": 4096, "8:0": 1000}),
+        (VERSION_2, {"/dev/loop0": 2099200, "98:0": 10489856}),
+    ],
+    ids=["version 1", "version 2"],
+)
+def test_traffic_and_disks_are_shown_by_device(
+    tmp_path: Path, files: dict[str, str], read_bytes: dict[str, int]
+) -> None:
+    mounts = (
+        f"2 1 254:2 / {tmp_path.parent} rw - ext4 /dev/vda2 rw\n"
+        "1 0 254:1 / / rw - ext4 /dev/vda1 rw\n"
+        f"3 2 254:3 / {tmp_path}-other rw - ext4 /dev/vda3 rw\n"
+    )
+    write_host(tmp_path, files | {"proc/self/mountinfo": files["proc/self/mountinfo"] + mounts})
+    (tmp_path / "sys/dev/block").mkdir(parents=True)
+    for number, name in (("254:0", "vda"), ("7:0", "loop0")):
+        (tmp_path / "sys/dev/block" / number).symlink_to(f"../../devices/virtual/block/{name}")
+    task, page = make_task("t1", make_service("web")), MetricsPage()
+    running = RunningContainer(task.id, CONTAINER, PID)
+    add_usage(page, UsageReader(tmp_path).read([running], str(tmp_path), 7.0), {task.id: task})
+
+    def shown(metric: str, of: str, label: str) -> dict[str, int]:
+        line = rf'^container_{metric}{{id="{of}",.*,{label}="(.*)"}} (\d+)$'
+        return {
+            key: int(value) for key, value in re.findall(line, page.text().decode(), re.MULTILINE)
+        }
+
+    container, received = f"/docker/{CONTAINER}", "network_receive_bytes_total"
+    assert shown(received, container, "interface") == {"eth0": 6204, "eth1": 100}
+    assert shown(received, "/", "interface") == {"eth0": 1338936904}
+    assert shown("fs_reads_bytes_total", container, "device") == read_bytes
+    assert list(shown("fs_limit_bytes", "/", "device")) == ["/dev/vda2"]

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from cluster.executor import control_groups
 from cluster.executor.control_groups import (
@@ -35,7 +36,7 @@ NOW = 1_700_000_000.0
 def read(root: Path, files: Mapping[str, str]) -> TaskCounters:
     write_host(root, files)
     [task] = UsageReader(root, lambda: UPTIME_S).read([RUNNING], "", NOW).tasks
-    return task
+    return replace(task, by_device={})  # the tests of the metrics look at that
 
 
 def test_cgroup_version_1_is_read(tmp_path: Path) -> None:
