@@ -2,6 +2,7 @@
 
 Objects and indexes are in hash array mapped tries. A changed table shares all but a few of their
 nodes with the previous one, so a change costs O(log n), and the previous table stays valid.
+`plain_map` stands in where they are missing.
 """
 
 from __future__ import annotations
@@ -9,9 +10,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from typing import Generic, TypeVar
 
-from immutables import Map
-
 from cluster.store.change import StoredObject
+
+try:
+    from immutables import Map
+except ImportError:  # it is not installed from Python 3.14 on, where that would need a compiler
+    from cluster.store.plain_map import Map  # type: ignore[assignment]
 
 O = TypeVar("O", bound=StoredObject)  # noqa: E741 - the one letter stands for "object"
 IndexKeys = Callable[[O], tuple[str, ...]]

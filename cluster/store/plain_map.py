@@ -1,0 +1,71 @@
+"""An immutable mapping in plain Python, which `table` uses where ``immutables`` has no wheel.
+
+Keys are spread over dictionaries by their hashes. A change copies the list of the dictionaries and
+one of them, and shares all others. Both have about the square root of the size as their length.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from itertools import chain
+from typing import Any, TypeVar
+
+K = TypeVar("K")
+V = TypeVar("V")
+
+
+class Map(Mapping[K, V]):
+    """The part of ``immutables.Map`` that tables need."""
+
+    __slots__ = ("_parts", "_size")
+
+    def __init__(self, items: Mapping[K, V] | None = None) -> None:
+        self._parts: list[dict[K, V]] = [dict(items or {})]
+        self._size = len(self._parts[0])
+
+    def __len__(self) -> int:
+        return self._size
+
+    def __iter__(self) -> Iterator[K]:
+        return chain.from_iterable(self._parts)
+
+    def __contains__(self, key: object) -> bool:
+        return key in self._parts[hash(key) % len(self._parts)]
+
+    def __getitem__(self, key: K) -> V:
+        return self._parts[hash(key) % len(self._parts)][key]
+
+    def get(self, key: K, default: Any = None) -> Any:
+        """Return the value of a key, or `default`."""
+        return self._parts[hash(key) % len(self._parts)].get(key, default)
+
+    def set(self, key: K, value: V) -> Map[K, V]:
+        """Return a mapping in which `key` has `value`."""
+        changed, part = self._copy_for(key)
+        changed._size += key not in part
+        part[key] = value
+        if changed._size > len(changed._parts) ** 2 + 32:  # amortized: it has grown fourfold
+            parts: list[dict[K, V]] = [{} for _ in range(2 * len(changed._parts))]
+            for one, its in chain.from_iterable(map(dict.items, changed._parts)):
+                parts[hash(one) % len(parts)][one] = its
+            changed._parts = parts
+        return changed
+
+    def delete(self, key: K) -> Map[K, V]:
+        """Return a mapping without `key`.
+
+        Raises:
+            KeyError: it is not there.
+        """
+        changed, part = self._copy_for(key)
+        del part[key]
+        changed._size -= 1
+        return changed
+
+    def _copy_for(self, key: K) -> tuple[Map[K, V], dict[K, V]]:
+        """Return a copy, and the one dictionary that it does not share: that of `key`."""
+        copy: Map[K, V] = object.__new__(Map)
+        copy._parts, copy._size = self._parts.copy(), self._size
+        number = hash(key) % len(self._parts)
+        part = copy._parts[number] = self._parts[number].copy()
+        return copy, part
