@@ -95,6 +95,14 @@ class AddressAllocator:
         """Release an address for a task that replaces its owner."""
         self._held_of(network).discard(_number(address))
 
+    def counts(self, network: Network) -> tuple[int, int]:
+        """Return how many addresses are in use, and how many `allocate` can still give."""
+        assert network.allocation is not None
+        taken = self._held_of(network) | self._requested_in(network)
+        ip_range = ipaddress.IPv4Network(network.allocation.ip_range)
+        first, size = int(ip_range.network_address), ip_range.num_addresses
+        return len(taken), size - sum(first <= number < first + size for number in taken)
+
     def _requested_in(self, network: Network) -> set[int]:
         """Return the addresses that services request, which nothing else gets."""
         known = self._requested.get(network.id)

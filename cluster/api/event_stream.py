@@ -23,12 +23,16 @@ from cluster.api.local_node import LocalNode
 from cluster.api.query import read_timestamp
 from cluster.api.request import ApiRequest
 from cluster.clock import Clock
+from cluster.engine.api_version import ApiVersion
 from cluster.engine.client import EngineClient
 from cluster.errors import NotManager, Unavailable
 from cluster.model.units import Timestamp
 from cluster.store.change import StoredObject
 from cluster.store.transaction import ClusterStore
 from cluster.task_group import TaskGroup
+
+_FORMS_SINCE: Final = ApiVersion(1, 52)
+_SEQUENCE: Final = "application/json-seq"  # RFC 7464
 
 _KEPT: Final = 256
 _MAX_QUEUED: Final = 4096
@@ -154,9 +158,8 @@ async def serve_events(
                 body = await answer.read()
                 return web.Response(status=answer.status, body=body, headers=content_type)
             window = _Window(request.query.get("since"), request.query.get("until"))
-            response = web.StreamResponse(
-                headers={"Content-Type": answer.headers.get("Content-Type", "application/json")}
-            )
+            kind = _content_type(request) or answer.headers.get("Content-Type", "application/json")
+            response = web.StreamResponse(headers={"Content-Type": kind})
             request.add_headers(response)
             await response.prepare(request.http)
             lines = _lines(answer, redact)
@@ -180,6 +183,19 @@ async def serve_events(
             else:
                 await response.write_eof()
             return response
+
+
+def _content_type(request: ApiRequest) -> str:
+    """Return the form of the stream that a client of API 1.52 prefers, "" for none."""
+    accepted = request.http.headers.get("Accept", "")
+    named = [part.split(";")[0].strip() for part in accepted.split(",")]
+    forms = [one for one in named if one in {"application/x-ndjson", _SEQUENCE}]
+    return forms[0] if forms and request.version >= _FORMS_SINCE else ""
+
+
+async def _write(response: web.StreamResponse, line: bytes) -> None:
+    is_record = line and response.content_type == _SEQUENCE
+    await response.write(b"\x1e" + line if is_record else line)
 
 
 class _Window:
@@ -210,7 +226,7 @@ async def _write_past(
     lines += [(_time_of(line), line) async for line in engines]
     lines.sort(key=lambda entry: entry[0])
     for _, line in lines:
-        await response.write(line)
+        await _write(response, line)
 
 
 async def _write_both(
@@ -223,18 +239,18 @@ async def _write_both(
 ) -> None:
     """Write past events, then new ones until the engine's stream ends."""
     for event in earlier:
-        await response.write(event.line())
+        await _write(response, event.line())
 
     async def write_cluster() -> None:
         async for event in queue:
             if is_wanted(event):
-                await response.write(event.line())
+                await _write(response, event.line())
         close()  # the client did not keep up
 
     async with TaskGroup() as group:
         writing = group.create_task(write_cluster())
         async for line in engines:
-            await response.write(line)
+            await _write(response, line)
         writing.cancel()
 
 

@@ -1,7 +1,8 @@
 """Forwards requests that only the leader can handle.
 
 A follower answers reads from its own copy of the state, once that is current. Requests that write,
-or that need connections which only the leader has, go to the leader unchanged.
+or that need connections which only the leader has, go to the leader, in a form that its
+release takes.
 
 On the leader `ForwardedRequests` sends a forwarded request to the node's own socket, like any
 client. So there is one way in which requests are handled, and `authentication` learns the original
@@ -10,6 +11,7 @@ caller from headers. One of them also keeps a request from being forwarded twice
 
 from __future__ import annotations
 
+import re
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing, suppress
 from pathlib import Path
@@ -23,8 +25,12 @@ from yarl import URL
 
 from cluster.api.authentication import CALLER, FORWARDED, NEWEST_VERSION, ORIGIN, Caller, token_of
 from cluster.api.local_node import LocalNode
+from cluster.api.payloads.decoding import parse_body
+from cluster.api.payloads.swap import SWAP_SINCE, with_swap_in_label
 from cluster.api.request import ApiRequest
+from cluster.api.versions import NEWEST_OF_ALL_RELEASES
 from cluster.ca.identity import NodeIdentity
+from cluster.engine.api_version import split_path
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, NotLeader, Unavailable
 from cluster.model.node import Node
 from cluster.model.volume import FEATURE as VOLUMES
@@ -43,6 +49,7 @@ _RETURNED_HEADERS: Final = ("content-type", "content-length")
 _CHUNK_BYTES: Final = 256 * 1024
 _NOT_FOUND: Final = 404
 _VOLUME: Final = "/stackyard/volumes/"
+_SERVICE_SPEC: Final = re.compile(r"/services/(?:create|[^/]+/update)")
 _UNKNOWN_PAGE: Final = b'"page not found"'  # a path that is not in the leader's table of routes
 
 
@@ -86,14 +93,21 @@ async def _forwarded(request: ApiRequest, caller: Caller) -> ForwardRequest:
         headers.append(("Authorization", f"Bearer {token_of(http)}"))
     if caller.is_page:
         headers.append((PAGE_HEADER, "1"))
+    target, body = http.raw_path, await request.body()
+    newest = max(request.newest, request.version)  # an older release takes no newer one
+    if request.version > NEWEST_OF_ALL_RELEASES:  # each release then takes the nearest it knows
+        target, newest = split_path(target)[1], request.version
+    has_spec = _SERVICE_SPEC.fullmatch(request.path) and request.query.get("rollback") != "previous"
+    if has_spec and request.version >= SWAP_SINCE:
+        body = msgspec.json.encode(with_swap_in_label(parse_body(body)))
     return ForwardRequest(
         method=http.method,
-        target=http.raw_path,
+        target=target,
         caller=caller.name,
         origin=caller.origin.place,
-        newest=str(max(request.newest, request.version)),  # an older release takes no newer one
+        newest=str(newest),
         headers=tuple(headers),
-        body=await request.body(),
+        body=body,
     )
 
 

@@ -250,7 +250,7 @@ API = {
         "e2e/test_registry.py::test_a_stack_is_pinned_and_keeps_its_images_without_the_registry",
         "asked for by clients; not by the server for those below API 1.30",
     ),
-    "API versions 1.24 to 1.50": _yes(
+    "API versions 1.24 to 1.52": _yes(
         "compat/test_docker_sdk_swarm.py::test_every_api_version_creates_and_shows_a_service"
     ),
     "TCP with mutual TLS": _yes("compat/test_tcp.py::test_dockers_client_works_over_tls"),

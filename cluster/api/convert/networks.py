@@ -6,15 +6,18 @@ from typing import Any
 
 import msgspec
 
+from cluster.allocator.address_allocator import AddressAllocator
 from cluster.api.convert.objects import common_members, rfc3339
 from cluster.engine.api_version import ApiVersion
 from cluster.model.endpoint import NetworkAttachment
 from cluster.model.ids import NetworkId
 from cluster.model.meta import Meta
 from cluster.model.network import Network, NetworkSpec
+from cluster.store.state import ClusterState
 
 DEFAULT_DRIVER = "overlay"
 _IPV4_SINCE = ApiVersion(1, 47)
+_STATUS_SINCE = ApiVersion(1, 52)
 VNI_OPTION = "com.docker.network.driver.overlay.vxlanid_list"
 
 
@@ -41,6 +44,15 @@ def network_json(network: Network, version: ApiVersion) -> dict[str, Any]:
     if version >= _IPV4_SINCE:
         shown["EnableIPv4"] = True  # as in every network
     return shown
+
+
+def status_json(network: Network, state: ClusterState, version: ApiVersion) -> dict[str, Any]:
+    """Return the member with the numbers of used and free addresses, if that version has it."""
+    if version < _STATUS_SINCE or network.allocation is None:
+        return {}
+    used, free = AddressAllocator(state, {}).counts(network)
+    counts = {"IPsInUse": used, "DynamicIPsAvailable": free}
+    return {"Status": {"IPAM": {"Subnets": {network.allocation.subnet: counts}}}}
 
 
 def attachment_json(network: Network, attachment: NetworkAttachment) -> dict[str, Any]:

@@ -27,18 +27,19 @@ from cluster.store.state import ClusterState
 
 
 def service_json(
-    service: Service, state: ClusterState, *, insert_defaults: bool = False
+    service: Service, state: ClusterState, *, insert_defaults: bool = False, with_swap: bool = False
 ) -> dict[str, Any]:
     """Return a service as the API shows it; `state` has the networks of its addresses.
 
     With `insert_defaults`, settings that the user left out are shown with their default values.
+    `with_swap` adds the members of `show_swap`.
     """
     shown = common_members(service.id, service.meta)
-    shown["Spec"] = service_spec_json(service.spec, insert_defaults=insert_defaults)
-    if service.previous_spec is not None:
-        shown["PreviousSpec"] = service_spec_json(
-            service.previous_spec, insert_defaults=insert_defaults
-        )
+    for name, spec in (("Spec", service.spec), ("PreviousSpec", service.previous_spec)):
+        if spec is not None:
+            shown[name] = service_spec_json(spec, insert_defaults=insert_defaults)
+            if with_swap:
+                show_swap(shown[name]["TaskTemplate"], spec.task_template)
     shown["Endpoint"] = _endpoint(service, state)
     if service.update_status is not None:
         shown["UpdateStatus"] = _update_status(service.update_status)
@@ -115,6 +116,19 @@ def task_spec_json(spec: TaskSpec) -> dict[str, Any]:
     shown.pop(EXTENSIONS_MEMBER, None)
     _show_privileges(shown)
     return shown
+
+
+def show_swap(template: dict[str, Any], spec: TaskSpec) -> None:
+    """Add the members for swap of API 1.52, as `cluster.api.payloads.swap` reads them."""
+    if spec.extensions is None:
+        return
+    container = spec.extensions.container
+    total = container.memswap_limit
+    memory = template.get("Resources", {}).get("Limits", {}).get("MemoryBytes", 0)
+    if memory and (total == -1 or total >= memory):
+        template["Resources"]["SwapBytes"] = -1 if total == -1 else total - memory
+    if container.mem_swappiness is not None:
+        template.setdefault("Resources", {})["MemorySwappiness"] = container.mem_swappiness
 
 
 def _show_privileges(template: dict[str, Any]) -> None:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from cluster.api.convert.networks import attachment_json
 from cluster.api.convert.objects import common_members, rfc3339
-from cluster.api.convert.services import job_iteration_json, task_spec_json
+from cluster.api.convert.services import job_iteration_json, show_swap, task_spec_json
 from cluster.model.attachment import Attachment
 from cluster.model.endpoint import NetworkAttachment
 from cluster.model.service import NetworkAttachmentConfig, TaskSpec
@@ -21,11 +21,13 @@ ATTACHMENT_RUNTIME: Final = "attachment"
 """The runtime by which clients request attachments of plain containers."""
 
 
-def task_json(task: Task, state: ClusterState) -> dict[str, Any]:
+def task_json(task: Task, state: ClusterState, *, with_swap: bool = False) -> dict[str, Any]:
     """Return a task as the API shows it; `state` knows its networks."""
     shown = common_members(task.id, task.meta)
     shown["Labels"] = {}
     shown["Spec"] = task_spec_json(task.spec)
+    if with_swap:
+        show_swap(shown["Spec"], task.spec)
     shown["ServiceID"] = task.service_id
     if task.slot:
         shown["Slot"] = task.slot

@@ -7,6 +7,7 @@ from typing import Any
 import msgspec
 
 from cluster.api.payloads.decoding import convert_tree, parse_body
+from cluster.api.payloads.swap import SWAP_SINCE, with_swap_in_label
 from cluster.engine.api_version import ApiVersion
 from cluster.errors import InvalidArgument, Unimplemented
 from cluster.model.service import ServiceSpec
@@ -48,6 +49,8 @@ def decode_service_spec(body: bytes, version: ApiVersion) -> ServiceSpec:
 
 def service_spec_of(tree: Any, version: ApiVersion) -> ServiceSpec:
     """Return a spec from plain values; errors as with `decode_service_spec`."""
+    if version >= SWAP_SINCE:
+        tree = with_swap_in_label(tree)
     others = convert_tree(tree, _OtherMembers)
     _check_mode(others.mode)
     _check_runtime(others.task_template)

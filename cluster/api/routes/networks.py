@@ -16,7 +16,7 @@ from cluster.api.convert.network_members import (
     peers_json,
     verbose_network_json,
 )
-from cluster.api.convert.networks import network_json, predefined_network_json
+from cluster.api.convert.networks import network_json, predefined_network_json, status_json
 from cluster.api.error_response import JSON, empty_response, json_response, message_response
 from cluster.api.filters import Filters
 from cluster.api.local_node import not_manager
@@ -84,6 +84,7 @@ async def inspect_network(api: RequestContext, request: ApiRequest) -> web.Strea
     network = _cluster_network(state, text)
     if network is not None:
         shown = network_json(network, request.version)
+        shown |= status_json(network, state, request.version)
         node_id = api.node.info().node_id
         shown["Containers"] = containers_json(network, state, node_id) or None
         if is_in(network, node_id, state):

@@ -15,6 +15,7 @@ from cluster.api.json_cache import json_list, with_members
 from cluster.api.log_stream import stream_logs
 from cluster.api.payloads.member_versions import without_newer_members
 from cluster.api.payloads.services import decode_service_spec
+from cluster.api.payloads.swap import SWAP_SINCE
 from cluster.api.query import object_version, strict_flag, wants_rollback
 from cluster.api.request import ApiRequest
 from cluster.api.routing import Routes
@@ -58,7 +59,7 @@ async def list_services(api: RequestContext, request: ApiRequest) -> web.StreamR
     for service in state.services:
         if not _fits(service, filters):
             continue
-        encoded = _encoded(api, service)
+        encoded = _encoded(api, request, service)
         if shows_status:
             counts = service_status(service, state.tasks_of_service(service.id), down)
             encoded = with_members(encoded, {"ServiceStatus": msgspec.json.encode(counts)})
@@ -71,7 +72,7 @@ async def inspect_service(api: RequestContext, request: ApiRequest) -> web.Strea
     """Show one service, with the defaults of missing settings if requested."""
     insert_defaults = strict_flag(request.query, "insertDefaults")
     service = find_service(api.state, request.parameter("id"))
-    return raw_json_response(_encoded(api, service, insert_defaults=insert_defaults))
+    return raw_json_response(_encoded(api, request, service, insert_defaults=insert_defaults))
 
 
 @ROUTES.add("POST", "/services/create", audit="service create", tokens="stack")
@@ -123,11 +124,14 @@ async def service_logs(api: RequestContext, request: ApiRequest) -> web.StreamRe
     return await stream_logs(api, request, selection, service.spec.task_template)
 
 
-def _encoded(api: RequestContext, service: Service, *, insert_defaults: bool = False) -> bytes:
+def _encoded(
+    api: RequestContext, request: ApiRequest, service: Service, *, insert_defaults: bool = False
+) -> bytes:
+    swap = request.version >= SWAP_SINCE
     return api.encode(
         service,
-        lambda: service_json(service, api.state, insert_defaults=insert_defaults),
-        "defaults" if insert_defaults else "",
+        lambda: service_json(service, api.state, insert_defaults=insert_defaults, with_swap=swap),
+        "defaults" * insert_defaults + "swap" * swap,
     )
 
 

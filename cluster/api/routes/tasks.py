@@ -18,6 +18,7 @@ from cluster.api.error_response import empty_response, raw_json_response
 from cluster.api.filters import Filters
 from cluster.api.json_cache import json_list
 from cluster.api.log_stream import stream_logs
+from cluster.api.payloads.swap import SWAP_SINCE
 from cluster.api.request import ApiRequest
 from cluster.api.routing import Routes
 from cluster.commands.lookup import find_node, find_service, find_task_or_attachment
@@ -51,7 +52,7 @@ async def list_tasks(api: RequestContext, request: ApiRequest) -> web.StreamResp
     filters = Filters.parse(request.query.get("filters"), _FILTERS)
     chosen = _TaskFilter(state, filters)
     api.json_cache.trim(len(state.nodes) + len(state.tasks) + len(state.services))
-    tasks = [_encoded(api, task) for task in chosen.tasks()]
+    tasks = [_encoded(api, request, task) for task in chosen.tasks()]
     return raw_json_response(json_list(tasks + [_shown(api, a) for a in chosen.attachments()]))
 
 
@@ -59,7 +60,7 @@ async def list_tasks(api: RequestContext, request: ApiRequest) -> web.StreamResp
 async def inspect_task(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Show one task, or the attachment of a plain container to a network."""
     found = find_task_or_attachment(api.state, request.parameter("id"))
-    shown = _shown(api, found) if isinstance(found, Attachment) else _encoded(api, found)
+    shown = _shown(api, found) if isinstance(found, Attachment) else _encoded(api, request, found)
     return raw_json_response(shown)
 
 
@@ -85,8 +86,9 @@ async def replace_task(api: RequestContext, request: ApiRequest) -> web.StreamRe
     return empty_response(204)
 
 
-def _encoded(api: RequestContext, task: Task) -> bytes:
-    return api.encode(task, lambda: task_json(task, api.state))
+def _encoded(api: RequestContext, request: ApiRequest, task: Task) -> bytes:
+    swap = task.spec.extensions is not None and request.version >= SWAP_SINCE
+    return api.encode(task, lambda: task_json(task, api.state, with_swap=swap), "swap" * swap)
 
 
 def _shown(api: RequestContext, attachment: Attachment) -> bytes:

@@ -26,7 +26,7 @@ async def test_ping_shows_the_role_of_the_node(api: Client, local_node: MemoryNo
         async with api.session.request(method, "http://d/_ping") as answer:
             assert answer.status == 200
             assert answer.headers["Swarm"] == "inactive"
-            assert answer.headers["Api-Version"] == "1.50"
+            assert answer.headers["Api-Version"] == "1.52"
             assert answer.headers["Ostype"] == "linux"
             assert answer.headers["Cache-Control"] == "no-cache, no-store, must-revalidate"
             assert await answer.read() == (b"OK" if method == "GET" else b"")
@@ -78,13 +78,13 @@ async def test_unsupported_versions_are_rejected_on_every_path(manager: Client) 
     for path in ("_ping", "info", "services", "nodes/self", "containers/json", "nosuch"):
         async with manager.session.get(f"http://d/v1.99/{path}") as answer:
             assert answer.status == 400
-            assert answer.headers["Api-Version"] == "1.50"
+            assert answer.headers["Api-Version"] == "1.52"
             content = await answer.json()
-            message = "client version 1.99 is too new. Maximum supported API version is 1.50"
+            message = "client version 1.99 is too new. Maximum supported API version is 1.52"
             assert content == {"message": message}
         async with manager.session.get(f"http://d/v1.9/{path}") as answer:
             assert answer.status == 400
-            assert answer.headers["Api-Version"] == "1.50"
+            assert answer.headers["Api-Version"] == "1.52"
             assert answer.headers["Content-Type"] == "text/plain; charset=utf-8"
             assert (await answer.text()).startswith("client version 1.9 is too old. Minimum ")
 
@@ -97,7 +97,7 @@ async def test_every_version_from_the_oldest_to_the_newest_is_served(
     _, (service,) = await manager("GET", f"/v{version}/services", status="true")
     assert ("ServiceStatus" in service) is (tuple(map(int, version.split("."))) >= (1, 41))
     async with manager.session.head(f"http://d/v{version}/_ping") as answer:
-        assert (answer.status, answer.headers["Api-Version"]) == (200, "1.50")
+        assert (answer.status, answer.headers["Api-Version"]) == (200, "1.52")
         assert ("Builder-Version" in answer.headers) is (version in {"1.44", "1.50"})
 
 

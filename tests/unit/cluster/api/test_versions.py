@@ -29,8 +29,8 @@ def test_the_offered_version_is_that_of_the_engine_within_limits() -> None:
         "1.44",
         "1.44",
         "1.47",
-        "1.50",
-        "1.50",
+        "1.52",
+        "1.52",
     ]
 
 
@@ -48,7 +48,7 @@ def test_unsupported_versions_get_dockers_error_messages() -> None:
     with pytest.raises(UnsupportedVersion) as caught:
         check_version("1.99", V41)
     assert str(caught.value) == (
-        "client version 1.99 is too new. Maximum supported API version is 1.50"
+        "client version 1.99 is too new. Maximum supported API version is 1.52"
     )
     assert not caught.value.is_plain
     with pytest.raises(UnsupportedVersion) as caught:
@@ -70,7 +70,7 @@ def test_unsupported_versions_get_dockers_error_messages() -> None:
         ("0.99", "old"),
         ("1.23.9", "old"),
         ("2", "new"),
-        ("1.51", "new"),
+        ("1.53", "new"),
         ("1." + "9" * 5000, "new"),
     ],
 )
