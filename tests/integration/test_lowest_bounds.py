@@ -59,5 +59,6 @@ def test_the_lowest_allowed_releases_work(tmp_path: Path) -> None:
     show = "import importlib.metadata as m, sys; print(*map(m.version, sys.argv[1:]))"
     assert [*map(Version, python("-c", show, *bounds).stdout.split())] == [*bounds.values()]
     tests = [f"tests/unit/{one}" for name in bounds for one in TESTS[name].split()]
-    done = python("-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider", *tests)
+    limit = ("--timeout=120", "--timeout-method=thread")  # a faulty release may hang for good
+    done = python("-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider", *limit, *tests)
     assert done.returncode == 0, done.stdout + done.stderr
