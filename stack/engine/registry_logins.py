@@ -118,7 +118,7 @@ class RegistryLogins:
     def _read(self) -> _Config:
         try:
             with open(self._path, "rb") as file:  # noqa: PTH123 - pathlib is slow to import
-                return msgspec.json.decode(file.read(), type=_Config)
+                return msgspec.json.decode(file.read().strip() or b"{}", type=_Config)
         except FileNotFoundError:
             return _Config()
         except (OSError, ValueError, RecursionError) as error:

@@ -24,7 +24,7 @@ TESTS = {
     "docker": "cluster/engine/test_engine.py",
     "jsonschema": "stack/check/test_specification.py",
     "tabulate": "stack/cli/output/test_tables.py",
-    "msgspec": "stack/engine/test_docker_contexts.py cluster/store/test_codec.py",
+    "msgspec": "stack/engine/test_registry_logins.py cluster/store/test_codec.py",
     "immutables": "cluster/store/test_table.py",
 }
 """Below tests/unit. They include those that fail with releases which were once allowed."""

@@ -50,6 +50,11 @@ def test_without_a_file_there_are_no_credentials(tmp_path: Path) -> None:
     assert RegistryLogins({"HOME": str(tmp_path)}).encoded("redis") == ""
 
 
+def test_an_empty_file_has_no_credentials_as_for_dockers_client(tmp_path: Path) -> None:
+    (tmp_path / "config.json").write_text("\n")
+    assert RegistryLogins({"DOCKER_CONFIG": str(tmp_path)}).encoded("redis") == ""
+
+
 @pytest.mark.parametrize(
     ("config", "place"),
     [
