@@ -162,15 +162,13 @@ def _report_as_deployed(
 
 
 def _text(resolved: Resolved, options: _Options) -> str:
-    from stack.compose.render import escaped, render
+    from stack.compose.render import as_written, escaped, render
 
     lists, hashed = options.lists, options.hashed
     if lists == "profiles":
         return "\n".join(resolved.all_profiles)
     if options.no_interpolate:
-        from stack.compose.tree import to_plain
-
-        shown: Any = to_plain(resolved.root)
+        shown = as_written(resolved.root)
     else:
         shown = render(resolved.root, extensions=options.form == "yaml")
     if lists == "images":

@@ -49,7 +49,7 @@ def cast(node: Node, key: Key, path: str = "") -> Node:
     if change is None and key.children and "integer" in key.accepts.split("|"):
         change = _integer  # ulimits: a number instead of a mapping
     text = node.value
-    if change is None or not isinstance(text, str) or node.tag == RESET or _is_text_only(key):
+    if change is None or type(text) is not str or node.tag == RESET or _is_text_only(key):
         return node
     try:
         return Scalar(change(text), node.mark, node.tag)

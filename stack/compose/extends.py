@@ -11,7 +11,7 @@ from collections.abc import Callable
 from collections.abc import Mapping as AbstractMapping
 
 from stack.compose.keys import ROOT
-from stack.compose.merge import merge_values
+from stack.compose.merge import finish, merge_values
 from stack.compose.paths import BaseDirectory, resolve_service_paths
 from stack.compose.tree import (
     Entry,
@@ -128,9 +128,9 @@ class Extender:
             return without(service, "extends")
         if other:
             origin = resolve_service_paths(origin, BaseDirectory(other_directory, self._home))
-        merged = merge_values(
-            without(origin, "extends"), without(service, "extends"), _SERVICE, f"services.{name}"
-        )
+        # Its !reset and !override are about its own earlier values, not those of this service.
+        inherited = finish(without(origin, "extends"), _SERVICE)
+        merged = merge_values(inherited, without(service, "extends"), _SERVICE, f"services.{name}")
         assert isinstance(merged, Mapping)
         return merged
 

@@ -44,6 +44,25 @@ class RequiredVariable(Exception):
     """A required variable (``:?``) is missing."""
 
 
+class Unfilled(str):
+    """A string whose variables are not filled in; no step may judge it or take it apart."""
+
+    __slots__ = ()
+
+
+def with_unfilled(node: Node) -> Node:
+    """Mark the values that `interpolate_tree` would change, for a project that is not filled in."""
+    if node.tag == RESET:
+        return Scalar(None, node.mark, RESET)
+    if isinstance(node, Mapping):
+        return map_values(node, lambda _, value: with_unfilled(value))
+    if isinstance(node, Sequence):
+        return map_list(node, lambda _, item: with_unfilled(item))
+    if isinstance(node.value, str) and "$" in node.value:
+        return Scalar(Unfilled(node.value), node.mark, node.tag)
+    return node
+
+
 def interpolate_tree(root: Node, lookup: Lookup, unset: Unset) -> Node:
     """Replace the variables in all values of a tree, but not in keys.
 

@@ -62,12 +62,12 @@ Form = Literal[
 """The short syntax of a value, which `stack.compose.short_syntax` expands."""
 
 Merge = Literal[
-    "deep",  # mappings key by key, lists appended, scalars replaced
+    "deep",  # mappings key by key, lists get the items they lack, scalars replaced
     "replace",
-    "append",  # both as lists
+    "append",  # lists get all items
     "logging",  # deep if the driver is the same, else replaced
     "ulimit",  # deep if both are mappings, else replaced
-    "subnet",  # lists of mappings, those of the same subnet merged
+    "subnet",  # the same subnet is merged, another replaces those of its IP version
 ]
 """How the value of a later file is merged over that of an earlier one."""
 
@@ -151,6 +151,12 @@ WORDS = Key(value="words", merge="replace", accepts="null|string|array")
 KEY_VALUES = Key(value="text_map", form="key_values", merge="append", unique="name")
 OPTIONS = Key(value="option_map")
 ANY = Key()
+
+MAX_ITEMS = 2**16
+"""Limit for a list, with ranges expanded and files merged."""
+
+ALL_GPUS = {"count": -1}
+"""The one request of ``gpus: all``, which is not merged with others."""
 
 
 def rows(row: Key, *names: str) -> dict[str, Key]:
@@ -358,7 +364,7 @@ _PORTS = list_of(
         {
             **rows(TEXT, "name", "mode", "host_ip", "protocol"),
             "app_protocol": ignored(TEXT),
-            "target": also(INTEGER, lowest=0),
+            "target": also(INTEGER, lowest=0, keep=True),
             "published": Key(value="text", accepts="string|integer"),
         },
         accepts="number|string|object",
@@ -382,7 +388,7 @@ _MOUNTS = list_of(
                     "recursive": also(
                         TEXT, choices=("enabled", "disabled", "writable", "readonly")
                     ),
-                    "create_host_path": silent(BOOLEAN),
+                    "create_host_path": silent(also(BOOLEAN, keep=True)),
                 },
                 keep=True,
             ),
@@ -430,7 +436,7 @@ _DEPENDENCIES = map_of(
                 choices=("service_started", "service_healthy", "service_completed_successfully"),
             ),
             "restart": BOOLEAN,
-            "required": also(ANY, accepts="boolean", keep=True),
+            "required": also(BOOLEAN, accepts="boolean", keep=True),
         },
         required=("condition",),
     ),
@@ -482,9 +488,7 @@ SERVICE = {
     "environment": also(KEY_VALUES, nullable=True),
     "env_file": _ENV_FILES,
     "labels": KEY_VALUES,
-    "label_file": Key(
-        value="texts", form="one_or_list", merge="append", accepts="string|array"
-    ),
+    "label_file": Key(value="texts", form="one_or_list", accepts="string|array"),
     **rows(TEXT, "working_dir", "user", "hostname", "stop_signal"),
     "stop_grace_period": also(DURATION, keep=True),
     "init": also(BOOLEAN, keep=True),
@@ -540,7 +544,8 @@ SERVICE = {
     # permissions and namespaces
     **rows(NAMES, "cap_add", "cap_drop"),
     "group_add": Key(
-        value="texts", distinct=True, items=Key(value="text", accepts="string|number")
+        value="texts", unique="text", distinct=True,
+        items=Key(value="text", accepts="string|number"),
     ),
     "security_opt": DISTINCT_TEXTS,
     "privileged": BOOLEAN,
@@ -571,7 +576,7 @@ SERVICE = {
     "cpuset": TEXT,
     **rows(SIZE, "mem_limit", "memswap_limit", "shm_size"),
     "mem_reservation": also(SIZE, accepts="integer|string"),
-    "mem_swappiness": also(SIZE, accepts="integer|string"),
+    "mem_swappiness": also(SIZE, accepts="integer|string", keep=True),
     "oom_kill_disable": BOOLEAN,
     "oom_score_adj": also(INTEGER, lowest=-1000, highest=1000),
     "pids_limit": also(INTEGER, accepts="number|string"),
@@ -709,7 +714,7 @@ ROOT = fields(
         "secrets": map_of(
             fields({**_CONFIG, "driver": TEXT, "driver_opts": OPTIONS}), extensible=False
         ),
-        "configs": map_of(fields({**_CONFIG, "content": TEXT}), extensible=False),
+        "configs": map_of(fields({**_CONFIG, "content": also(TEXT, keep=True)}), extensible=False),
         "include": list_of(
             fields(
                 {

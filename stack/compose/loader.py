@@ -13,10 +13,10 @@ files may use it as a variable.  Then it takes each YAML document in turn:
    strings such as "80" become numbers where the key wants one.
 2. The structure is checked: unknown keys and wrong types are errors.
 3. Short syntax is expanded, so that ``8080:80`` becomes a mapping.
-4. A service with ``extends`` is merged over the service that it extends.  If that is in another
+4. The projects of ``include`` are loaded like this one, with a directory and variables of their
+   own, and the document is merged over their services, networks and so on.
+5. A service with ``extends`` is merged over the service that it extends.  If that is in another
    file, steps 1 to 3 are applied to it first.
-5. The projects of ``include`` are loaded like this one, with a directory and variables of their
-   own, and their services, networks and so on are added.
 6. The document is merged over the previous ones, ``!reset`` and ``!override`` are applied, and
    duplicate list items are removed.
 
@@ -191,6 +191,8 @@ def _file_object(key: str, reader: Reader, project: str, context: LoadContext) -
 
 
 def _content(reader: Reader, context: LoadContext) -> bytes | None:
+    if reader.boolean("external"):
+        return None  # an earlier file may have named a source
     if reader.has("file"):
         path = reader.string("file")
         content = context.read_file(path)

@@ -1,8 +1,9 @@
 """Merges compose files by the rules of the Compose Specification.
 
-Works on trees in canonical form.  Mappings are merged key by key, lists appended, scalars replaced;
-the key table has the exceptions.  A null does not override an earlier value, except that of an
-environment variable.  ``!reset`` removes a key, ``!override`` replaces it without merging.
+Works on trees in canonical form.  Mappings are merged key by key, lists get the items that they
+lack, scalars are replaced; the key table has the exceptions.  A null does not override an earlier
+value, except that of an environment variable.  ``!reset`` removes a key, ``!override`` replaces it
+without merging.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from stack.compose.keys import STEP, Key, Unique, is_flat
+from stack.compose.keys import ALL_GPUS, MAX_ITEMS, STEP, Key, Unique, is_flat
 from stack.compose.tree import (
     OVERRIDE,
     RESET,
@@ -24,6 +25,7 @@ from stack.compose.tree import (
     kind_of,
     map_values,
     text_at,
+    to_plain,
 )
 
 
@@ -45,9 +47,10 @@ def merge_values(base: Node, override: Node, key: Key, path: str) -> Node:
                 return override
             return _merge_maps(base, override, key, path)
         case Sequence(), Sequence():
-            if key.merge == "subnet":
-                return _merge_subnets(base, override, key, path)
-            return Sequence(base.items + override.items, base.mark, base.tag)
+            items = _merge_items(base, override, key, path)
+            if len(items) > MAX_ITEMS:
+                raise fail(override.mark, path, f"more than {MAX_ITEMS} entries in all files")
+            return Sequence(items, base.mark, base.tag)
         case Scalar(), Scalar():
             return override
         case _ if key.merge == "ulimit":
@@ -76,17 +79,39 @@ def _drivers_differ(base: Mapping, override: Mapping) -> bool:
     return all(drivers) and drivers[0] != drivers[1]
 
 
-def _merge_subnets(base: Sequence, override: Sequence, key: Key, path: str) -> Sequence:
+def _merge_items(base: Sequence, override: Sequence, key: Key, path: str) -> tuple[Node, ...]:
+    if key.merge == "subnet":
+        return _merge_subnets(base, override, key, path)
+    if key.form == "gpus" and [ALL_GPUS] in (to_plain(base), to_plain(override)):
+        return override.items or base.items
+    if key.merge == "append" or key.unique != "nothing":
+        return _unique(base.items + override.items, key.unique)
+    known = {content_of(item) for item in base.items}
+    added = {content_of(item): item for item in override.items}
+    return (*base.items, *(item for content, item in added.items() if content not in known))
+
+
+def _merge_subnets(base: Sequence, override: Sequence, key: Key, path: str) -> tuple[Node, ...]:
     assert key.items is not None
-    items = list(base.items)
-    for item in override.items:
-        subnet = text_at(item, "subnet")
-        same = [i for i, earlier in enumerate(items) if text_at(earlier, "subnet") == subnet]
-        if same:
-            items[same[0]] = merge_values(items[same[0]], item, key.items, f"{path}[{same[0]}]")
-        else:
-            items.append(item)
-    return Sequence(tuple(items), base.mark, base.tag)
+    earlier = {text_at(item, "subnet"): item for item in base.items}
+    has_ipv6 = {":" in text_at(item, "subnet") for item in override.items}
+    kept = (item for item in base.items if (":" in text_at(item, "subnet")) not in has_ipv6)
+    later = (
+        merge_values(earlier[subnet], item, key.items, f"{path}[{index}]")
+        if (subnet := text_at(item, "subnet")) in earlier
+        else item
+        for index, item in enumerate(override.items)
+    )
+    return (*kept, *later)
+
+
+def content_of(node: Node) -> object:
+    """A value that is equal for nodes that say the same, in whatever order of keys."""
+    if isinstance(node, Scalar):
+        return node.text
+    if isinstance(node, Sequence):
+        return tuple(map(content_of, node.items))
+    return frozenset((name, content_of(entry.value)) for name, entry in node.entries.items())
 
 
 def without_ineffective_nulls(node: Node, base: Node | None, key: Key) -> Node:
@@ -110,7 +135,7 @@ def finish(node: Node, key: Key) -> Node:
     if isinstance(node, Sequence):
         return _finish_list(node, key)
     has_reset = RESET in [entry.value.tag for entry in node.entries.values()]
-    if key.children is None and key.each is None and not has_reset:
+    if key.children is None and key.each is None and not has_reset and not node.tag:
         return node
     if is_flat(key) and not node.tag:
         values = (entry.value for entry in node.entries.values())
@@ -129,16 +154,18 @@ def _finish_list(node: Sequence, key: Key) -> Sequence:
         if row.children is STEP:
             _check_tags(items)
         items = tuple(finish(item, row) for item in items)
-    if key.unique != "nothing":
-        last: dict[object, Node] = {}
-        for position, item in enumerate(items):
-            name = _identity(item, key.unique) or position
-            if name not in last or key.unique != "path":
-                last[name] = item  # replaces the earlier one in place
-        items = tuple(last.values())
-    elif key.distinct:
-        _check_distinct(items)
-    return Sequence(items, node.mark)
+    return Sequence(_unique(items, key.unique), node.mark)
+
+
+def _unique(items: tuple[Node, ...], unique: Unique) -> tuple[Node, ...]:
+    if unique == "nothing":
+        return items
+    last: dict[object, Node] = {}
+    for position, item in enumerate(items):
+        name = _identity(item, unique) or position
+        if name not in last or unique != "path":
+            last[name] = item  # replaces the earlier one in place
+    return tuple(last.values())
 
 
 def _check_tags(steps: Iterable[Node]) -> None:
@@ -150,16 +177,6 @@ def _check_tags(steps: Iterable[Node]) -> None:
                 raise fail(entry.key_mark, f"pre_start.{name}", problem)
 
 
-def _check_distinct(items: Iterable[Node]) -> None:
-    seen: dict[str, Node] = {}
-    for item in items:
-        if isinstance(item, Scalar):
-            first = seen.setdefault(repr(item.value), item)
-            if first is not item:
-                problem = f"duplicate entry {item.text!r} (first at {first.mark})"
-                raise fail(item.mark, "", problem)
-
-
 def _identity(item: Node, unique: Unique) -> object:
     """What a later item must share to replace this one; None or "" if none can."""
     if isinstance(item, Scalar):
@@ -169,9 +186,7 @@ def _identity(item: Node, unique: Unique) -> object:
 
 def _port(item: Node) -> object:
     address, target, protocol = (text_at(item, name) for name in ("host_ip", "target", "protocol"))
-    given = item.get("published") if isinstance(item, Mapping) else None
-    # by value, not by text: docker-compose distinguishes 80 from "80"
-    published = given.value if isinstance(given, Scalar) else ""
+    published = text_at(item, "published")
     return (address or "0.0.0.0", published, target, protocol or "tcp")  # noqa: S104 (a name)
 
 

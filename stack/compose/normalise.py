@@ -7,11 +7,15 @@ dependencies.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
+from stack.compose.interpolation import Unfilled
+from stack.compose.merge import content_of
 from stack.compose.tree import (
     Mapping,
     Node,
+    Sequence,
+    change_at,
     change_maps,
     change_services,
     entries_at,
@@ -21,6 +25,7 @@ from stack.compose.tree import (
     text_at,
     texts_at,
     with_values,
+    without,
 )
 
 DEFAULT_NETWORK = "default"
@@ -29,7 +34,7 @@ _OBJECTS = ("networks", "volumes", "configs", "secrets")
 
 
 def set_defaults(root: Mapping) -> Mapping:
-    """Add the defaults of ports, secrets and device requests."""
+    """Add the defaults of ports, secrets, dependencies, builds and device requests."""
     return change_maps(root, "services.*", _with_defaults)
 
 
@@ -38,10 +43,12 @@ def _with_defaults(service: Mapping) -> Mapping:
         ("pre_start.*", _with_defaults),
         ("ports.*", _port),
         ("secrets.*", _secret),
-        ("gpus.*", _request),
-        ("deploy.resources.reservations.devices.*", _request),
+        ("depends_on.*", lambda needed: _missing(needed, required=True)),
+        ("build", lambda build: _missing(build, context=".")),
     ):
         service = change_maps(service, path, default)
+    for path in ("gpus", "deploy.resources.reservations.devices"):
+        service = change_at(service, path, _requests)
     return service
 
 
@@ -58,6 +65,18 @@ def _secret(secret: Mapping) -> Mapping:
     return _missing(secret, target=f"/run/secrets/{text_at(secret, 'source')}")
 
 
+def _requests(node: Node) -> Node:
+    """Add the counts; equal requests for all devices, however they are spelled, are one."""
+    if not isinstance(node, Sequence):
+        return node
+    kept: dict[object, Node] = {}
+    for index, item in enumerate(node.items):
+        request = _request(item) if isinstance(item, Mapping) else item
+        is_for_all = text_at(request, "count") == "-1"
+        kept.setdefault(content_of(request) if is_for_all else index, request)
+    return Sequence(tuple(kept.values()), node.mark)
+
+
 def _request(request: Mapping) -> Mapping:
     count = text_at(request, "count")
     if re.fullmatch(r"-?[0-9]{1,9}", count):
@@ -66,15 +85,14 @@ def _request(request: Mapping) -> Mapping:
     return with_values(request, {"count": -1}) if is_for_all or count == "all" else request
 
 
-def normalise(root: Mapping, name: str, directory: str) -> Mapping:
+def normalise(root: Mapping, name: str) -> Mapping:
     """Add what a project implies.
 
     Args:
         root: a tree in canonical form.
         name: the project's name, the prefix of full names.
-        directory: the project's directory, the default build context.
     """
-    root = change_maps(root, "services.*", lambda service: _service(service, directory))
+    root = change_maps(root, "services.*", _service)
     services = entries_at(root, "services").values()
     if any(DEFAULT_NETWORK in entries_at(entry.value, "networks") for entry in services):
         networks = map_at(root, "networks") or Mapping({}, root.mark)
@@ -85,6 +103,17 @@ def normalise(root: Mapping, name: str, directory: str) -> Mapping:
             root, kind, lambda section: map_values(section, lambda key, one: _named(key, one, name))
         )
     return with_values(root, {"name": name})
+
+
+def without_absent_dependencies(root: Mapping, disabled: Collection[str]) -> Mapping:
+    """Remove dependencies that are not required on services whose profiles are not enabled."""
+
+    def present(needed: Mapping) -> Mapping:
+        absent = (name for name in needed.entries if name in disabled)
+        optional = (one for one in absent if text_at(needed.get(one), "required") == "false")
+        return without(needed, *optional)
+
+    return change_maps(root, "services.*.depends_on", present) if disabled else root
 
 
 def with_image_names(root: Mapping, project: str) -> Mapping:
@@ -101,15 +130,15 @@ def with_image_names(root: Mapping, project: str) -> Mapping:
 def _named(key: str, node: Node, project: str) -> Node:
     if not isinstance(node, Mapping):
         node = Mapping({}, node.mark)
-    if not is_null(node.get("name")):
+    if text_at(node, "name") or isinstance(text_at(node, "external"), Unfilled):
         return node
     is_external = text_at(node, "external") == "true"
     return with_values(node, {"name": key if is_external else f"{project}_{key}"})
 
 
-def _service(service: Mapping, directory: str) -> Mapping:
+def _service(service: Mapping) -> Mapping:
     changes: dict[str, object] = {}
-    is_placed = entries_at(service, "networks") or service.get("network_mode") is not None
+    is_placed = entries_at(service, "networks") or text_at(service, "network_mode")
     if not is_placed and "provider" not in service.entries:
         changes["networks"] = {DEFAULT_NETWORK: None}
     if text_at(service, "pull_policy") == "if_not_present":
@@ -120,20 +149,16 @@ def _service(service: Mapping, directory: str) -> Mapping:
         if name not in known:
             how = {"condition": "service_started", "restart": restart, "required": True}
             implied.setdefault(name, how)
-    if implied:
+    if implied and not any("$" in name for name in (*known, *implied)):  # else not filled in yet
         # placed at the service: they are not written under depends_on
         changes["depends_on"] = with_values(Mapping(dict(known), service.mark), implied)
     service = with_values(service, changes) if changes else service
-    return change_maps(service, "build", lambda build: _build(build, directory))
+    return change_maps(service, "build", _build)
 
 
-def _build(build: Mapping, directory: str) -> Mapping:
-    missing = {}
-    if build.get("context") is None:
-        missing["context"] = directory
-    if build.get("dockerfile") is None and not text_at(build, "dockerfile_inline"):
-        missing["dockerfile"] = "Dockerfile"
-    return with_values(build, missing) if missing else build
+def _build(build: Mapping) -> Mapping:
+    has_dockerfile = text_at(build, "dockerfile") or text_at(build, "dockerfile_inline")
+    return build if has_dockerfile else with_values(build, {"dockerfile": "Dockerfile"})
 
 
 def _implied(service: Mapping) -> Iterator[tuple[str, bool]]:

@@ -11,6 +11,7 @@ from collections.abc import Callable
 
 import msgspec
 
+from stack.compose.interpolation import Unfilled
 from stack.compose.tree import Mapping, Node, Scalar, change_at, change_maps, text_at
 
 _REMOTE = re.compile(
@@ -37,6 +38,9 @@ class BaseDirectory(msgspec.Struct, frozen=True):
         """Make a path absolute unless it is a URL or a Windows path."""
         if not path or _REMOTE.match(path) or _WINDOWS.match(path):
             return path
+        if isinstance(path, Unfilled):  # only what stands before the first variable is known
+            start, dollar, rest = path.partition("$")
+            return Unfilled(self.local(f"{start}_")[:-1] + dollar + rest) if start else path
         return self.absolute(path)
 
 
@@ -54,12 +58,16 @@ def resolve_service_paths(service: Mapping, base: BaseDirectory) -> Mapping:
         service = change_at(service, path, _resolver(base, ""))
     for path in ("env_file.*.path", "develop.watch.*.path"):
         service = change_at(service, path, _resolver(base, base.path))
-    service = change_maps(service, "volumes.*", lambda mount: _mount(mount, base))
+    service = change_at(service, "volumes.*", lambda mount: _mount(mount, base))
     return change_maps(service, "pre_start.*", lambda step: resolve_service_paths(step, base))
 
 
-def _mount(mount: Mapping, base: BaseDirectory) -> Mapping:
-    if text_at(mount, "type") != "bind":
+def _mount(mount: Node, base: BaseDirectory) -> Node:
+    if isinstance(mount, Scalar) and mount.text.startswith((".", "~")):  # short, with variables
+        source, colon, rest = mount.text.partition(":")
+        source = base.local(Unfilled(source) if "$" in source else source)
+        return Scalar(Unfilled(source + colon + rest), mount.mark)
+    if not isinstance(mount, Mapping) or text_at(mount, "type") != "bind":
         return mount
     return change_at(mount, "source", _resolver(base, base.path))
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from stack.compose.keys import ROOT, Key
+from stack.compose.interpolation import Unfilled
+from stack.compose.keys import ANY, ROOT, Key
 from stack.compose.quantities import duration_ns, duration_text, size_bytes
 from stack.compose.shell_words import split_words
 from stack.compose.tree import (
@@ -27,7 +28,8 @@ from stack.compose.tree import (
 
 Plain = Any
 
-_SECTIONS = ("name", "services", "networks", "volumes", "secrets", "configs")
+_SECTIONS = ("name", "services", "networks", "volumes", "secrets", "configs", "models", "jobs")
+_OWN_KEYS = ("x-stack", "x-hide-client")
 
 
 def render(root: Mapping, *, extensions: bool) -> dict[str, Plain]:
@@ -35,7 +37,7 @@ def render(root: Mapping, *, extensions: bool) -> dict[str, Plain]:
 
     Args:
         root: its tree.
-        extensions: keep ``x-`` keys everywhere, not only at the top level.
+        extensions: keep ``x-`` keys everywhere, not only our own and those at the top level.
 
     Raises:
         ComposeError: a value has no canonical form, such as a duration without a unit.
@@ -53,12 +55,64 @@ def render(root: Mapping, *, extensions: bool) -> dict[str, Plain]:
     shown.setdefault("services", {})
     for service in shown["services"].values():
         _list_pairs(service)
+        _enable(service)
     if not extensions:
         _fill(shown)
     for name, entry in root.entries.items():
         if name.startswith("x-"):
             shown[name] = to_plain(entry.value)
     return shown
+
+
+def as_written(root: Mapping) -> Plain:
+    """Render a project whose variables are not filled in.
+
+    Raises:
+        ComposeError: a name has a variable, and settings that only a mapping can hold.
+    """
+    shown = _written(root, ROOT, "")
+    for service in shown.get("services", {}).values():
+        _enable(service or {})
+    return shown
+
+
+def _written(node: Node, key: Key, path: str) -> Plain:
+    if isinstance(node, Scalar):
+        return str(node.value) if isinstance(node.value, str) else node.value
+    if isinstance(node, Sequence):
+        row, items = key.items or ANY, node.items
+        if key.unique == "path":  # the later one has won, and would lose within one file
+            items = tuple({text_at(one, "path"): one for one in items[::-1]}.values())[::-1]
+        return [_written(item, row, f"{path}[{index}]") for index, item in enumerate(items)]
+    shown = {
+        name: _written(entry.value, key.child(name), f"{path}.{name}" if path else name)
+        for name, entry in node.entries.items()
+    }
+    if not any(isinstance(name, Unfilled) for name in shown) and not _has_no_name(node, key):
+        return shown
+    # Variables are not filled in in keys, so this must be a list again.
+    names = [str(name) if isinstance(name, Unfilled) else escaped(name) for name in shown]
+    if key.form == "key_values":
+        pairs = zip(names, shown.values(), strict=True)
+        return [name if value is None else f"{name}={go_text(value)}" for name, value in pairs]
+    if any(value not in (None, _STARTED) for value in shown.values()):
+        problem = "a name with a variable cannot be printed beside settings: interpolate it"
+        raise fail(node.mark, path, problem)
+    return names
+
+
+_STARTED = {"condition": "service_started", "required": True}
+
+
+def _has_no_name(node: Mapping, key: Key) -> bool:
+    """Whether there is an entry ``=VALUE``, which only a list can hold."""
+    return key.form == "key_values" and "" in node.entries
+
+
+def _enable(service: dict[str, Plain]) -> None:
+    """Add the profile that is enabled when none is named, so that the output has the service."""
+    if service.get("profiles") and "" not in service["profiles"]:
+        service["profiles"].append("")
 
 
 def _list_pairs(service: dict[str, Plain]) -> None:
@@ -115,19 +169,23 @@ def escaped(value: Plain) -> Plain:
 
 
 def only_used(root: Mapping) -> Mapping:
-    """Remove networks, volumes, configs and secrets that no service uses."""
+    """Remove networks, volumes, configs, secrets and models that no service uses."""
     used: dict[str, set[str]] = {
-        kind: set() for kind in ("networks", "volumes", "secrets", "configs")
+        kind: set() for kind in ("networks", "volumes", "secrets", "configs", "models")
     }
     for entry in entries_at(root, "services").values():
         service = entry.value
-        used["networks"].update(entries_at(service, "networks"))
+        if not isinstance(service, Mapping):
+            continue
+        used["configs"].add(text_at(service.get("credential_spec"), "config"))
         for container in (service, *items_at(service, "pre_start")):
             for mount in items_at(container, "volumes"):
-                if text_at(mount, "type") == "volume":
+                if text_at(mount, "type") in ("volume", "cluster"):
                     used["volumes"].add(text_at(mount, "source"))
-        for kind in ("secrets", "configs"):
-            used[kind].update(text_at(item, "source") for item in items_at(service, kind))
+            for kind in ("networks", "models"):
+                used[kind].update(entries_at(container, kind))
+            for kind in ("secrets", "configs"):
+                used[kind].update(text_at(item, "source") for item in items_at(container, kind))
         build = map_at(service, "build")
         used["secrets"].update(text_at(item, "source") for item in items_at(build, "secrets"))
     for kind, names in used.items():
@@ -169,6 +227,9 @@ class _Printer:
         if isinstance(node, Mapping):
             if kind == "map":
                 return self._map(node, key, path)
+            if _has_no_name(node, key):
+                pairs = node.entries.items()
+                return [k if is_null(v.value) else f"{k}={text_of(v.value)}" for k, v in pairs]
             if kind in ("text_map", "option_map"):
                 empty = None if key.nullable and kind == "text_map" else ""
                 return {
@@ -194,7 +255,7 @@ class _Printer:
         for name, entry in node.entries.items():
             below = f"{path}.{name}"
             if name.startswith("x-") and (key.children is not None and name not in key.children):
-                if self._extensions:
+                if self._extensions or name in _OWN_KEYS:
                     shown[name] = to_plain(entry.value)
                 continue
             row = key.child(name)
@@ -229,7 +290,7 @@ def _scalar(node: Scalar, key: Key) -> Plain:
             number = node.value
             return int(number) if isinstance(number, float) and number.is_integer() else number
         case "size":
-            return _size(node)
+            return _size(node, key)
         case "duration":
             return duration_text(duration_ns(node.text))
         case "mode":
@@ -238,8 +299,9 @@ def _scalar(node: Scalar, key: Key) -> Plain:
             return node.value
 
 
-def _size(node: Scalar) -> str:
+def _size(node: Scalar, key: Key) -> str:
     if isinstance(node.value, float):
         return ""
-    size = node.value if isinstance(node.value, int) else size_bytes(node.text)
-    return str(size) if size else ""
+    size = int(node.text) if node.text == "-1" else node.value  # no limit
+    size = size if isinstance(size, int) else size_bytes(node.text)
+    return str(size) if size or key.keep else ""

@@ -10,6 +10,7 @@ import posixpath
 import re
 from collections.abc import Callable, Iterable
 from collections.abc import Mapping as AbstractMapping
+from functools import partial
 
 import msgspec
 
@@ -17,11 +18,11 @@ from stack.compose.casts import cast
 from stack.compose.consistency import check_objects, check_services
 from stack.compose.env_file import read_env_text
 from stack.compose.extends import Extender, extended_part, without_nulls
-from stack.compose.interpolation import interpolate_tree
+from stack.compose.interpolation import interpolate_tree, with_unfilled
 from stack.compose.keys import ROOT
 from stack.compose.lost_values import lost_values
 from stack.compose.merge import finish, merge_values, without_ineffective_nulls
-from stack.compose.normalise import normalise, set_defaults
+from stack.compose.normalise import normalise, set_defaults, without_absent_dependencies
 from stack.compose.paths import BaseDirectory, resolve_paths
 from stack.compose.short_syntax import expand
 from stack.compose.source import MAX_FILE_BYTES, Source
@@ -35,6 +36,7 @@ from stack.compose.tree import (
     Notice,
     Scalar,
     Sequence,
+    change_at,
     change_maps,
     change_services,
     entries_at,
@@ -45,7 +47,6 @@ from stack.compose.tree import (
     map_list,
     text_at,
     texts_at,
-    to_plain,
     with_values,
     without,
 )
@@ -67,7 +68,10 @@ MAX_INCLUDE_DEPTH = 100
 MAX_ENV_BYTES = 16 * 1024 * 1024
 """Limit for the files with variables and labels of all services together."""
 
-_IMPORTED = ("services", "networks", "volumes", "configs", "secrets", "models")
+_IMPORTED = ("services", "networks", "volumes", "configs", "secrets", "models", "jobs")
+
+_SHAPING = ("include", "services.*.extends", "services.*.profiles")
+"""Keys that say what belongs to a project; their variables are always filled in."""
 
 
 class Resolved(msgspec.Struct, frozen=True):
@@ -103,12 +107,12 @@ def resolve(source: Source, options: Options = _DEFAULT) -> Resolved:
     name = _project_name(source, [tree for _, tree in documents], options)
     environment = {**source.environment, "COMPOSE_PROJECT_NAME": name}
     loader = _ProjectLoader(source, options.interpolates)
-    whole = normalise(
-        loader.load(documents, source.directory, environment, ()), name, source.directory
-    )
+    whole = normalise(loader.load(documents, source.directory, environment, ()), name)
     # Without any profile the one named "" is enabled; files use that for "by default".
     listed = source.environment.get("COMPOSE_PROFILES", "").split(",")
     active = _only_enabled(whole, options.profiles or map(str.strip, listed))
+    disabled = entries_at(whole, "services").keys() - entries_at(active, "services")
+    active = without_absent_dependencies(active, disabled)
     if options.interpolates:
         check_services(active, entries_at(whole, "services"))
         if options.reads_env_files:
@@ -118,7 +122,7 @@ def resolve(source: Source, options: Options = _DEFAULT) -> Resolved:
     return Resolved(
         name=name,
         root=active,
-        environment=environment,
+        environment={**loader.contents, **environment},
         notices=tuple(loader.notices),
         all_profiles=_all_profiles(whole),
     )
@@ -215,6 +219,7 @@ class _ProjectLoader:
         self._unset: set[str] = set()
         self._documents_by_file: dict[str, list[Node]] = {}
         self._included_count = 0
+        self.contents: dict[str, str] = {}  # variables of includes that secrets and configs name
         self.notices: dict[Notice, None] = dict.fromkeys(source.notices)  # an ordered set
 
     def load(
@@ -237,9 +242,9 @@ class _ProjectLoader:
         )
         root: Node = Mapping({}, documents[0][1].mark)
         for file, document in documents:
-            tree = self._prepare(document, environment, root)
-            tree = extender.extend_all(tree, file, directory)
-            tree = self._with_included(tree, directory, environment, (*including, file))
+            included = self._included(document, directory, environment, (*including, file))
+            tree = self._prepare(without(document, "include"), environment, root, included)
+            tree = extender.extend_all(_merged(included, tree), file, directory)
             if "version" in tree.entries:
                 mark = tree.entries["version"].key_mark
                 self.warn(Notice(mark, "version: obsolete, ignored", harmless=True))
@@ -248,19 +253,27 @@ class _ProjectLoader:
         assert isinstance(root, Mapping)
         check_required(root)
         root = set_defaults(root)
-        check_objects(root)
+        if self._interpolates:
+            check_objects(root)
         root = resolve_paths(root, BaseDirectory(directory, self._source.home))
         return fill_from_environment(root, environment.get) if self._interpolates else root
 
-    def _prepare(
-        self, document: Mapping, environment: dict[str, str], base: Node | None = None
-    ) -> Mapping:
+    def _prepare(self, document: Mapping, environment: dict[str, str], *bases: Node) -> Mapping:
+        """Bring a document into canonical form; it will be merged over `bases`."""
         for notice in lost_values(document, environment):
             self.warn(notice)
-        tree: Node = without_ineffective_nulls(without_nulls(document), base, ROOT)
+        tree: Node = without_nulls(document)
+        for base in bases:
+            tree = without_ineffective_nulls(tree, base, ROOT)
         if self._interpolates:
             tree = interpolate_tree(tree, environment.get, self._warn_unset)
-            tree = cast(tree, ROOT)
+        else:
+            tree = with_unfilled(tree)
+            for path in _SHAPING:
+                assert isinstance(tree, Mapping)
+                fill = partial(interpolate_tree, lookup=environment.get, unset=self._warn_unset)
+                tree = change_at(tree, path, fill)
+        tree = cast(tree, ROOT)
         assert isinstance(tree, Mapping)
         check_structure(tree)
         return expand(tree)
@@ -288,15 +301,23 @@ class _ProjectLoader:
             raise ComposeError(f"{file}: the file has no services to extend")
         return services
 
-    def _with_included(
-        self, tree: Mapping, directory: str, environment: dict[str, str], including: tuple[str, ...]
+    def _included(
+        self,
+        document: Mapping,
+        directory: str,
+        environment: dict[str, str],
+        including: tuple[str, ...],
     ) -> Mapping:
+        """The services, networks and so on that a document includes; earlier includes win."""
+        whole = Mapping({}, document.mark)
+        if "include" not in document.entries:
+            return whole
+        tree = self._prepare(_only(document, "include"), environment)
         for index, item in enumerate(items_at(tree, "include")):
-            path = f"include[{index}]"
             if isinstance(item, Mapping):
-                loaded = self._include(item, path, directory, environment, including)
-                tree = _add_included(tree, loaded, path, item.mark)
-        return without(tree, "include")
+                loaded = self._include(item, f"include[{index}]", directory, environment, including)
+                whole = _merged(_only(loaded, *_IMPORTED), whole)
+        return whole
 
     def _include(
         self,
@@ -330,9 +351,24 @@ class _ProjectLoader:
             documents.append((file, found))
         env_files = [base.absolute(text) for text in texts_at(item, "env_file")]
         own = {**self._env_values(item, path, env_files, own_directory, environment), **environment}
+        if not self._interpolates and len(own) > len(environment):
+            problem = "its own variables are not in the output: set them where that is loaded"
+            self.warn(Notice(item.mark, f"{path}: {problem}"))
         if not any(found for _, found in documents):
             return Mapping({}, item.mark)
-        return self.load(_top_maps(documents), own_directory, own, including)
+        loaded = self.load(_top_maps(documents), own_directory, own, including)
+        self._keep_contents(loaded, own)
+        return loaded
+
+    def _keep_contents(self, root: Mapping, environment: dict[str, str]) -> None:
+        """Keep the variables that are the contents of an included project's secrets and configs."""
+        for kind in ("secrets", "configs"):
+            for key, entry in entries_at(root, kind).items():
+                name = text_at(entry.value, "environment")
+                value = environment.get(name)
+                if value is not None and self.contents.setdefault(name, value) != value:
+                    problem = f"variable {name} has another value in another include: rename it"
+                    raise fail(entry.key_mark, f"{kind}.{key}.environment", problem)
 
     def _env_values(
         self, item: Mapping, path: str, files: list[str], directory: str, outer: dict[str, str]
@@ -360,17 +396,21 @@ class _ProjectLoader:
         self.notices.setdefault(notice)
 
 
-def _add_included(tree: Mapping, other: Mapping, path: str, mark: Mark) -> Mapping:
-    """Add the services, networks and so on of an included project."""
-    for kind in _IMPORTED:
-        own, others = entries_at(tree, kind), entries_at(other, kind)
-        for name, entry in others.items():
-            if name in own and to_plain(own[name].value) != to_plain(entry.value):
-                problem = f"{kind}.{name} conflicts with its definition at {own[name].key_mark}"
-                raise fail(mark, path, problem)
-        if others:
-            tree = with_values(tree, {kind: Mapping({**own, **others, **own}, mark)})
-    return tree
+def _only(root: Mapping, *keys: str) -> Mapping:
+    return without(root, *root.entries.keys() - keys)
+
+
+def _merged(included: Mapping, over: Mapping) -> Mapping:
+    """Merge a tree over an included one; its own services and so on stay the first."""
+    if not included.entries:
+        return over
+    merged = merge_values(included, over, ROOT, "")
+    assert isinstance(merged, Mapping)
+    for kind in over.entries.keys() & included.entries.keys():
+        if (section := map_at(merged, kind)) is not None:
+            entries = {**entries_at(over, kind), **section.entries}
+            merged = with_values(merged, {kind: Mapping(entries, section.mark, section.tag)})
+    return merged
 
 
 _STACK_NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_-]*")

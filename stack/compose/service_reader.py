@@ -86,7 +86,7 @@ def read_service(name: str, reader: Reader, context: LoadContext) -> Service:
         name=name,
         command=_words(reader, "command", context),
         entrypoint=_words(reader, "entrypoint", context),
-        healthcheck=_healthcheck(reader.below("healthcheck")),
+        healthcheck=_healthcheck(reader.below("healthcheck"), context),
         ports=tuple(_port(mark, item) for mark, item in reader.maps("ports")),
         mounts=(
             *(_mount(mark, item) for mark, item in reader.maps("volumes")),
@@ -125,13 +125,16 @@ def _words(reader: Reader, key: str, context: LoadContext) -> tuple[str, ...]:
     return words
 
 
-def _healthcheck(reader: Reader) -> Healthcheck | None:
+def _healthcheck(reader: Reader, context: LoadContext) -> Healthcheck | None:
     if reader.node is None:
         return None
     if not reader.boolean("disable"):
         return reader.read(Healthcheck)
     if reader.strings("test")[:1] not in ((), ("NONE",)):
-        raise reader.fail("disable", "'test' and 'disable: true' exclude each other")
+        test, disable = reader.mark("test"), reader.mark("disable")
+        if test.file == reader.node.mark.file != disable.file:  # the test is of a later file
+            problem = f"not applied, as {disable} disables the check: add disable: false"
+            context.notice(Notice(test, f"{reader.path}.test: {problem}"))
     return Healthcheck(test=("NONE",))
 
 
@@ -248,13 +251,13 @@ _LIMITS = ("cpus", "mem_limit", "pids_limit")
 def _steps(name: str, reader: Reader, context: LoadContext) -> tuple[PreStart, ...]:
     """Read the `pre_start` steps: each is merged over its service like a later file.
 
-    A step with an image of its own has the command and entrypoint of that.  Limits are the
+    A step with an image of its own has the command, entrypoint and user of that.  Limits are the
     service's unless it sets some.
     """
     steps = []
     for mark, item in reader.maps("pre_start"):
         assert reader.node is not None
-        own_image = ("command", "entrypoint") if item.has("image") else ()
+        own_image = ("command", "entrypoint", "user") if item.has("image") else ()
         inherited = {
             key: entry
             for key, entry in reader.node.entries.items()

@@ -6,6 +6,7 @@ Operators such as ``&&`` and ``|`` become ordinary words, as no shell runs the c
 from __future__ import annotations
 
 _BLANKS = " \t\n\r"
+_ESCAPES = {"n": "\n", "t": "\t"}  # as in Docker Compose 5; a shell has none
 
 
 def split_words(text: str) -> tuple[str, ...]:
@@ -27,7 +28,7 @@ def split_words(text: str) -> tuple[str, ...]:
             if following is None:
                 raise ValueError("the command ends with a backslash")
             word = word or []
-            word.append(following)
+            word.append(_ESCAPES.get(following, following))
         elif quote:
             assert word is not None
             if character == quote:

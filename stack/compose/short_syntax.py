@@ -1,7 +1,7 @@
 """Expands the short syntax of compose files: ``8080:80`` ports, ``data:/var/lib`` volumes.
 
 Runs on each file after `stack.compose.structure` and before `stack.compose.merge`, so that all
-later steps know the long syntax only.
+later steps know the long syntax only.  Items whose variables are not filled in stay as they are.
 """
 
 from __future__ import annotations
@@ -12,7 +12,8 @@ from collections.abc import Callable, Iterable, Iterator
 
 from msgspec.structs import replace
 
-from stack.compose.keys import ROOT, Form, Key, is_flat
+from stack.compose.interpolation import Unfilled
+from stack.compose.keys import ALL_GPUS, MAX_ITEMS, ROOT, Form, Key, is_flat
 from stack.compose.tree import (
     RESET,
     Entry,
@@ -33,8 +34,6 @@ from stack.compose.tree import (
 
 Fields = dict[str, "ScalarValue | Fields"]
 """The long syntax of one item, as plain values."""
-
-_MAX_ITEMS = 2**16
 
 
 def expand(root: Mapping) -> Mapping:
@@ -84,10 +83,15 @@ def _key_values(node: Node, path: str) -> Node:
         if not isinstance(item, Scalar) or item.value is None:
             raise fail(item.mark, path, "must be a list of KEY=VALUE")
         name, sign, value = item.text.partition("=")
-        if name != name.rstrip() and path.endswith(_VARIABLES):
+        if isinstance(item.value, Unfilled) and "$" in name:
+            name, sign = item.value, ""  # where the name ends is not known
+        elif isinstance(item.value, Unfilled):
+            value = Unfilled(value)
+        elif name != name.rstrip() and path.endswith(_VARIABLES):
             problem = f"variable {name!r} ends with a blank: write {name.strip()}=VALUE"
             raise fail(item.mark, path, problem)
-        entries[name] = Entry(item.mark, Scalar(value if sign else None, item.mark))
+        if item.text:  # as of ${MORE:-}
+            entries[name] = Entry(item.mark, Scalar(value if sign else None, item.mark))
     return Mapping(entries, node.mark, node.tag)
 
 
@@ -96,7 +100,7 @@ def _names(node: Node, path: str) -> Node:
 
 
 def _dependencies(node: Node, path: str) -> Node:
-    return _change_each(_names_with(node, path, {"condition": "service_started"}), _required)
+    return _names_with(node, path, {"condition": "service_started", "required": True})
 
 
 def _required(item: Mapping) -> Mapping:
@@ -133,7 +137,9 @@ def _addresses(node: Node, path: str) -> Node:  # noqa: ARG001 (all forms have o
     return Sequence(tuple(kept), node.mark, node.tag)
 
 
-def _each(parse: Callable[[str], Iterable[Fields]]) -> Callable[[Node, str], Node]:
+def _each(
+    parse: Callable[[str], Iterable[Fields]], *, splits: bool = False
+) -> Callable[[Node, str], Node]:
     """Replace each scalar of a list by the items that `parse` returns for it."""
 
     def expand_items(node: Node, path: str) -> Node:
@@ -141,18 +147,16 @@ def _each(parse: Callable[[str], Iterable[Fields]]) -> Callable[[Node, str], Nod
             return node
         items: list[Node] = []
         for item in node.items:
-            if isinstance(item, Scalar) and item.value is not None:
+            is_short = isinstance(item, Scalar) and item.value is not None
+            if is_short and not (splits and isinstance(text_of(item), Unfilled)):
                 try:
-                    items.extend(placed(fields, item.mark) for fields in parse(item.text))
+                    items.extend(placed(fields, item.mark) for fields in parse(text_of(item)))
                 except ValueError as error:
-                    if "${" in item.text:
-                        items.append(item)  # the tree is not interpolated
-                        continue
                     raise fail(item.mark, path, str(error)) from None
             else:
                 items.append(item)
-            if len(items) > _MAX_ITEMS:
-                raise fail(item.mark, path, f"more than {_MAX_ITEMS} entries, with ranges expanded")
+            if len(items) > MAX_ITEMS:
+                raise fail(item.mark, path, f"more than {MAX_ITEMS} entries, with ranges expanded")
         return Sequence(tuple(items), node.mark, node.tag)
 
     return expand_items
@@ -165,19 +169,21 @@ def _env_files(node: Node, path: str) -> Node:
 def _mounts(node: Node, path: str) -> Node:
     def cleaned(mount: Mapping) -> Mapping:
         target = text_at(mount, "target")
-        return mount if target == _clean(target) else with_values(mount, {"target": _clean(target)})
+        is_clean = isinstance(target, Unfilled) or target == _clean(target)
+        return mount if is_clean else with_values(mount, {"target": _clean(target)})
 
-    return _change_each(_each(volume_entries)(node, path), cleaned)
+    return _change_each(_each(volume_entries, splits=True)(node, path), cleaned)
 
 
 def _gpus(node: Node, path: str) -> Node:  # noqa: ARG001
-    if isinstance(node, Scalar):
-        return Sequence((placed({"count": -1}, node.mark),), node.mark, node.tag)
+    if isinstance(node, Scalar) and node.value is not None:
+        return Sequence((placed(ALL_GPUS, node.mark),), node.mark, node.tag)
     return node
 
 
 def _hosts(node: Node, path: str) -> Node:
     pairs: list[tuple[str, str, Node]] = []
+    texts: dict[str, Node] = {}
     if isinstance(node, Mapping):
         for name, entry in node.entries.items():
             value = entry.value
@@ -186,6 +192,9 @@ def _hosts(node: Node, path: str) -> Node:
     elif isinstance(node, Sequence):
         for item in node.items:
             text = text_of(item)
+            if isinstance(text, Unfilled):
+                texts[text] = item
+                continue
             name, sign, address = text.partition("=")
             if not sign:
                 name, sign, address = text.partition(":")
@@ -194,7 +203,6 @@ def _hosts(node: Node, path: str) -> Node:
             pairs += [(name, one, item) for one in address.split(",")]
     else:
         return node
-    texts = {}
     for name, address, item in pairs:
         if address.startswith("[") and address.endswith("]"):
             address = address[1:-1]  # noqa: PLW2901
@@ -368,11 +376,11 @@ _FORMS: dict[Form, Callable[[Node, str], Node]] = {
     "key_values": _key_values,
     "names": _names,
     "dependencies": _dependencies,
-    "ports": _each(port_entries),
+    "ports": _each(port_entries, splits=True),
     "volumes": _mounts,
     "env_files": _env_files,
     "file_references": _each(lambda text: ({"source": text},)),
-    "devices": _each(device_entries),
+    "devices": _each(device_entries, splits=True),
     "gpus": _gpus,
     "hosts": _hosts,
     "includes": _each(lambda text: ({"path": text},)),

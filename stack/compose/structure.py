@@ -11,6 +11,7 @@ import re
 from collections.abc import Iterable
 from functools import lru_cache
 
+from stack.compose.interpolation import Unfilled
 from stack.compose.keys import ROOT, Key
 from stack.compose.text_encoding import BLANKS, odd_blank
 from stack.compose.tree import (
@@ -71,6 +72,8 @@ def check_structure(node: Node, key: Key = ROOT, path: str = "") -> None:
         return
     accepted = _split(key.accepts or _USUAL_TYPES[key.value])
     if isinstance(node, Scalar):
+        if isinstance(node.value, Unfilled) and ("string" in accepted or key.value == "boolean"):
+            return
         if accepted and not _fits(node, accepted):
             raise fail(node.mark, path, _misfit(node, key, accepted))
         if accepted and node.tag == DATE:

@@ -1,6 +1,7 @@
 """Warns about compose keys that a stack ignores, and rejects those it cannot ignore.
 
-Also warns about names with blanks around them, as in ``labels: ["traefik.enable = true"]``.
+Also warns about names with blanks around them, as in ``labels: ["traefik.enable = true"]``, and
+about networks that are meant to have no IPv4.
 
 The key table (`stack.compose.keys`) says which these are; unknown keys are found earlier, by
 `stack.compose.structure`.
@@ -8,8 +9,22 @@ The key table (`stack.compose.keys`) says which these are; unknown keys are foun
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from stack.compose.keys import ROOT, Key
-from stack.compose.tree import Entry, Mapping, Node, Notice, Scalar, Sequence, fail, is_null
+from stack.compose.tree import (
+    Entry,
+    Mapping,
+    Node,
+    Notice,
+    Scalar,
+    Sequence,
+    entries_at,
+    fail,
+    is_null,
+    items_at,
+    text_at,
+)
 
 
 def check_keys(root: Mapping) -> list[Notice]:
@@ -20,7 +35,20 @@ def check_keys(root: Mapping) -> list[Notice]:
     """
     found: list[Notice] = []
     _check(root, ROOT, "", found)
+    for name, entry in entries_at(root, "networks").items():
+        if isinstance(entry.value, Mapping) and text_at(entry.value, "external") != "true":
+            found += _without_ipv4(entry.value, f"networks.{name}")
     return found
+
+
+def _without_ipv4(network: Mapping, path: str) -> Iterator[Notice]:
+    problem = "not applied: containers get IPv4 addresses, and no others"
+    if text_at(network, "enable_ipv4") == "false":
+        yield Notice(network.entries["enable_ipv4"].key_mark, f"{path}.enable_ipv4: {problem}")
+    ranges = items_at(network.get("ipam"), "config")
+    if ranges and all(":" in text_at(one, "subnet") for one in ranges):
+        remedy = "add an IPv4 subnet, or the cluster chooses one"
+        yield Notice(ranges[0].mark, f"{path}.ipam.config[0].subnet: {problem}; {remedy}")
 
 
 def _check(node: Node, key: Key, path: str, found: list[Notice]) -> None:

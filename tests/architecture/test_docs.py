@@ -34,6 +34,7 @@ from stack.deploy.events import AnyEvent
 from stack.engine_api.extensions import Extensions
 from tests.compat.api_coverage import FIELDS
 from tests.compat.compose_differences import DIFFERENCES as COMPOSE_DIFFERENCES
+from tests.compat.compose_differences import EVERYWHERE
 from tests.compat.error_differences import DIFFERENCES as ERROR_DIFFERENCES
 from tests.compat.stack_differences import DIFFERENCES
 from tests.support.command_reference import command_reference
@@ -150,7 +151,7 @@ def stack_differences_block() -> str:
 
 def compose_differences_block() -> str:
     """Return where `stack config` differs from docker-compose."""
-    return _reasons(COMPOSE_DIFFERENCES)
+    return _reasons({**{text: text for text in EVERYWHERE}, **COMPOSE_DIFFERENCES})
 
 
 def error_differences_block() -> str:

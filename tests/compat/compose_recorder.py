@@ -8,8 +8,8 @@ at its top say how it is loaded::
     #: also over.yml       a further file, merged over it
 
 ``python -m tests.compat.compose_recorder [--rewrite] [DOCKER-COMPOSE]`` compares the recordings
-with the current output of the program, or rewrites them.  The program is on PyPI in the package
-compose-go; 2.40.3 was used.
+with the current output of the program, or rewrites them.  The recordings are of 5.5.1, from the
+package docker-compose of conda-forge.  Tests need only them, not the program.
 """
 
 from __future__ import annotations

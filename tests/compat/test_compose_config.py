@@ -1,4 +1,4 @@
-"""Compose files mean the same as for docker-compose, compared with recordings of 2.40.3."""
+"""Compose files mean the same as for docker-compose, compared with recordings of 5.5.1."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from stack.compose.render import escaped, render
 from stack.compose.resolve import Options, resolve
 from stack.compose.source import read_source
 from stack.errors import StackError
-from tests.compat.compose_differences import DIFFERENCES
+from tests.compat.compose_differences import DIFFERENCES, comparable
 from tests.compat.compose_recorder import SHELL, Case, ask, cases, placed, recorded
 
 
@@ -29,7 +29,7 @@ def ours(case: Case) -> dict[str, Any]:
 @pytest.mark.parametrize("name", sorted(cases()))
 def test_a_file_has_the_same_meaning_as_for_docker_compose(name: str) -> None:
     case = cases()[name]
-    wanted, found = recorded(case), ours(case)
+    wanted, found = comparable(recorded(case), ours(case))
     if "error" in wanted and "error" in found:
         assert found["error"]
         wanted = found

@@ -1,1 +1,1 @@
-services: {a: {image: x, labels: {a: =, b: <<}}}
+services: {a: {image: x, labels: {a: =}}}

@@ -300,7 +300,6 @@ def test_every_key_that_is_not_applied_gives_a_warning() -> None:
         ("restart: sometimes", "a.yml:4: services.web.restart: invalid value 'sometimes': expected"),
         ("restart: always:3", "a.yml:4: services.web.restart: invalid value 'always:3': expected"),
         ("healthcheck: {test: [curl, x]}", "a.yml:4: services.web.healthcheck.test: must begin with CMD"),
-        ("healthcheck: {test: x, disable: true}", "a.yml:4: services.web.healthcheck.disable: 'test' and"),
         ("networks: [front]", "a.yml:4: services.web.networks.front: undefined network 'front'"),
         ("volumes: [data:/d]", "a.yml:4: services.web.volumes[0]: undefined volume 'data'"),
         (

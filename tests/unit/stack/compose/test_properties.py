@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -12,8 +13,8 @@ from hypothesis import strategies as st
 
 from stack.compose.keys import ROOT, SERVICE, Key
 from stack.compose.loader import load
-from stack.compose.render import escaped, render
-from stack.compose.resolve import resolve
+from stack.compose.render import as_written, escaped, render
+from stack.compose.resolve import Options, resolve
 from stack.compose.source import MAX_FILE_BYTES, Source, SourceFile
 from stack.errors import StackError
 from tests.support.random_cases import cases
@@ -146,6 +147,8 @@ def shown(*texts: str | bytes) -> dict[str, Any]:
 def test_printed_projects_load_to_the_same_project(service: dict[str, Any]) -> None:
     once = shown(project(service))
     assert shown(json.dumps(once)) == once
+    written = as_written(resolve(source(project(service)), Options(interpolates=False)).root)
+    assert shown(json.dumps(written)) == once
 
 
 @settings(max_examples=cases(60), deadline=None, suppress_health_check=[HealthCheck.too_slow])
@@ -159,14 +162,17 @@ def test_merging_with_an_empty_file_changes_nothing(service: dict[str, Any], oth
 
 @settings(max_examples=cases(60), deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(SERVICES)
-def test_merging_with_itself_changes_only_lists_that_are_appended(service: dict[str, Any]) -> None:
-    appended = {"security_opt", "group_add", "external_links", "device_cgroup_rules"}
-    appended |= {"pre_start", "post_start", "pre_stop", "gpus", "build", "blkio_config"}
-    kept = {name: value for name, value in service.items() if name not in appended}
-    assert shown(project(kept), project(kept)) == shown(project(kept))
+def test_merging_with_itself_changes_nothing(service: dict[str, Any]) -> None:
+    text = project(service)
+    once = shown(text)
+    assert shown(text, text) == once
+    twice = with_included_files("include: [a.yml, b.yml]", {"a.yml": text, "b.yml": text})
+    assert escaped(render(resolve(twice).root, extensions=True)) == once
 
 
 def check_no_traceback(*texts: str | bytes) -> None:
+    with suppress(StackError):
+        as_written(resolve(source(*texts), Options(interpolates=False)).root)
     try:
         load(source(*texts))
     except StackError as error:
@@ -283,6 +289,15 @@ def test_exponential_includes_are_rejected() -> None:
     files["40.yml"] = "services: {a: {image: i}}"
     with pytest.raises(StackError, match="more than 1000 included files"):
         load(with_included_files("include: [1.yml]", files))
+
+
+def test_includes_cannot_make_a_list_longer_than_a_file_can() -> None:
+    files = {
+        f"{n}.yml": f"services: {{a: {{image: i, ports: ['127.0.0.{n}::1-33000']}}}}"
+        for n in (1, 2)
+    }
+    with pytest.raises(StackError, match=r"1\.yml:1: services\.a\.ports: more than 65536 entries"):
+        load(with_included_files("include: [1.yml, 2.yml]", files))
 
 
 def test_a_long_chain_of_includes_is_rejected() -> None:

@@ -59,9 +59,9 @@ def test_a_warning_about_an_inherited_setting_is_given_once() -> None:
     ]
 
 
-def test_a_step_with_another_image_does_not_inherit_the_command() -> None:
+def test_a_step_with_another_image_inherits_neither_command_nor_user() -> None:
     assert step("image: 'migrator:2'")["template"] == {
-        "ContainerSpec": {"Args": None, "Command": None, "Image": "migrator:2"}
+        "ContainerSpec": {"Args": None, "Command": None, "Image": "migrator:2", "User": None}
     }
 
 

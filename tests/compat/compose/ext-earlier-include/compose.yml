@@ -1,0 +1,2 @@
+#: also over.yml
+include: [a.yml]

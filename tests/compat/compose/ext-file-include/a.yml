@@ -1,0 +1,2 @@
+include: [c.yml]
+services: {a: {image: x}}

@@ -1,0 +1,2 @@
+services:
+  b: {extends: {file: a.yml, service: c}}

@@ -1,0 +1,3 @@
+services:
+  a: {image: x, gpus: all}
+  b: {extends: a, gpus: all}

@@ -1,0 +1,4 @@
+include: [a.yml]
+services:
+  a: {user: over, hostname: !reset null}
+  b: {extends: a}

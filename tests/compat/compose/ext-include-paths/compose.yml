@@ -1,0 +1,3 @@
+include: [sub/a.yml]
+services:
+  b: {extends: a, user: b}

@@ -1,0 +1,1 @@
+services: {a: {image: inc, user: inc, hostname: h, ports: ["2:2"]}}

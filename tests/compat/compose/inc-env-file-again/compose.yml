@@ -1,0 +1,2 @@
+include: [a.yml]
+services: {a: {env_file: a.env}}

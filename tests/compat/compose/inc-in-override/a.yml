@@ -1,0 +1,1 @@
+services: {a: {image: y, user: inc, ports: ["2:2"]}}

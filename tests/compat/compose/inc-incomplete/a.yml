@@ -1,0 +1,2 @@
+services: {a: {user: u, secrets: [s]}}
+secrets: {s: {file: f}}

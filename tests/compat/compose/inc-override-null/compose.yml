@@ -1,0 +1,8 @@
+include: [a.yml]
+services:
+  a:
+    user:
+    command:
+    environment: {A: }
+  b:
+volumes: {data: }

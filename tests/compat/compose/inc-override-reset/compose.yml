@@ -1,0 +1,4 @@
+include: [a.yml]
+services:
+  a: {environment: {A: !reset null}}
+  b: !reset null

@@ -1,0 +1,5 @@
+include: [a.yml]
+services:
+  a:
+    ports: !override ["81:81"]
+    user: !reset null

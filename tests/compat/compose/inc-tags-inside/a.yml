@@ -1,0 +1,1 @@
+services: {a: {image: x, user: u, ports: ["1:1"]}}

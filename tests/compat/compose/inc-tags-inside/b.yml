@@ -1,0 +1,1 @@
+services: {a: {image: x, user: !reset null, ports: !override ["2:2"]}}

@@ -1,0 +1,1 @@
+include: [a.yml, b.yml]

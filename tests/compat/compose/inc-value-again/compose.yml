@@ -1,0 +1,2 @@
+include: [a.yml, b.yml]
+services: {a: {labels: [a=1]}}

@@ -1,0 +1,2 @@
+secrets: {s: {external: true}}
+configs: {c: {external: true}}

@@ -1,0 +1,2 @@
+#: also over.yml
+services: {a: {image: x, label_file: a.env}}

@@ -1,0 +1,1 @@
+services: {a: {label_file: [b.env, a.env]}}

@@ -1,0 +1,1 @@
+services: {a: {depends_on: {b: {condition: service_healthy}}}}

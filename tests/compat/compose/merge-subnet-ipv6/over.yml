@@ -1,0 +1,1 @@
+networks: {n: {ipam: {config: [{subnet: "fd00::/64"}]}}}

@@ -1,0 +1,2 @@
+services: {a: {image: x, volumes: [{type: cluster, source: cc, target: /c}]}}
+volumes: {cc: {}}

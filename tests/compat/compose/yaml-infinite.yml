@@ -1,0 +1,1 @@
+services: {a: {image: x, labels: {x: .inf, y: -.Inf, z: .nan}}}
