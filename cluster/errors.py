@@ -23,10 +23,19 @@
 from __future__ import annotations
 
 import errno
+from typing import Self
 
 
 class ClusterError(Exception):
     """Base class of all errors that are returned to callers."""
+
+    place = ""
+    """The member of the request that it is about, such as ``EndpointSpec.Ports[0]``, if known."""
+
+    def at(self, place: str) -> Self:
+        """Set the place, and return the error."""
+        self.place = place
+        return self
 
 
 class InvalidArgument(ClusterError):

@@ -23,7 +23,6 @@ from cluster.allocator.address_allocator import (
 )
 from cluster.allocator.ports import with_ports
 from cluster.allocator.service_networks import (
-    fixed_address_problem,
     ingress_network,
     networks_to_join,
 )
@@ -37,6 +36,7 @@ from cluster.model.service import Service
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState, Writer, may_move
 from cluster.model.units import Timestamp
+from cluster.rules.services import fixed_address_problem
 from cluster.store.change import NOTHING, Change, Deleted, Plan
 from cluster.store.state import ClusterState
 

@@ -41,16 +41,16 @@ def with_ports(state: ClusterState, service: Service, released: Iterable[Service
         raise FailedPrecondition(
             "service needs ingress network, but no ingress network is present: make one with "
             "docker network create --driver overlay --ingress NAME, or publish in mode host"
-        )
+        ).at("EndpointSpec.Ports")
     numbers = range(FIRST_DYNAMIC_PORT, LAST_DYNAMIC_PORT + 1)
     untried: Mapping[str | None, Iterator[int]] = defaultdict(lambda: iter(numbers))
     ports = _known_ports(service, service.spec)
     named = {port_key(port) for port in ports if port.publish_mode != "host"}
     for place, port in enumerate(spec.ports if spec else ()):
         if port.published_port or port.publish_mode == "host":
-            _check_free(state, service.id, port, "port")
+            _check_free(state, service.id, place, port, "port")
             if port.publish_mode != "host":
-                _check_free(state, service.id, port, "host port")
+                _check_free(state, service.id, place, port, "host port")
         elif not ports[place].published_port:
             ports[place] = _choose(state, service.id, port, named, untried[port.protocol])
             named.add(port_key(ports[place]))
@@ -91,14 +91,16 @@ def _reserved(service: Service) -> set[tuple[str, bool]]:
     return held
 
 
-def _check_free(state: ClusterState, service_id: ServiceId, port: PortConfig, index: str) -> None:
+def _check_free(
+    state: ClusterState, service_id: ServiceId, number: int, port: PortConfig, index: str
+) -> None:
     for other in state.services.find(index, port_key(port)):
         if other.id != service_id:
             kind = "an ingress port" if index == "port" else "a host-published port"
             raise InvalidArgument(
                 f"port '{port.published_port}' is already in use by service '{other.spec.name}' "
                 f"({other.id}) as {kind}"
-            )
+            ).at(f"EndpointSpec.Ports[{number}].PublishedPort")
 
 
 def _choose(
@@ -118,4 +120,4 @@ def _choose(
         f"EndpointSpec.Ports: no port of {FIRST_DYNAMIC_PORT} to {LAST_DYNAMIC_PORT} is free for "
         f"target port {port.target_port}: name the published port, or remove services that publish "
         "one"
-    )
+    ).at("EndpointSpec.Ports")

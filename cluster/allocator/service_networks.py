@@ -9,6 +9,7 @@ from cluster.model.endpoint import EndpointSpec
 from cluster.model.ids import NetworkId
 from cluster.model.network import Network
 from cluster.model.service import ServiceSpec, TaskSpec
+from cluster.rules.services import fixed_address_problem
 from cluster.store.state import ClusterState
 from stack.engine_api.well_known import PREDEFINED_NETWORKS
 
@@ -16,20 +17,6 @@ from stack.engine_api.well_known import PREDEFINED_NETWORKS
 def has_ingress_ports(endpoint: EndpointSpec | None) -> bool:
     """Whether a port is published on every node."""
     return any(port.publish_mode != "host" for port in (endpoint.ports if endpoint else ()))
-
-
-def fixed_address_problem(spec: ServiceSpec) -> str:
-    """Return why tasks of a service cannot have fixed addresses, "" if they can."""
-    if spec.mode_name != "replicated":
-        return f"a service of mode {spec.mode_name} may have several tasks at a time"
-    if spec.replicas > 1:
-        return f"{spec.replicas} replicas cannot share it"
-    if any(
-        c is not None and c.order == "start-first"
-        for c in (spec.update_config, spec.rollback_config)
-    ):
-        return "with order start-first a new task would wait for the old one's; use stop-first"
-    return ""
 
 
 def fixed_addresses(spec: ServiceSpec) -> Mapping[str, str]:

@@ -21,6 +21,7 @@ from cluster.model.ids import NetworkId
 from cluster.model.network import IpamConfig, Network, NetworkAllocation
 from cluster.model.network_view import DEFAULT_DATA_PORT
 from cluster.model.spec_struct import ObjectStruct
+from cluster.rules.networks import MAX_PREFIX_LENGTH
 from cluster.store.state import ClusterState
 
 FIRST_VNI: Final = 0x100000
@@ -33,16 +34,13 @@ INGRESS_SUBNET: Final = "10.255.0.0/16"
 
 _MIN_DATA_PORT: Final = 1024
 _MAX_DATA_PORT: Final = 49151
-_MAX_PREFIX_LENGTH: Final = 29
-"""A smaller subnet has no room for gateway, virtual IP and a few tasks."""
 
 
 def allocated(state: ClusterState, network: Network) -> Network:
     """Return the network with VNI, subnet and gateway.
 
     Raises:
-        InvalidArgument: the subnet of its spec is not a valid IPv4 subnet, or too small.
-        FailedPrecondition: that subnet overlaps another network, or no subnet is free.
+        FailedPrecondition: the subnet of its spec overlaps another network, or no subnet is free.
     """
     if network.allocation is not None:
         return network
@@ -115,8 +113,8 @@ def address_pools(pools: tuple[str, ...], subnet_size: int, data_port: int) -> A
             of range.
     """
     size = subnet_size or DEFAULT_SUBNET_SIZE
-    if not 1 <= size <= _MAX_PREFIX_LENGTH:
-        raise InvalidArgument(f"SubnetSize: {size} is not between 1 and {_MAX_PREFIX_LENGTH}")
+    if not 1 <= size <= MAX_PREFIX_LENGTH:
+        raise InvalidArgument(f"SubnetSize: {size} is not between 1 and {MAX_PREFIX_LENGTH}")
     port = data_port or DEFAULT_DATA_PORT
     if not _MIN_DATA_PORT <= port <= _MAX_DATA_PORT:
         raise InvalidArgument(
@@ -139,11 +137,6 @@ def address_pools(pools: tuple[str, ...], subnet_size: int, data_port: int) -> A
 
 def _config_of(network: Network) -> IpamConfig:
     configs = network.spec.ipam.config if network.spec.ipam else ()
-    if len([c for c in configs if c.subnet and ":" not in c.subnet]) > 1:
-        raise InvalidArgument(
-            f"network {network.spec.name}: IPAM.Config: one IPv4 subnet a network; leave out all "
-            "but one"
-        )
     for config in configs:
         if ":" not in config.subnet:
             return config
@@ -168,16 +161,12 @@ def _own_subnet(
     text: str, taken: Iterable[tuple[Network, ipaddress.IPv4Network]]
 ) -> ipaddress.IPv4Network:
     subnet = ipaddress.IPv4Network(text, strict=False)
-    if subnet.prefixlen > _MAX_PREFIX_LENGTH:
-        raise InvalidArgument(
-            f"IPAM.Config: subnet {subnet} is too small: at least a /{_MAX_PREFIX_LENGTH} is needed"
-        )
     for other, part in taken:
         if part.overlaps(subnet):
             raise FailedPrecondition(
                 f"IPAM.Config: subnet {subnet} overlaps {part} of network {other.spec.name}: "
                 "choose another, or leave it out"
-            )
+            ).at("IPAM.Config")
     return subnet
 
 

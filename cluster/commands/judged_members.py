@@ -12,9 +12,9 @@ from typing import Final
 
 import msgspec
 
-from cluster.commands.extensions import decode_extensions, member_problems
-from cluster.commands.value_checks import members_of
 from cluster.model.service import ServiceSpec, TaskSpec
+from cluster.rules.extensions import decode_extensions, member_problems
+from cluster.rules.value_checks import members_of
 from stack.engine_api.extensions import PreStartStep
 
 JUDGED: Final[Mapping[str, str]] = {

@@ -13,8 +13,6 @@ Old versions stay while a kept revision of the stack or the previous spec of a s
 
 from __future__ import annotations
 
-import re
-from collections.abc import Mapping
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -32,24 +30,21 @@ from cluster.commands.files import (
 )
 from cluster.commands.lookup import find_file
 from cluster.commands.services import with_next_spec
-from cluster.errors import InvalidArgument, OutOfSequence, Unimplemented
+from cluster.errors import InvalidArgument, OutOfSequence
 from cluster.model.ids import ConfigId, NewId, SecretId
 from cluster.model.meta import Meta
 from cluster.model.secrets_configs import Config, Secret, SecretSpec
 from cluster.model.service import ServiceSpec
 from cluster.model.stack import stack_of
-from cluster.model.task_templates import check_file
+from cluster.rules.problem import refuse
+from cluster.rules.secrets_configs import secret_or_config_problems
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.content_digest import versioned_name
 from stack.engine_api.well_known import CONTENT_LABEL, VERSION_LABEL
 
-_MAX_NAME_LENGTH: Final = 64
-_LIMITS_BYTES: Final[Mapping[FileKind, int]] = {"secret": 512_000, "config": 1_024_000}
-_TEMPLATING: Final = "golang"
 _ONLY_LABELS: Final = "only updates to Labels are allowed"
 _OWN_LABELS: Final = (CONTENT_LABEL, VERSION_LABEL)
-_NAME: Final = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9_.-]*[a-zA-Z0-9])?")
 
 
 def create_file(tx: Transaction, spec: FileSpec, file_id: str) -> None:
@@ -60,32 +55,11 @@ def create_file(tx: Transaction, spec: FileSpec, file_id: str) -> None:
         AlreadyExists: the name is taken.
         Unimplemented: a secret of an external driver.
     """
+    refuse(secret_or_config_problems(spec))
     if isinstance(spec, SecretSpec):
-        if spec.driver is not None:
-            raise Unimplemented("Driver: secrets of plugins are not in this version; send Data")
-        _check(spec)
         tx.create(Secret(id=SecretId(file_id), meta=Meta(), spec=spec))
     else:
-        _check(spec)
         tx.create(Config(id=ConfigId(file_id), meta=Meta(), spec=spec))
-
-
-def _check(spec: FileSpec) -> None:
-    kind, limit = kind_of(spec), _LIMITS_BYTES[kind_of(spec)]
-    if not spec.name:
-        raise InvalidArgument("name must be provided")
-    if len(spec.name) > _MAX_NAME_LENGTH or not _NAME.fullmatch(spec.name):
-        raise InvalidArgument(
-            "invalid name, only 64 [a-zA-Z0-9-_.] characters allowed, and the start and end "
-            "character must be [a-zA-Z0-9]"
-        )
-    if not 0 < len(spec.data) < limit:
-        raise InvalidArgument(f"{kind} data must be larger than 0 and less than {limit} bytes")
-    templating = spec.templating.name if spec.templating is not None else ""
-    if templating not in {"", _TEMPLATING}:
-        raise InvalidArgument(f"Templating.Name: {templating!r} is unknown: use {_TEMPLATING}")
-    if templating:
-        check_file(spec.data, "Data", is_secret=kind == "secret")
 
 
 def remove_file(tx: Transaction, kind: FileKind, text: str) -> None:

@@ -11,13 +11,13 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from cluster.allocator.service_networks import fixed_address_problem
-from cluster.commands.extensions import decode_extensions
 from cluster.model.constraint import node_fits
 from cluster.model.container import Mount
 from cluster.model.engine_version import HAS_START_INTERVAL, release
 from cluster.model.service import ServiceSpec
 from cluster.model.stack import stack_of
+from cluster.rules.extensions import decode_extensions
+from cluster.rules.services import fixed_address_problem
 from cluster.store.mount_conflicts import other_writers
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import NetworkExtensions

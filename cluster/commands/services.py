@@ -121,7 +121,7 @@ def update_service(
         raise Unimplemented("renaming services is not supported")
     spec = validate_service_spec(tx.state, spec, service.spec)
     if spec.mode_name != service.spec.mode_name:
-        raise Unimplemented("service mode change is not allowed")
+        raise Unimplemented("service mode change is not allowed").at("Mode")
     _check_volumes(tx.state, spec, service.spec)
     auth = _auth_for(service, credentials)
     # An unchanged spec changes only the version: deploying a file twice keeps the previous spec.
@@ -262,7 +262,8 @@ def _check_volumes(state: ClusterState, spec: ServiceSpec, before: ServiceSpec |
             nodes.setdefault((one.mount.source, text), []).append(one.node.shown_name)
     if nodes:
         found = [f"volume {name} on {', '.join(on)} has {how}" for (name, how), on in nodes.items()]
-        raise FailedPrecondition(f"{'; '.join(found)}: {way_out(next(iter(nodes))[0])}")
+        text = f"{'; '.join(found)}: {way_out(next(iter(nodes))[0])}"
+        raise FailedPrecondition(text).at("TaskTemplate.ContainerSpec.Mounts")
 
 
 def _auth_for(service: Service, credentials: Credentials) -> RegistryAuth | None:

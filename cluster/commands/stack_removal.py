@@ -11,7 +11,6 @@ from typing import TypeVar
 from cluster.commands.networks import remove_network
 from cluster.commands.secrets_configs import remove_file
 from cluster.commands.services import drop_service
-from cluster.commands.spec_forms import shown
 from cluster.commands.stack_revisions import archive_if_empty
 from cluster.errors import NotFound
 from cluster.model.network import Network
@@ -19,6 +18,7 @@ from cluster.model.secrets_configs import Config, Secret
 from cluster.model.service import Service
 from cluster.model.spec_struct import SpecStruct
 from cluster.model.stack import stack_of
+from cluster.rules.problem import shown
 from cluster.store.table import Table
 from cluster.store.transaction import Transaction
 

@@ -6,14 +6,14 @@ the result, and `rollouts` watches an atomic deployment until its end.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager
 
 from msgspec.structs import replace
 
 from cluster.allocator.ports import release_ports, with_ports
 from cluster.allocator.subnets import restored
-from cluster.commands.extensions import decode_extensions
-from cluster.commands.files import FileKind, FileSpec, files_of_kind, with_references
+from cluster.commands.files import FileKind, FileSpec, files_of_kind, kind_of, with_references
 from cluster.commands.leases import check_lease, release_lease
 from cluster.commands.lookup import find_each, find_network, find_service
 from cluster.commands.networks import create_network, not_encrypted
@@ -120,8 +120,27 @@ class Deployed(ObjectStruct, frozen=True, kw_only=True, gc=False):
     warnings: tuple[str, ...] = ()
 
 
-def deploy_stack(tx: Transaction, name: str, wanted: Deployment, new_id: NewId) -> Deployed:
+Attempt = Callable[[str, str], AbstractContextManager[None]]
+"""Surrounds the change of one object, given its kind and name."""
+
+
+@contextmanager
+def _naming(kind: str, name: str) -> Iterator[None]:
+    """Name the object in its error: the request has several."""
+    try:
+        yield
+    except ClusterError as error:
+        if not str(error).startswith((f"{kind} {name}", f"{kind} with name")):
+            error.args = (f"{kind} {name}: {error}",)
+        raise
+
+
+def deploy_stack(
+    tx: Transaction, name: str, wanted: Deployment, new_id: NewId, attempt: Attempt = _naming
+) -> Deployed:
     """Create and update all objects of a deployment, and record the result as a revision.
+
+    An `attempt` that keeps errors to itself lets it go on after an object was refused.
 
     Raises:
         AlreadyExists: another client holds the lease, or a name is taken.
@@ -148,19 +167,16 @@ def deploy_stack(tx: Transaction, name: str, wanted: Deployment, new_id: NewId) 
         former = record_revision(tx, name, new_id, message="as it was found", author="")
     for service in giving_way:
         drop_service(tx, service)
-    made = _create_objects(tx, name, wanted, new_id)
+    made = _create_objects(tx, name, wanted, new_id, attempt)
     ids: list[ServiceId] = []
     warnings = [warning for network in wanted.networks for warning in not_encrypted(network)]
     released = _released_ports(tx.state, wanted)
     for one in wanted.services:
-        _check_stack(name, f"service {one.spec.name}", stack_of(one.spec.labels))
-        try:
+        with attempt("service", one.spec.name):
+            _check_stack(name, f"service {one.spec.name}", stack_of(one.spec.labels))
             accepted = _deploy_service(tx, one, new_id, released)
-        except ClusterError as error:
-            error.args = (f"service {one.spec.name}: {error}",)  # the request has several services
-            raise
-        ids.append(accepted.service_id)
-        warnings += accepted.warnings
+            ids.append(accepted.service_id)
+            warnings += accepted.warnings
     number = record_revision(tx, name, new_id, message=wanted.message, author=wanted.author)
     watched = _rollout(tx, name, wanted, former, made, surplus) if is_change else None
     if is_change:
@@ -233,16 +249,22 @@ def _released_ports(state: ClusterState, wanted: Deployment) -> dict[ServiceId, 
     return release_ports(changes)
 
 
-def _create_objects(tx: Transaction, name: str, wanted: Deployment, new_id: NewId) -> _Created:
+def _create_objects(
+    tx: Transaction, name: str, wanted: Deployment, new_id: NewId, attempt: Attempt
+) -> _Created:
     networks = tuple(NetworkId(new_id()) for _ in wanted.networks)
-    for network, network_id in zip(wanted.networks, networks, strict=True):
-        _check_stack(name, f"network {network.name}", stack_of(network.labels))
-        create_network(tx, network, network_id)
+    # those with a subnet of their own come first: the others could get it
+    pairs = sorted(zip(wanted.networks, networks, strict=True), key=lambda it: it[0].ipam is None)
+    for network, network_id in pairs:
+        with attempt("network", network.name):
+            _check_stack(name, f"network {network.name}", stack_of(network.labels))
+            create_network(tx, network, network_id)
     secrets = tuple(SecretId(new_id()) for _ in wanted.secrets)
     configs = tuple(ConfigId(new_id()) for _ in wanted.configs)
     specs: tuple[FileSpec, ...] = (*wanted.secrets, *wanted.configs)
     for spec, file_id in zip(specs, (*secrets, *configs), strict=True):
-        create_file(tx, spec, file_id)
+        with attempt(kind_of(spec), spec.name):
+            create_file(tx, spec, file_id)
     return _Created(networks=networks, secrets=secrets, configs=configs)
 
 
@@ -434,7 +456,7 @@ def _with_networks(
         task_template=replace(template, networks=networks),
         networks=networks if spec.networks else (),
     )
-    check_fixed_addresses(state, decode_extensions(spec.labels), moved)
+    check_fixed_addresses(state, moved)
     return moved
 
 

@@ -16,9 +16,11 @@ from cluster.errors import PermissionDenied
 from cluster.model.constraint import parse
 from cluster.model.container import ContainerSpec, Mount
 from cluster.model.hooks import Run
-from cluster.model.service import ServiceSpec
+from cluster.model.service import EXTENSIONS_MEMBER, ServiceSpec
 from cluster.model.stack import stack_of
 from cluster.model.token import GRANTABLE, WORKERS_ONLY, DeployToken
+from cluster.rules.containers import CONTAINER
+from cluster.rules.extensions import PLACE
 from stack.engine_api.extensions import ContainerExtensions
 from stack.engine_api.well_known import PREDEFINED_NETWORKS
 
@@ -38,6 +40,9 @@ _PERMISSIONS: Final = {
     "security_opt": "unconfined",
 }
 
+_Needed = Iterator[tuple[str, str, str]]
+"""Permissions, each with the setting that needs it, in words and as a member of the spec."""
+
 
 def check_permissions(token: DeployToken, run: Run) -> None:
     """Check that a container of a service uses only settings that its token permits.
@@ -49,14 +54,14 @@ def check_permissions(token: DeployToken, run: Run) -> None:
         raise PermissionDenied(
             f"deploy token {token.name} may run {run.name} on workers only: give the service the "
             "placement constraint node.role==worker"
-        )
-    for permission, setting in _needed_permissions(run.spec):
+        ).at("TaskTemplate.Placement")
+    for permission, setting, place in _needed_permissions(run.spec):
         if permission not in token.allowed:
             raise PermissionDenied(
                 f"deploy token {token.name} may not give {run.name} {setting} "
                 f"({GRANTABLE[permission]}): leave it out, or let an administrator make a token "
                 f"with --allow {permission}"
-            )
+            ).at(place)
 
 
 def _avoids_managers(spec: ServiceSpec) -> bool:
@@ -69,49 +74,68 @@ def _avoids_managers(spec: ServiceSpec) -> bool:
     )
 
 
-def _needed_permissions(spec: ServiceSpec) -> Iterator[tuple[str, str]]:
-    """Yield the permissions that a container needs, each with the setting that needs it."""
+def _needed_permissions(spec: ServiceSpec) -> _Needed:
+    """Yield the permissions that a container needs."""
     template = spec.task_template
     if template.runtime not in {"", "container"}:
-        yield "privileged", f"the runtime {template.runtime}"
+        yield "privileged", f"the runtime {template.runtime}", "TaskTemplate.Runtime"
     for attachment in template.networks:
         if attachment.target in PREDEFINED_NETWORKS and attachment.target != "none":
-            yield "host-namespaces", f"the nodes' own network {attachment.target}"
+            yield (
+                "host-namespaces",
+                f"the nodes' own network {attachment.target}",
+                "TaskTemplate.Networks",
+            )
     ports = spec.endpoint_spec.ports if spec.endpoint_spec else ()
     if not template.networks and all(port.publish_mode == "host" for port in ports):
         yield (
             "host-namespaces",
             "no network of its stack, and so the nodes' own network bridge",
+            "TaskTemplate.Networks",
         )
     if template.log_driver is not None and template.log_driver.name not in _LOCAL_LOGS:
-        yield "log-drivers", f"the log driver {template.log_driver.name}"
-    for port in ports:
+        yield (
+            "log-drivers",
+            f"the log driver {template.log_driver.name}",
+            "TaskTemplate.LogDriver.Name",
+        )
+    for number, port in enumerate(ports):
         if port.published_port in _SYSTEM_PORTS:
-            yield "ports", f"the published port {port.published_port}"
+            yield (
+                "ports",
+                f"the published port {port.published_port}",
+                f"EndpointSpec.Ports[{number}]",
+            )
     if template.container_spec is not None:
         yield from _container_permissions(stack_of(spec.labels), template.container_spec)
     if template.extensions is not None:
         yield from _extension_permissions(template.extensions.container)
     for member in unjudged_members(spec):
-        yield "privileged", member
+        place = member.replace(f"TaskTemplate.{EXTENSIONS_MEMBER}", PLACE)
+        yield "privileged", member, place
 
 
-def _container_permissions(stack: str, container: ContainerSpec) -> Iterator[tuple[str, str]]:
-    for mount in container.mounts:
-        yield from _mount_permissions(stack, mount)
+def _container_permissions(stack: str, container: ContainerSpec) -> _Needed:
+    for number, mount in enumerate(container.mounts):
+        for permission, setting in _mount_permissions(stack, mount):
+            yield permission, setting, f"{CONTAINER}.Mounts[{number}]"
     if container.capability_add:
-        yield "capabilities", f"the capabilities {', '.join(container.capability_add)}"
+        yield (
+            "capabilities",
+            f"the capabilities {', '.join(container.capability_add)}",
+            f"{CONTAINER}.CapabilityAdd",
+        )
     if container.oom_score_adj < 0:
-        yield "unconfined", f"the OOM score {container.oom_score_adj}"
-    privileges = container.privileges
+        yield "unconfined", f"the OOM score {container.oom_score_adj}", f"{CONTAINER}.OomScoreAdj"
+    privileges, place = container.privileges, f"{CONTAINER}.Privileges"
     if privileges is None:
         return
     if privileges.credential_spec is not None or privileges.se_linux_context is not None:
-        yield "unconfined", "own credential specs or SELinux labels"
+        yield "unconfined", "own credential specs or SELinux labels", place
     if privileges.seccomp is not None and privileges.seccomp.mode not in {"", "default"}:
-        yield "unconfined", f"seccomp in mode {privileges.seccomp.mode}"
+        yield "unconfined", f"seccomp in mode {privileges.seccomp.mode}", place
     if privileges.app_armor is not None and privileges.app_armor.mode not in {"", "default"}:
-        yield "unconfined", f"AppArmor in mode {privileges.app_armor.mode}"
+        yield "unconfined", f"AppArmor in mode {privileges.app_armor.mode}", place
 
 
 def _mount_permissions(stack: str, mount: Mount) -> Iterator[tuple[str, str]]:
@@ -128,11 +152,11 @@ def _mount_permissions(stack: str, mount: Mount) -> Iterator[tuple[str, str]]:
         yield "volumes", f"the volume {mount.source}"
 
 
-def _extension_permissions(container: ContainerExtensions) -> Iterator[tuple[str, str]]:
+def _extension_permissions(container: ContainerExtensions) -> _Needed:
     for name in _NAMESPACES:
         value = getattr(container, name)
         if value not in _OF_THE_CONTAINER:
-            yield "host-namespaces", f"{name}: {value}"
+            yield "host-namespaces", f"{name}: {value}", f"{PLACE}.container.{name}"
     for name, permission in _PERMISSIONS.items():
         if getattr(container, name):
-            yield permission, name
+            yield permission, name, f"{PLACE}.container.{name}"

@@ -23,7 +23,9 @@ from cluster.model.stack import Stack, StackRevision, plain_name, stack_of
 from cluster.model.task import Task
 from cluster.model.token import DeployToken
 from cluster.orchestrator.update_failures import is_paused
-from cluster.store.change import Created, Deleted, StoredObject
+from cluster.rules.containers import CONTAINER
+from cluster.rules.extensions import PLACE
+from cluster.store.change import Change, Created, Deleted, StoredObject
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.extensions import dependencies_of
@@ -58,22 +60,33 @@ def check_changes(tx: Transaction, before: ClusterState, token: DeployToken) -> 
     """
     others = OtherStacks(tx.state, token)
     for change in tx.changes:
-        former: StoredObject | None = before.table_of(change.item).get(change.item.id)
-        for item in (former, change.item):
-            if item is not None:
-                _check_owner(tx.state, before, item, token)
-        if isinstance(change.item, Task) and change.item.is_restarted:
-            restarted = tx.state.service(change.item.service_id)
-            if restarted is not None:
-                check_service(token, tx.state, restarted.spec, others)
-        if isinstance(change, Deleted) or not isinstance(change.item, Service):
-            continue
-        spec = change.item.spec
-        if isinstance(former, Service):
-            _check_login(former, change.item, token)
-            if former.spec == spec and not _continues(former, change.item):
-                continue
-        check_service(token, tx.state, spec, others)
+        check_change(change, tx.state, before, token, others)
+
+
+def check_change(
+    change: Change,
+    state: ClusterState,
+    before: ClusterState,
+    token: DeployToken,
+    others: OtherStacks,
+) -> None:
+    """Check one of the changes that have led from `before` to `state`, as `check_changes` does."""
+    former: StoredObject | None = before.table_of(change.item).get(change.item.id)
+    for item in (former, change.item):
+        if item is not None:
+            _check_owner(state, before, item, token)
+    if isinstance(change.item, Task) and change.item.is_restarted:
+        restarted = state.service(change.item.service_id)
+        if restarted is not None:
+            check_service(token, state, restarted.spec, others)
+    if isinstance(change, Deleted) or not isinstance(change.item, Service):
+        return
+    spec = change.item.spec
+    if isinstance(former, Service):
+        _check_login(former, change.item, token)
+        if former.spec == spec and not _continues(former, change.item):
+            return
+    check_service(token, state, spec, others)
 
 
 def check_service(
@@ -87,9 +100,13 @@ def check_service(
         PermissionDenied: it may not.
     """
     others = others or OtherStacks(state, token)
-    for run in runs_of(spec):
-        check_permissions(token, run)
-        _check_uses(state, run, token, others)
+    for number, run in enumerate(runs_of(spec)):
+        try:
+            check_permissions(token, run)
+            _check_uses(state, run, token, others)
+        except PermissionDenied as error:
+            error.at(f"{PLACE}.pre_start[{number - 1}]: {error.place}" if number else error.place)
+            raise
 
 
 def check_own(token: DeployToken, kind: str, name: str, labels: Labels | None) -> None:
@@ -107,7 +124,7 @@ def check_own(token: DeployToken, kind: str, name: str, labels: Labels | None) -
             token,
             f"make or change {kind} {name} of stack {stack}",
             f"its name has to begin with {stack}_ (leave `name:` out of the file)",
-        )
+        ).at("Name")
 
 
 def denied(token: DeployToken, what: str, way_out: str = "") -> PermissionDenied:
@@ -159,9 +176,9 @@ def _check_uses(state: ClusterState, run: Run, token: DeployToken, others: Other
                 token,
                 f"let {run.name} depend on service {name}",
                 "it is not of a stack of the token; leave it out of depends_on",
-            )
+            ).at(f"{PLACE}.depends_on")
     template = run.spec.task_template
-    for attachment in template.networks:
+    for number, attachment in enumerate(template.networks):
         if attachment.target in PREDEFINED_NETWORKS:
             continue  # checked by `token_policy`
         network = state.network(NetworkId(attachment.target))
@@ -171,27 +188,27 @@ def _check_uses(state: ClusterState, run: Run, token: DeployToken, others: Other
                 token,
                 f"join {run.name} to network {name}",
                 f"let an administrator make a token with --network {name}",
-            )
+            ).at(f"TaskTemplate.Networks[{number}].Target")
     container = template.container_spec
     if container is None:
         return
-    for mount in container.mounts if "volumes" not in token.allowed else ():
+    for number, mount in enumerate(container.mounts if "volumes" not in token.allowed else ()):
         if mount.type == "volume" and (owner := others.owner_of_volume(mount.source)):
             raise denied(
                 token,
                 f"give volume {mount.source} to {run.name}",
                 f"it is of stack {owner}; choose another name, or let an administrator make a "
                 "token with --allow volumes",
-            )
+            ).at(f"{CONTAINER}.Mounts[{number}]")
     for kind in FILE_KINDS:
-        for one in references_to(kind, container):
+        for number, one in enumerate(references_to(kind, container)):
             file = files_of_kind(state, kind).get(one.file_id)
             if file is None or not token.covers(stack_of(file.spec.labels)):
                 raise denied(
                     token,
                     f"give {kind} {one.name} to {run.name}",
                     f"it is not of a stack of the token; define the {kind} in the file",
-                )
+                ).at(f"{CONTAINER}.{kind.title()}s[{number}]")
 
 
 def _check_login(former: Service, service: Service, token: DeployToken) -> None:

@@ -6,14 +6,16 @@ to case. A missing label counts as empty. An unknown key matches no node with ei
 
 from __future__ import annotations
 
-import ipaddress
 import re
 from collections.abc import Iterable
 from functools import lru_cache
+from typing import TYPE_CHECKING
 
 from cluster.errors import InvalidArgument
-from cluster.model.node import Node
 from cluster.model.spec_struct import Labels, ObjectStruct
+
+if TYPE_CHECKING:  # `stack` only parses, and starts faster without it
+    from cluster.model.node import Node
 
 _OPERATOR = re.compile(r"==|!=")
 _KEY = re.compile(r"[a-z_][a-z0-9\-_.]+", re.IGNORECASE)
@@ -40,6 +42,8 @@ class Constraint(ObjectStruct, frozen=True, kw_only=True, gc=False):
         return (found.lower() == self.value.lower()) is self.is_equal
 
     def _matches_address(self, addr: str) -> bool:
+        import ipaddress  # `stack` starts faster without it
+
         try:
             network = ipaddress.ip_network(self.value, strict=False)
         except ValueError:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import base64
-import binascii
 from typing import Any
 
 import msgspec
@@ -42,6 +40,9 @@ def decode_registry_auth(encoded: str) -> dict[str, Any]:
     Raises:
         InvalidArgument: it is not base64 of a JSON object; the message does not contain it.
     """
+    import base64  # `stack` starts faster without them
+    import binascii
+
     text = encoded.translate(_URL_SAFE).rstrip("=")
     try:
         data = base64.b64decode(text + "=" * (-len(text) % 4), validate=True)

@@ -6,16 +6,18 @@ warnings of the loader and with violations of the Compose Specification's schema
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 from msgspec.structs import replace
 
 from stack.check.project import Place, Project, relative_mounts
+from stack.check.refusals import refusals
 from stack.check.rule import Finding, Severity
 from stack.check.rules import (
     AGAINST_SPECIFICATION,
     NOT_APPLIED,
     NOT_LOADED,
+    REFUSED,
     find,
     in_order,
     of_loader,
@@ -25,13 +27,12 @@ from stack.check.rules import (
 from stack.check.specification import violations
 from stack.compose.interpolation import interpolate_tree
 from stack.compose.keys import ROOT
-from stack.compose.loader import load
+from stack.compose.loader import Loaded, load
 from stack.compose.merge import finish, merge_values
 from stack.compose.resolve import Options, resolve
 from stack.compose.short_syntax import expand
 from stack.compose.source import Source
 from stack.compose.tree import Mapping, Node
-from stack.compose.types import Compose
 from stack.compose.yaml_reader import read_yaml
 from stack.errors import ComposeError, UsageError
 from stack.translate.stack_spec import stack_spec
@@ -76,7 +77,7 @@ def check(
         findings.append(refusal)
     else:
         findings += map(of_notice, loaded.notices)
-        findings += _of_translation(loaded.compose)
+        findings += _of_translation(loaded, tuple(findings))
     findings += _of_specification(source, refusal)
     if tree is not None:
         findings = [placed(finding, tree) for finding in findings]
@@ -127,11 +128,19 @@ def _tree(make: Callable[[], Mapping | None]) -> Mapping | None:
         return None
 
 
-def _of_translation(compose: Compose) -> Iterator[Finding]:
-    """The errors and warnings of the translation to API objects, which knows paths but no lines."""
+def _of_translation(loaded: Loaded, known: Iterable[Finding]) -> Iterator[Finding]:
+    """The errors and warnings of the translation, and what the managers would refuse of its result.
+
+    Errors that are `known` from the rules of ``stack check`` are not repeated.
+    """
     try:
-        wanted = stack_spec(compose)
+        wanted = stack_spec(loaded.compose, loaded.root)
     except ComposeError as error:
         yield of_loader(NOT_LOADED, str(error), ())
-    else:
-        yield from (of_loader(NOT_APPLIED, note, ()) for note in wanted.notes)
+        return
+    yield from (of_loader(NOT_APPLIED, note, ()) for note in wanted.notes)
+    said = {(one.rule, one.path) for one in known}
+    for refusal in refusals(wanted):
+        path = refusal.place.path.removesuffix(".published")
+        if not said & {("port-taken", path), ("network-driver", path)}:
+            yield REFUSED.finding(refusal.place, refusal.text)

@@ -22,6 +22,14 @@ NOT_LOADED = Rule(
     "stack deploy fails with the same message. It stops at the first error, so others may follow.",
     "fix the error",
 )
+REFUSED = Rule(
+    "refused",
+    Severity.ERROR,
+    "Setting that the cluster refuses",
+    "The managers refuse it, or no node could start a task with it. stack deploy fails with the "
+    "same message.",
+    "change the value",
+)
 AGAINST_SPECIFICATION = Rule(
     "specification",
     Severity.ERROR,
@@ -38,7 +46,7 @@ NOT_APPLIED = Rule(
     "remove the key, or see docs/compose.md",
 )
 
-FILE_RULES = (NOT_LOADED, AGAINST_SPECIFICATION, NOT_APPLIED)
+FILE_RULES = (NOT_LOADED, REFUSED, AGAINST_SPECIFICATION, NOT_APPLIED)
 RULES = (
     *storage_rules.RULES,
     *network_rules.RULES,

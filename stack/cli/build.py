@@ -7,6 +7,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from stack.cli.command_context import api_client
+from stack.cli.deployable import deployable
 from stack.cli.parser import lazy_click as click
 from stack.cli.project import ProjectOptions, project_options, report
 from stack.compose.loader import Loaded, load
@@ -14,10 +15,11 @@ from stack.deploy.build import build_images, images_without_registry, pin_images
 from stack.deploy.image_push import as_if_pushed, check_server, push_images
 from stack.deploy.plan_file import PlanFile, check_plan
 from stack.deploy.stack_reader import read_stack
+from stack.deploy.trial import try_stack
 from stack.engine.client import EngineClient
 from stack.engine.local_engine import LocalEngine, find_local_engine
 from stack.errors import EngineError
-from stack.translate.stack_spec import StackSpec, stack_spec
+from stack.translate.stack_spec import StackSpec
 
 if TYPE_CHECKING:
     from stack.cli.image_options import ImageOptions
@@ -61,10 +63,11 @@ def built_stack(
         StackHasMoved: `plan` does not fit; nothing was pushed.
     """
     loaded = _load(project, stack)
-    wanted = stack_spec(loaded.compose)
-    report(wanted.notes, strict=project.strict)
+    wanted = deployable(loaded, lambda: client, strict=project.strict)
     if not loaded.builds:
         return wanted
+    if not is_dry:  # what the managers would refuse after the build, they refuse before it
+        try_stack(client, wanted, prune=True)
     engine, names = _build_for(client, loaded.builds)
     if images.resolve != "never":
         here = [name for name in images_without_registry(wanted, names) if engine.has(name)]

@@ -144,13 +144,14 @@ def _report_as_deployed(
 
     A project that cannot be deployed can still be printed: its error is a warning.
     """
+    from stack.check.refusals import refusals
     from stack.compose.loader import load
-    from stack.translate.preparation import prepared
+    from stack.translate.stack_spec import stack_spec
 
     project = options.project
     try:
         loaded = load(source, options.stack, project.profiles, resolved=resolved)
-        _, notes = prepared(loaded.compose)
+        wanted = stack_spec(loaded.compose, loaded.root)
     except ComposeError as error:
         if project.strict:
             raise
@@ -158,7 +159,9 @@ def _report_as_deployed(
         return
     said = set(reported)
     further = [notice for notice in loaded.notices if notice not in said]
-    report([*further, *notes], strict=project.strict)
+    ending = "" if project.strict else " (stack deploy fails)"
+    refused = (f"{one}{ending}" for one in refusals(wanted))
+    report([*further, *wanted.notes, *refused], strict=project.strict)
 
 
 def _text(resolved: Resolved, options: _Options) -> str:
@@ -194,10 +197,12 @@ def _hashes(shown: Any, names: str) -> str:
 
 
 def _objects(options: _Options) -> str:
+    from stack.check.refusals import refusals
     from stack.translate.stack_spec import stack_spec
 
-    spec = stack_spec(load_project(options.project, options.stack))
-    report(spec.notes, strict=options.project.strict)
+    loaded = load_project(options.project, options.stack)
+    spec = stack_spec(loaded.compose, loaded.root)
+    report([*spec.notes, *map(str, refusals(spec))], strict=options.project.strict)
     return _printed(
         {
             "name": spec.name,

@@ -8,17 +8,17 @@ from __future__ import annotations
 
 import msgspec
 
-from stack.cli.command_context import api_client
+from stack.cli.command_context import api_client, print_warnings
+from stack.cli.deployable import deployable
 from stack.cli.image_options import ImageOptions, image_options
 from stack.cli.output.deploy_output import JsonLines, Output, output_option
 from stack.cli.parser import lazy_click as click
-from stack.cli.project import ProjectOptions, load_project, project_options, report
+from stack.cli.project import ProjectOptions, load_project, project_options
 from stack.cli.wait_options import lock_options, waiting_options
 from stack.deploy.deployment import Deployment, DeployOptions
 from stack.deploy.options import StackOptions, WaitOptions
 from stack.engine_api.rollout_rules import LONGEST_ROLLOUT_S
 from stack.errors import UsageError
-from stack.translate.stack_spec import StackSpec, stack_spec
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -46,7 +46,11 @@ the last lines of its log.
 @project_options
 @waiting_options
 @output_option
-@click.option("--dry-run", is_flag=True, help="Only show what would change, like stack diff.")
+@click.option(
+    "--dry-run",
+    is_flag=True,
+    help="Only show what would change, like stack diff, and what the managers would refuse.",
+)
 @click.option(
     "--plan",
     "plan_path",
@@ -92,11 +96,14 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
 
             wanted = built_stack(api_client(ctx), project, stack, images, is_dry=dry_run, plan=plan)
         else:
-            wanted = _wanted(project, stack)
+            loaded = load_project(project, stack)
+            wanted = deployable(loaded, lambda: api_client(ctx), strict=project.strict)
         client = api_client(ctx)
         if dry_run:
             from stack.cli.diff import show_differences  # other deployments do not need it
+            from stack.deploy.trial import try_stack
 
+            print_warnings(try_stack(client, wanted, prune=stack_options.prune))
             changes_form = "json" if isinstance(output, JsonLines) else "text"
             return show_differences(
                 client, wanted, images, prune=stack_options.prune, out="", form=changes_form
@@ -106,12 +113,6 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
         Deployment(client, wanted, output.show, choices, output.poller()).run()
     output.end(is_detached=waiting.is_detached)
     return 0
-
-
-def _wanted(project: ProjectOptions, stack: str) -> StackSpec:
-    wanted = stack_spec(load_project(project, stack))
-    report(wanted.notes, strict=project.strict)
-    return wanted
 
 
 def _check_times(waiting: WaitOptions) -> None:

@@ -8,11 +8,12 @@ import os
 import msgspec
 
 from stack.cli.command_context import api_client, print_warnings
+from stack.cli.deployable import deployable
 from stack.cli.files import write_private
 from stack.cli.image_options import ImageOptions, image_options
 from stack.cli.output.listings import node_name
 from stack.cli.parser import lazy_click as click
-from stack.cli.project import ProjectOptions, load_project, project_options, report
+from stack.cli.project import ProjectOptions, load_project, project_options
 from stack.deploy.differences import ObjectChange, changes_of, text_lines
 from stack.deploy.plan import ObservedStack, make_plan
 from stack.deploy.plan_file import plan_file
@@ -20,7 +21,7 @@ from stack.deploy.stack_reader import read_stack
 from stack.engine.client import EngineClient
 from stack.errors import UsageError
 from stack.translate.object_names import stack_label
-from stack.translate.stack_spec import StackSpec, stack_spec
+from stack.translate.stack_spec import StackSpec
 
 CHANGES_EXIT_CODE = 10
 
@@ -75,8 +76,8 @@ def diff(
 
         wanted = built_stack(api_client(ctx), project, stack, images, is_dry=True)
     else:
-        wanted = stack_spec(load_project(project, stack))
-        report(wanted.notes, strict=project.strict)
+        loaded = load_project(project, stack)
+        wanted = deployable(loaded, lambda: api_client(ctx), strict=project.strict)
     return show_differences(api_client(ctx), wanted, images, prune=prune, out=out, form=form)
 
 

@@ -14,9 +14,9 @@ from stack.cli.command_context import print_warnings
 from stack.cli.parser import lazy_click as click
 
 if TYPE_CHECKING:  # imported when used: not every command with these options loads a project
+    from stack.compose.loader import Loaded
     from stack.compose.source import Source
     from stack.compose.tree import Notice
-    from stack.compose.types import Compose
 
 _SOURCE_OPTIONS = (
     click.option(
@@ -84,7 +84,7 @@ project_options = click.option_group(
 )
 
 
-def load_project(project: ProjectOptions, stack: str) -> Compose:
+def load_project(project: ProjectOptions, stack: str) -> Loaded:
     """Load a project and print its warnings to standard error.
 
     Raises:
@@ -94,7 +94,7 @@ def load_project(project: ProjectOptions, stack: str) -> Compose:
 
     loaded = load(project.source(), stack, project.profiles)
     report(loaded.notices, strict=project.strict)
-    return loaded.compose
+    return loaded
 
 
 def report(notices: Iterable[Notice | str], *, strict: bool) -> None:

@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable
 
 from stack.compose.reader import Reader
-from stack.compose.tree import Notice, fail
+from stack.compose.tree import Notice
 from stack.compose.types import (
     Deploy,
     DiscreteResource,
@@ -36,17 +36,13 @@ def read_deploy(service: Reader, notice: _Notify) -> Deploy:
         for key in ("update_config", "rollback_config"):
             if deploy.has(key):
                 raise deploy.fail(key, f"a {mode} has no rolling updates: remove it")
-    endpoint_mode = deploy.string("endpoint_mode").lower()
-    if endpoint_mode not in ("", "vip", "dnsrr"):
-        problem = f"invalid value {endpoint_mode!r}: expected vip or dnsrr"
-        raise deploy.fail("endpoint_mode", problem)
     resources = deploy.below("resources")
     actions = ("pause", "continue")
     return deploy.read(
         Deploy,
         mode=mode,
         replicas=replicas,
-        endpoint_mode=endpoint_mode,
+        endpoint_mode=deploy.string("endpoint_mode").lower(),
         limits=_resources(resources.below("limits"), service, _LIMITS),
         reservations=_resources(resources.below("reservations"), service, _RESERVATIONS),
         restart_policy=_restart_policy(service, deploy.below("restart_policy"), notice),
@@ -158,16 +154,9 @@ def _placement(reader: Reader) -> Placement:
         if _is_plain(text):
             continue
         match = _CONSTRAINT.fullmatch(text.strip())
-        if not match:
-            example = "write it like node.labels.zone==a or node.role!=manager"
-            raise reader.fail("constraints", f"invalid constraint {text!r}: {example}")
-        if not _CONSTRAINT_KEYS.fullmatch(match["key"]):
+        if match and not _CONSTRAINT_KEYS.fullmatch(match["key"]):  # managers check the syntax
             known = "node.id, .hostname, .ip, .role, .platform.os, .platform.arch, .labels.X"
             problem = f"invalid constraint {text!r}: expected one of {known}"
             raise reader.fail("constraints", problem)
-    preferences: list[str] = []
-    for mark, item in reader.maps("preferences"):
-        if not item.string("spread"):
-            raise fail(mark, item.path, "missing key 'spread'")
-        preferences.append(item.string("spread"))
-    return reader.read(Placement, constraints=constraints, spread_over=tuple(preferences))
+    spread_over = tuple(item.string("spread") for _, item in reader.maps("preferences"))
+    return reader.read(Placement, constraints=constraints, spread_over=spread_over)

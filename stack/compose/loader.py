@@ -71,6 +71,7 @@ class Loaded(msgspec.Struct, frozen=True):
 
     compose: Compose
     notices: tuple[Notice, ...]
+    root: Mapping  # the merged files, which know their lines
     builds: tuple[Build, ...] = ()
 
 
@@ -115,7 +116,7 @@ def load(
     compose = msgspec.structs.replace(compose, former=_former_reading(source, stack))
     order = [file.name for file in source.files]
     in_order = sorted(dict.fromkeys(notices), key=lambda notice: _position(notice, order))
-    return Loaded(compose, tuple(in_order), found)
+    return Loaded(compose, tuple(in_order), root, found)
 
 
 def _no_services(profiles: tuple[str, ...]) -> str:

@@ -51,15 +51,6 @@ class LoadContext(msgspec.Struct, frozen=True):
     notice: Callable[[Notice], None]  # called with each warning
 
 
-_PLAIN_IMAGE = re.compile(r"[a-z0-9]+(?:[./-][a-z0-9]+)*(?::\w[\w.-]{0,127})?")
-"""Most images, so that few files need the whole pattern, which takes long to compile."""
-_IMAGE = re.compile(
-    r"(?:[A-Za-z0-9.\-]+(?::[0-9]+)?/|\[[0-9A-Fa-f:]+\](?::[0-9]+)?/)?"
-    r"[a-z0-9]+(?:(?:[._]|__|-+)[a-z0-9]+)*(?:/[a-z0-9]+(?:(?:[._]|__|-+)[a-z0-9]+)*)*"
-    r"(?::\w[\w.\-]{0,127})?(?:@[A-Za-z][A-Za-z0-9.+_\-]*:[0-9A-Fa-f]{32,})?"
-)
-
-
 def read_service(name: str, reader: Reader, context: LoadContext) -> Service:
     """Read and check a service.
 
@@ -70,9 +61,6 @@ def read_service(name: str, reader: Reader, context: LoadContext) -> Service:
     if not image:
         assert reader.node is not None
         raise fail(reader.node.mark, reader.path, "has no image")
-    if not (_PLAIN_IMAGE.fullmatch(image) or _IMAGE.fullmatch(image)):
-        problem = f"{image!r} is no image: write [registry/]name[:tag][@digest]"
-        raise reader.fail("image", problem)
     if reader.string("network_mode").startswith(("service:", "container:")):
         mode = reader.string("network_mode")
         problem = f"{mode!r} is not supported: the other container may be on another node"
@@ -142,13 +130,10 @@ _HIGHEST_PORT = 65535
 
 
 def _port(mark: Mark, reader: Reader) -> Port:
-    target = reader.integer("target")
-    if target is None or not 1 <= target <= _HIGHEST_PORT:
-        raise fail(mark, f"{reader.path}.target", f"must be a port from 1 to {_HIGHEST_PORT}")
     first, last = _published(mark, reader, reader.string("published"))
     return reader.read(
         Port,
-        target=target,
+        target=reader.integer("target") or 0,
         published=first,
         published_end=last,
         hide_client=bool(reader.boolean("x-hide-client")),
@@ -223,13 +208,7 @@ def _dependencies(reader: Reader) -> dict[str, Dependency]:
 
 
 def _hooks(reader: Reader, key: str) -> tuple[Hook, ...]:
-    hooks = []
-    for _, item in reader.maps(key):
-        command = item.words("command")
-        if not command:
-            raise item.fail("command", "names no program")
-        hooks.append(item.read(Hook, command=command))
-    return tuple(hooks)
+    return tuple(item.read(Hook, command=item.words("command")) for _, item in reader.maps(key))
 
 
 def _ulimits(reader: Reader) -> tuple[Ulimit, ...]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from types import MappingProxyType
 
 import msgspec
@@ -86,7 +86,7 @@ def _replicas(spec: Json) -> int | None:
 def apply_at_once(
     client: EngineClient,
     stack: str,
-    steps: Iterable[Step],
+    steps: Sequence[Step],
     notify: Callable[[ObjectEvent | ScaleEvent], None],
     *,
     logins: Mapping[str, str],
@@ -103,33 +103,42 @@ def apply_at_once(
         OutOfSequence: a service has changed since it was read; the request is not applied.
         EngineError: the API refused; the request is not applied.
     """
-    request = {**about}
-    changes: list[Json] = []
     kept: list[str] = []
     for step in steps:
         _notify_of(step, notify)
-        login = logins.get(step.name, "")
         match step.action, step.kind:
-            case "create", "service":
-                changes.append({"Spec": step.request, "RegistryAuth": login})
-            case "create", kind:
-                request.setdefault(f"{kind.capitalize()}s", []).append(step.request)
-            case "update", "service":
-                version = step.current["Version"]["Index"]
-                change = {"ID": step.object_id, "Version": version, "Spec": step.request}
-                changes.append({**change, "RegistryAuth": login})
             case "keep", _:
-                _send_login(client, step, login)
+                _send_login(client, step, logins.get(step.name, ""))
                 kept.append(step.object_id)
-            case _:
+            case "update", "secret" | "config":
                 _update_file(client, step)
-    answer = client.deploy_stack(stack, {**request, "Services": changes})
+            case _:
+                pass
+    answer = client.deploy_stack(stack, {**about, **deployment_request(steps, logins)})
     return Applied(
         service_ids=(*kept, *answer["Services"]),
         warnings=tuple(dict.fromkeys(answer["Warnings"])),
         revision=answer["Revision"],
         is_watched=answer.get("IsWatched", False),
     )
+
+
+def deployment_request(steps: Iterable[Step], logins: Mapping[str, str]) -> Json:
+    """Return the objects that one request creates and updates."""
+    request: Json = {"Services": []}
+    for step in steps:
+        service = {"Spec": step.request, "RegistryAuth": logins.get(step.name, "")}
+        match step.action, step.kind:
+            case "create", "service":
+                request["Services"].append(service)
+            case "update", "service":
+                version = step.current["Version"]["Index"]
+                request["Services"].append({"ID": step.object_id, "Version": version, **service})
+            case "create", kind:
+                request.setdefault(f"{kind.capitalize()}s", []).append(step.request)
+            case _:
+                pass
+    return request
 
 
 def file_ids(observed: ObservedStack) -> dict[FileKind, dict[str, str]]:

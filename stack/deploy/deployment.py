@@ -22,6 +22,7 @@ in the same step as the changes.
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import TYPE_CHECKING, Protocol
 
@@ -36,7 +37,7 @@ from stack.deploy.poller import Poller
 from stack.deploy.stack_reader import adopt, read_stack, superseded_files
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
-from stack.errors import NotConverged, OutOfSequence, StackError, UsageError
+from stack.errors import EngineError, NotConverged, OutOfSequence, StackError, UsageError
 from stack.translate.object_names import stack_label
 from stack.translate.stack_spec import StackSpec
 
@@ -44,6 +45,7 @@ if TYPE_CHECKING:
     from stack.deploy.plan_file import PlanFile
 
 _PRUNE_TIMEOUT_S = 60.0
+_REFUSED = (400, 403, 404, 409, 501)
 _PRUNED_AT_ONCE = ("service", "network")
 """Kinds that are pruned at once; secrets and configs stay while a kept revision needs them."""
 
@@ -213,6 +215,7 @@ class Deployment:
             revision = applied.revision if applied.is_watched else 0
             self._wait(applied, seen, revision=revision, is_new=is_new)
         except StackError as error:
+            self._place(found, error)
             self._explain(found.observed, error)
             raise
         return found
@@ -345,6 +348,17 @@ class Deployment:
         if self._waiting is None:  # services may still use the former versions
             return []
         return superseded_files(self._client, self._wanted, observed)
+
+    def _place(self, found: Comparison, error: StackError) -> None:
+        """Replace the first refusal of the managers by all of them, at their lines."""
+        if not isinstance(error, EngineError) or error.status not in _REFUSED:
+            return
+        from stack.deploy.trial import try_steps  # few deployments are refused
+
+        with contextlib.suppress(StackError):
+            steps = [*found.steps, *found.removals]
+            if refusals := try_steps(self._client, self._described, steps).refusals:
+                error.args = ("\n".join(refusals),)
 
     def _explain(self, observed: ObservedStack, error: StackError) -> None:
         """Add to the error of a first deployment how to remove what it has created."""

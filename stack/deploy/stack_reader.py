@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator
 
 import msgspec
 
+from stack.check.refusals import refusal_of
 from stack.deploy.file_versions import (
     digest_of,
     has_known_content,
@@ -24,6 +25,10 @@ from stack.errors import EngineError, NotConverged, NotFound, StackError
 from stack.translate.object_names import is_predefined, stack_label
 from stack.translate.stack_spec import StackSpec
 
+_FORBIDDEN = 403
+
+_Unusable = tuple[str, str, StackError]  # the kind and name of an object, and why
+
 
 class MissingNetwork(StackError):
     """An external network does not exist, or exists on one node only."""
@@ -35,6 +40,8 @@ class MissingFile(StackError):
 
 def read_stack(client: EngineClient, wanted: StackSpec) -> ObservedStack:
     """Read the networks, secrets, configs and services of a stack, and its external objects.
+
+    An error names all objects that cannot be used, at their lines.
 
     Raises:
         MissingNetwork: an external network that a service joins cannot be used.
@@ -59,9 +66,17 @@ def read_stack(client: EngineClient, wanted: StackSpec) -> ObservedStack:
         if network.get("Scope") == "swarm" or network["Name"] not in own
     ]
     ids = {network["Name"]: network["Id"] for network in networks}
+    unusable: list[_Unusable] = []
     for name in wanted.external_networks:
-        ids[name] = _external_network(client, name)
-    _refuse_foreign(own - set(ids), client)
+        with _noting(unusable, "network", name):
+            ids[name] = _external_network(client, name)
+    unusable += _foreign(own - set(ids), client)
+    secrets = _files("secret", client, wanted, unusable)
+    configs = _files("config", client, wanted, unusable)
+    if unusable:
+        first = unusable[0][2]
+        first.args = ("\n".join(refusal_of(wanted, *one[:2], "", str(one[2])) for one in unusable),)
+        raise first
     for name in _predefined(wanted):
         known = client.network(name, scope="swarm")  # the cluster's own "host" has another ID
         if known is not None:
@@ -69,8 +84,8 @@ def read_stack(client: EngineClient, wanted: StackSpec) -> ObservedStack:
     return ObservedStack(
         services={service["Spec"]["Name"]: service for service in services},
         network_ids=ids,
-        secrets=_files("secret", client, wanted.name, wanted.secrets, wanted.external_secrets),
-        configs=_files("config", client, wanted.name, wanted.configs, wanted.external_configs),
+        secrets=secrets,
+        configs=configs,
         given_up=_given_up(client, label, services),
         own_networks=frozenset(network["Name"] for network in networks),
         unchangeable=(
@@ -79,6 +94,17 @@ def read_stack(client: EngineClient, wanted: StackSpec) -> ObservedStack:
         ),
         other_volumes=(*other_volumes(wanted.services, volumes), *moved),
     )
+
+
+@contextlib.contextmanager
+def _noting(unusable: list[_Unusable], kind: str, name: str) -> Iterator[None]:
+    """Note that an object is missing, or that the deploy token may not use it, and go on."""
+    try:
+        yield
+    except (MissingNetwork, MissingFile, EngineError) as error:
+        if isinstance(error, EngineError) and error.status != _FORBIDDEN:
+            raise
+        unusable.append((kind, name, error))
 
 
 def _volumes(client: EngineClient, wanted: StackSpec) -> list[Json]:
@@ -146,22 +172,23 @@ def superseded_files(
 
 
 def _files(
-    kind: FileKind, client: EngineClient, stack: str, own: Iterable[Json], external: Iterable[str]
+    kind: FileKind, client: EngineClient, wanted: StackSpec, unusable: list[_Unusable]
 ) -> dict[str, Named]:
     """Read secrets or configs: the stack's, others with a name that it wants, and external ones."""
-    listed = client.files(kind, {"label": stack_label(stack)})
+    listed = client.files(kind, {"label": stack_label(wanted.name)})
     found = {item["Spec"]["Name"]: item for item in listed}
-    for name in external:
-        try:
-            found[name] = client.file(kind, name)
-        except NotFound:
-            raise MissingFile(
-                f"{kind} {name} is declared external and does not exist: create it"
-            ) from None
-    for request in own:
+    for name in wanted.external_secrets if kind == "secret" else wanted.external_configs:
+        with _noting(unusable, kind, name):
+            try:
+                found[name] = client.file(kind, name)
+            except NotFound:
+                raise MissingFile(
+                    f"{kind} {name} is declared external and does not exist: create it"
+                ) from None
+    for request in wanted.secrets if kind == "secret" else wanted.configs:
         if request["Name"] in found:
             continue
-        with contextlib.suppress(NotFound):
+        with _noting(unusable, kind, request["Name"]), contextlib.suppress(NotFound):
             current = client.file(kind, request["Name"])
             if current["Spec"]["Name"] == request["Name"]:  # not found by a prefix of its ID
                 found[request["Name"]] = current
@@ -180,18 +207,19 @@ def _external_network(client: EngineClient, name: str) -> str:
     return found["Id"]
 
 
-def _refuse_foreign(missing: Collection[str], client: EngineClient) -> None:
-    """Raise an error if another network has the name of one that is to be created."""
+def _foreign(missing: Collection[str], client: EngineClient) -> Iterator[_Unusable]:
+    """Yield the networks to be created whose name another one has."""
     for found in client.networks() if missing else ():
         name = found["Name"]
         if name not in missing or is_predefined(name):
             continue
-        if found.get("Scope") != "swarm":
-            raise NotConverged(taken_by_local_network(name, "the node that was asked"))
-        raise NotConverged(
+        text = (
             f"network {name} exists and belongs to no stack or another one: "
             "declare it external or give this one another name"
         )
+        if found.get("Scope") != "swarm":
+            text = taken_by_local_network(name, "the node that was asked")
+        yield "network", name, NotConverged(text)
 
 
 def _predefined(wanted: StackSpec) -> set[str]:

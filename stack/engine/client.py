@@ -237,6 +237,15 @@ class EngineClient(Connection):
         """
         return self.request("POST", f"/stacks/{percent_encode(stack)}/deploy", body=request)
 
+    def try_stack(self, stack: str, request: Json) -> Json | None:
+        """Return what `deploy_stack` would refuse and warn of; None if the server cannot tell."""
+        path = f"/stacks/{percent_encode(stack)}"
+        try:
+            can_try = self.request("GET", path, {"try": "true"}).get("CanTry")
+            return self.request("POST", f"{path}/try", body=request) if can_try else None
+        except NotFound:  # also from an older leader behind this manager
+            return None
+
     def roll_back_stack(self, stack: str, request: Json) -> Json:
         """Roll back a stack to a revision; returns and raises the same as `deploy_stack`."""
         return self.request("POST", f"/stacks/{percent_encode(stack)}/rollback", body=request)

@@ -2,7 +2,7 @@
 
 A client fills in `Extensions` and puts `label_text` of it into the service label `EXTENSION_LABEL`.
 Clients that do not know the label keep it when they read, change and send back a service.
-`cluster.commands.extensions` decodes the document strictly; `container_problems` reports which
+`cluster.rules.extensions` decodes the document strictly; `container_problems` reports which
 values of the container's settings are wrong.  docs/design/extensions.md describes the members;
 names follow the Compose Specification where that has one.
 """

@@ -1,6 +1,6 @@
 """Rejects what no cluster can do, before a project is translated, and makes its pre-deploy jobs.
 
-``stack config`` uses it too, to show what a deployment would report about the project.
+These errors are about what no request can say; `stack.check.refusals` judges the requests.
 """
 
 from __future__ import annotations
@@ -14,7 +14,6 @@ from stack.engine_api.extensions import Dependency
 from stack.errors import ComposeError
 
 ALL_ADDRESSES = ("", "0.0.0.0", "::")  # noqa: S104 (what a file may say)
-_OWN_NETWORKS = ("host", "none")
 
 
 def prepared(compose: Compose) -> tuple[Compose, tuple[str, ...]]:
@@ -96,23 +95,11 @@ def _check_rare_settings(compose: Compose, service: Service) -> None:
 
 
 def _check_port(service: Service, port: Port) -> None:
-    place = f"services.{service.name}.ports"
-    if port.mode == "host":
-        if port.published_end:
-            raise ComposeError(
-                f"{place}: {port.published}-{port.published_end}:{port.target}: a cluster cannot "
-                "choose one port of a range on a node: name one, or leave mode: host out"
-            )
-        return
-    if ":" in port.host_ip and port.host_ip not in ALL_ADDRESSES:
+    if port.mode == "host" and port.published_end:
         raise ComposeError(
-            f"{place}: [{port.host_ip}]:{port.published}:{port.target}: in mode ingress ports are "
-            "published on IPv4 addresses only: name one, or write mode: host"
-        )
-    if service.network_mode in _OWN_NETWORKS:
-        raise ComposeError(
-            f"{place}: {port.published or port.target}: a service with network_mode "
-            f"{service.network_mode} has no ports of mode ingress: leave the port out"
+            f"services.{service.name}.ports: {port.published}-{port.published_end}:{port.target}: "
+            "a cluster cannot choose one port of a range on a node: name one, or leave mode: host "
+            "out"
         )
 
 

@@ -7,6 +7,7 @@ from typing import TypeVar
 
 import msgspec
 
+from stack.compose.tree import Mapping as Tree
 from stack.compose.types import Compose, DeclaredObject, FormerReading
 from stack.engine.payloads import Json
 from stack.translate.networks import network_request
@@ -32,9 +33,10 @@ class StackSpec(msgspec.Struct, frozen=True):
     notes: tuple[str, ...] = ()  # values that are not applied as they stand
     built_images: tuple[str, ...] = ()  # as in `Compose`
     former: FormerReading | None = None
+    tree: Tree | None = None  # the merged files, where errors are to name lines
 
 
-def stack_spec(compose: Compose) -> StackSpec:
+def stack_spec(compose: Compose, tree: Tree | None = None) -> StackSpec:
     """Translate a project; networks that no service joins are left out.
 
     Raises:
@@ -56,6 +58,7 @@ def stack_spec(compose: Compose) -> StackSpec:
         notes=notes,
         built_images=compose.built_images,
         former=compose.former,
+        tree=tree,
     )
 
 

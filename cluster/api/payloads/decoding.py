@@ -17,8 +17,8 @@ from typing import Any, Literal, TypeVar, Union, cast
 
 import msgspec
 
-from cluster.commands.value_checks import check_values, readable
 from cluster.errors import InvalidArgument
+from cluster.rules.value_checks import check_values, readable
 
 T = TypeVar("T")
 _Folder = Callable[[Any], Any]

@@ -27,6 +27,7 @@ from cluster.commands.leases import break_lease, release_lease, take_lease
 from cluster.commands.lookup import find_each, find_network, find_service
 from cluster.commands.stack_removal import Removal, remove_from_stack
 from cluster.commands.stack_revisions import has_services, services_of_stack
+from cluster.commands.stack_trial import Refusal, try_deployment
 from cluster.commands.stacks import (
     Deployed,
     Deployment,
@@ -35,9 +36,11 @@ from cluster.commands.stacks import (
     known_revisions,
     roll_back_stack,
 )
-from cluster.errors import AlreadyExists, NotFound
+from cluster.errors import AlreadyExists, NotFound, PermissionDenied
 from cluster.model.ids import ServiceId
+from cluster.model.network import NetworkSpec
 from cluster.model.stack import stack_of
+from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import taken_by_local_network
 
@@ -58,8 +61,13 @@ async def list_stacks(api: RequestContext, request: ApiRequest) -> web.StreamRes
 
 @ROUTES.add("GET", "/stacks/{name}", tokens="stack", page="look")
 async def inspect_stack(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Show one stack."""
+    """Show one stack, or with ``try`` only whether the caller can use `try_revision`.
+
+    A client cannot just try, for the reason that `reserve_stack` gives.
+    """
     state, name = api.state, request.parameter("name")
+    if strict_flag(request.query, "try"):
+        return json_response({"CanTry": api.caller.sees_values})
     services = [service.spec.name for service in services_of_stack(state, name)]
     if not services and state.stack_by_name(name) is None:
         raise NotFound(f"stack {name} not found")
@@ -98,22 +106,51 @@ async def make_revision(api: RequestContext, request: ApiRequest) -> web.StreamR
     for config in wanted.configs:
         api.check_own("config", config.name, config.labels)
     for network in wanted.networks:
-        api.check_own("network", network.name, network.labels)
-        if await is_local_name(api, network.name):
-            raise AlreadyExists(taken_by_local_network(network.name, "the leader"))
+        await _check_network(api, network)
     _check_named(api, wanted)
-    named = api.node.images().named
 
     def deploy(tx: Transaction) -> Deployed:
-        services = []
-        for one in wanted.services:
-            former = tx.state.service(ServiceId(one.service_id))
-            before = former.spec if former is not None else None
-            spec = pinned(tx.state, named, one.spec, api.caller.token, before)
-            services.append(replace(one, spec=spec))
-        return deploy_stack(tx, name, replace(wanted, services=tuple(services)), api.new_id)
+        return deploy_stack(tx, name, _with_pushed_images(api, tx.state, wanted), api.new_id)
 
     return _deployed(await store.update(deploy))
+
+
+@ROUTES.add("POST", "/stacks/{name}/try", audit=NOT_AUDITED, tokens="stack")
+async def try_revision(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """List what a deployment with this body would be refused for; nothing is changed."""
+    store, name, token = api.node.store(), request.parameter("name"), api.caller.token
+    wanted = decode_deployment(await request.body(), request.version)
+    refusals = {}
+    for network in wanted.networks:
+        try:
+            await _check_network(api, network)
+        except (AlreadyExists, PermissionDenied) as error:
+            refusals["network", network.name] = Refusal("Name", str(error))
+    await api.node.ensure_current()
+    _check_named(api, wanted)
+    state = store.view()
+    wanted = _with_pushed_images(api, state, wanted)
+    outcome = try_deployment(state, api.clock.now(), name, wanted, api.new_id, token, api.sizes)
+    shown = [
+        {"Kind": kind, "Name": called, "Member": refusal.member, "Message": refusal.text}
+        for (kind, called), refusal in {**outcome.refusals, **refusals}.items()
+    ]
+    return json_response({"Refusals": shown, "Warnings": list(outcome.warnings)})
+
+
+async def _check_network(api: RequestContext, network: NetworkSpec) -> None:
+    api.check_own("network", network.name, network.labels)
+    if await is_local_name(api, network.name):
+        raise AlreadyExists(taken_by_local_network(network.name, "the leader"))
+
+
+def _with_pushed_images(api: RequestContext, state: ClusterState, wanted: Deployment) -> Deployment:
+    named, services = api.node.images().named, []
+    for one in wanted.services:
+        former = state.service(ServiceId(one.service_id))
+        before = former.spec if former is not None else None
+        services.append(replace(one, spec=pinned(state, named, one.spec, api.caller.token, before)))
+    return replace(wanted, services=tuple(services))
 
 
 def _check_named(api: RequestContext, wanted: Deployment) -> None:

@@ -176,7 +176,7 @@ IN_ORDER: list[tuple[dict[str, Any], str]] = [
     ({"RollbackConfig": {"Delay": -1}}, "RollbackConfig.Delay: "),
     ({"EndpointSpec": {"Mode": "a"}}, "EndpointSpec.Mode: "),
     ({"Labels": {EXTENSION_LABEL: '{"depends_on": {"web": {}}}'}}, "Labels["),
-    ({"Container": {"Secrets": [{"SecretName": "a"}]}}, "TaskTemplate.ContainerSpec.Secrets[0]: "),
+    ({"Container": {"Secrets": [{"SecretName": "a"}]}}, "TaskTemplate.ContainerSpec.Secrets[0]."),
     ({"Template": {"Networks": [{"Target": "missing"}]}}, "network missing not found: "),
 ]
 

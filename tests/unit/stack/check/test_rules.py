@@ -44,6 +44,7 @@ def with_worker(image: str, worker: str = "", server: str = "") -> str:
 
 
 FOUND = [  # rule, file, line
+    ("refused", web("cap_add:", "- NET_ADMIN", "- NET_ADMN"), 6),
     ("bind-relative", web("volumes: [./conf:/etc/conf]"), 4),
     ("bind-relative", web("volumes: [~/conf:/etc/conf]"), 4),
     ("bind-relative", web("volumes:", "- {type: bind, source: ., target: /app}"), 5),

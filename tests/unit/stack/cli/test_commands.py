@@ -175,7 +175,10 @@ def test_a_missing_external_network_is_reported_before_any_change(cli: Cli) -> N
         "services: {a: {image: i, networks: [n]}}\nnetworks: {n: {external: true}}"
     )
     cli("deploy", "-c", "c.yml", code=1)
-    assert cli.err == "error: network n is declared external and does not exist: create it\n"
+    assert (
+        cli.err
+        == "error: c.yml:2: networks.n: network n is declared external and does not exist: create it\n"
+    )
     assert cli.engine.requests == []
 
 

@@ -155,7 +155,19 @@ def test_the_schema_is_printed_without_a_project(capsys: pytest.CaptureFixture[s
 @pytest.mark.parametrize(
     ("command", "unneeded"),
     [
-        (["config"], {"json", "jsonschema", "stack.engine", "fractions", "difflib"}),
+        (
+            ["config"],
+            {
+                "json",
+                "jsonschema",
+                "stack.engine.client",
+                "fractions",
+                "difflib",
+                "ipaddress",
+                "cluster.store",
+                "cluster.model.task_templates",
+            },
+        ),
         (["config", "--services"], {"json", "jsonschema", "stack.translate", "difflib"}),
     ],
 )

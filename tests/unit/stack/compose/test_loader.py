@@ -308,11 +308,10 @@ def test_every_key_that_is_not_applied_gives_a_warning() -> None:
         ),
         ("volumes: {a: b}", "a.yml:4: services.web.volumes: must be a list, not a mapping"),
         ("command: \"a 'b\"", "a.yml:4: services.web.command: unclosed quote '"),
-        ("ports: [{target: 0, mode: host}]", "a.yml:4: services.web.ports[0].target: must be a port"),
         ("ports: [x]", "a.yml:4: services.web.ports: invalid port 'x': expected"),
         (
-            "deploy: {placement: {constraints: [node.labels.zone=a]}}",
-            "a.yml:4: services.web.deploy.placement.constraints: invalid constraint 'node.labels.zone=a'",
+            "deploy: {placement: {constraints: [node.zone==a]}}",
+            "a.yml:4: services.web.deploy.placement.constraints: invalid constraint 'node.zone==a'",
         ),
         (
             "deploy: {placement: {constraints: [node.color==red]}}",
@@ -334,7 +333,6 @@ def test_an_invalid_service_gives_one_error_with_its_place(body: str, message: s
         ("name: x\n", "a.yml:1: the project has no services"),
         ("services:\n  web:\n", "a.yml:2: services.web: must be a mapping, not null"),
         ("services:\n  web: {command: x}\n", "a.yml:2: services.web: needs an image or 'build'"),
-        ("services:\n  web: {image: 'i:'}\n", "a.yml:2: services.web.image: 'i:' is no image"),
         ("services:\n  a b: {image: i}\n", "a.yml:2: services: invalid name 'a b': use letters"),
         ("service: {}\n", "a.yml:1: unknown key 'service' (did you mean 'services'?)"),
         ("include: [x]\nservices: {w: {image: i}}\n", "a.yml:1: include[0]: file not found: /srv/shop/x"),

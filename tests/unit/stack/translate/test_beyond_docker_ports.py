@@ -42,23 +42,9 @@ def test_the_unspecified_address_needs_no_label(address: str) -> None:
     assert label(ports=(port(host_ip="127.0.0.1"), port(host_ip=address))) is None
 
 
-@pytest.mark.parametrize(
-    ("settings", "problem"),
-    [
-        ({"published_end": 8089, "mode": "host"}, "cannot choose one port of a range"),
-        ({"mode": "ingress", "host_ip": "::1"}, "published on IPv4 addresses only"),
-    ],
-)
-def test_ports_that_a_cluster_cannot_publish_are_rejected(
-    settings: dict[str, Any], problem: str
-) -> None:
-    with pytest.raises(ComposeError, match=problem):
-        translate(ports=(port(**settings),))
-
-
-def test_the_host_network_cannot_have_ingress_ports() -> None:
-    with pytest.raises(ComposeError, match="network_mode host has no ports of mode ingress"):
-        translate(network_mode="host", ports=(port(mode="ingress"),))
+def test_a_range_in_mode_host_is_rejected() -> None:
+    with pytest.raises(ComposeError, match="cannot choose one port of a range"):
+        translate(ports=(port(published_end=8089, mode="host"),))
 
 
 def test_ingress_ports_can_have_an_address_and_hide_clients() -> None:

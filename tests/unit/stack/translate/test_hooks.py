@@ -112,10 +112,8 @@ def test_hooks_in_the_container_are_translated() -> None:
         ("pre_start: [{command: a, secrets: [key]}]", r"pre_start\[0\]\.secrets: not supported"),
         ("pre_start: [{command: a, ports: ['80']}]", r"pre_start\[0\]: unknown key .ports"),
         ("pre_start: [{volumes: ['gone:/x']}]", r"pre_start\[0\]\.volumes\[0\]: undefined volume"),
-        ("pre_start: [{image: 'No Image'}]", r"pre_start\[0\]\.image: 'No Image' is no image"),
         ("pre_start: [{user: !reset null}]", r"pre_start\.user: !reset is not supported in a step"),
         ("post_start: [{user: root}]", "missing key 'command'"),
-        ("post_start: [{command: []}]", r"post_start\[0\]\.command: names no program"),
     ],
 )
 def test_unsupported_settings_of_hooks_are_rejected(line: str, problem: str) -> None:

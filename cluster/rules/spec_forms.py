@@ -1,8 +1,8 @@
 """Checks the form of names and the length of lists in a service's spec, before anything reads them.
 
-`service_validation` calls this module for each request. Names have the form that Docker Engines
-accept; the limits are far above what a service needs, and keep managers from work that grows faster
-than the request. Stored services are not checked: an earlier release may have accepted them.
+`services` calls this module first. Names have the form that Docker Engines accept; the limits are
+far above what a service needs, and keep managers from work that grows faster than the request. An
+earlier release may have accepted what they refuse.
 """
 
 from __future__ import annotations
@@ -13,11 +13,9 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from cluster.commands.extensions import PLACE, decode_extensions
-from cluster.errors import InvalidArgument
 from cluster.model.container import ConfigReference, ContainerSpec, Mount, SecretReference
-from cluster.model.hooks import runs_of
-from cluster.model.service import NetworkAttachmentConfig, ServiceSpec
+from cluster.model.service import NetworkAttachmentConfig
+from cluster.rules.problem import Problem, shown
 from stack.engine_api.extensions import Extensions
 
 MAX_ENTRIES: Final = 10_000
@@ -33,7 +31,6 @@ _MAX_ENTRIES_OF: Final = {
 }
 
 _PLAIN: Final = (str, int, float)
-_SHOWN: Final = 40
 
 
 class Form(NamedTuple):
@@ -61,66 +58,28 @@ _HOSTNAME: Final = Form(_PRINTABLE, 64, "printable characters")
 _OF_A_PLUGIN: Final = Form(_PRINTABLE, 255, "printable characters")
 
 
-class _Problem(NamedTuple):
-    place: str
-    subject: str  # by which it is found in the former spec
-    text: str
-
-
-def check_forms(
-    wanted: ServiceSpec | Extensions, former: ServiceSpec | None, place: str = ""
-) -> None:
-    """Check the names and lists of a spec, or of its settings beyond the Engine API.
-
-    What the service has already in its `former` spec may stay. `place` is where `wanted` stands in
-    the request, for errors.
-
-    Raises:
-        InvalidArgument: an invalid name, or a list with too many entries.
-    """
-    kept: set[str] | None = None
-    for problem in _problems(wanted, place):
-        if kept is None:
-            kept = {one.subject for one in _former_problems(former)}
-        if problem.subject not in kept:
-            raise InvalidArgument(f"{problem.place}: {problem.text}")
-
-
-def shown(text: str) -> str:
-    """Return a text for a message: quoted, shortened, and without control characters."""
-    if len(text) <= _SHOWN:
-        return repr(text)
-    return f"{text[:_SHOWN]!r}… ({len(text)} characters)"
-
-
-def _former_problems(former: ServiceSpec | None) -> Iterator[_Problem]:
-    if former is not None:
-        yield from _problems(decode_extensions(former.labels), PLACE)
-        for run in runs_of(former):
-            yield from _problems(run.spec, "")
-
-
-def _problems(value: object, place: str) -> Iterator[_Problem]:
+def form_problems(value: object, place: str = "") -> Iterator[Problem]:
+    """Check the names and lists of a spec, or of its settings beyond the Engine API at `place`."""
     if isinstance(value, msgspec.Struct):
         for member, name, form in _names(value):
             if "{{" not in name and not form.fits(name):
                 text = f"{shown(name)}: use at most {form.longest} {form.description}"
-                yield _Problem(f"{place}.{member}".lstrip("."), name, text)
+                yield Problem(f"{place}.{member}".lstrip("."), text, may_stay=True)
         for name, encoded in zip(
             value.__struct_fields__, value.__struct_encode_fields__, strict=True
         ):
             item = getattr(value, name)
             if item and not isinstance(item, _PLAIN):
-                yield from _problems(item, f"{place}.{encoded}".lstrip("."))
+                yield from form_problems(item, f"{place}.{encoded}".lstrip("."))
     elif isinstance(value, tuple | list | Mapping):
         most = _MAX_ENTRIES_OF.get(place.rpartition(".")[2], MAX_ENTRIES)
         if len(value) > most:
             text = f"{len(value)} entries, at most {most} are allowed"
-            yield _Problem(place, f"{place}: {text}", text)
+            yield Problem(place, text, "limit", may_stay=True)
         items = value.items() if isinstance(value, Mapping) else enumerate(value)
         for key, item in items:
             if not isinstance(item, _PLAIN):
-                yield from _problems(item, f"{place}[{key!r}]")
+                yield from form_problems(item, f"{place}[{key!r}]")
 
 
 def _names(part: msgspec.Struct) -> Iterator[tuple[str, str, Form]]:

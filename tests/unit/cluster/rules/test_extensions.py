@@ -8,10 +8,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.commands.extensions import MAX_LENGTH, decode_extensions
 from cluster.errors import InvalidArgument
 from cluster.model.endpoint import PortConfig
 from cluster.model.service import TaskExtensions, task_extensions
+from cluster.rules.extensions import MAX_LENGTH, decode_extensions
 from stack.engine_api.extensions import (
     ContainerExtensions,
     Dependency,

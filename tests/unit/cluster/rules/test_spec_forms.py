@@ -11,8 +11,8 @@ from msgspec.structs import replace
 
 from cluster.commands.image_scope import pinned
 from cluster.commands.networks import create_network
+from cluster.commands.service_validation import validate_service_spec
 from cluster.commands.services import create_service, update_service
-from cluster.commands.spec_forms import MAX_ENTRIES, check_forms
 from cluster.errors import InvalidArgument
 from cluster.model.container import (
     ConfigReference,
@@ -27,6 +27,7 @@ from cluster.model.ids import NetworkId, ServiceId
 from cluster.model.meta import Meta
 from cluster.model.network import NetworkSpec
 from cluster.model.service import NetworkAttachmentConfig, Service, ServiceSpec, TaskSpec
+from cluster.rules.spec_forms import MAX_ENTRIES
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import EXTENSION_LABEL
@@ -164,4 +165,4 @@ def test_an_existing_service_may_keep_entries_beyond_the_limits() -> None:
     update_service(tx, "s", service.meta.version, wanted)
     changed = replace(former, task_template=mounted("a c").task_template)
     with pytest.raises(InvalidArgument, match=r"Mounts\[0\]\.Source: 'a c'"):
-        check_forms(changed, former)
+        validate_service_spec(tx.state, changed, former)

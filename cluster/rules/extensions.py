@@ -6,7 +6,6 @@ this version does not know is an error, because dropping it would run another ap
 
 from __future__ import annotations
 
-import difflib
 import types
 import typing
 from collections.abc import Iterator, Mapping
@@ -14,8 +13,9 @@ from typing import Any, Final
 
 import msgspec
 
-from cluster.commands.value_checks import check_values, members_of, readable
 from cluster.errors import InvalidArgument
+from cluster.rules.problem import suggestion
+from cluster.rules.value_checks import check_values, members_of, readable
 from stack.engine_api.extensions import Extensions
 from stack.engine_api.well_known import EXTENSION_LABEL
 
@@ -42,7 +42,7 @@ def decode_extensions(labels: Mapping[str, str]) -> Extensions:
     if not isinstance(tree, dict):
         raise InvalidArgument(f"{PLACE}: must be a JSON object")
     for problem in member_problems(tree, Extensions, PLACE):
-        raise InvalidArgument(problem)
+        raise InvalidArgument(problem).at(problem.partition(": ")[0])
     try:
         extensions = msgspec.convert(tree, Extensions)
     except msgspec.ValidationError as error:
@@ -65,9 +65,8 @@ def member_problems(tree: Any, kind: Any, place: str) -> Iterator[str]:
             if name in known:
                 yield from member_problems(value, known[name], f"{place}.{name}")
             else:
-                near = difflib.get_close_matches(name, known, n=1)
-                hint = f"; did you mean {near[0]}?" if near else f"; known are {', '.join(known)}"
-                yield f"{place}.{name}: this version knows no such setting{hint}"
+                hint = suggestion(name, known)
+                yield f"{place}.{name}: this version knows no such setting; {hint}"
     elif origin is tuple and isinstance(tree, list):
         for number, value in enumerate(tree):
             yield from member_problems(value, arguments[0], f"{place}[{number}]")

@@ -1,0 +1,113 @@
+"""Tries a deployment on a transaction that is thrown away, and lists all that would be refused.
+
+It runs `stacks.deploy_stack` and the guards of deploy tokens, so a trial has no rule of its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from cluster.commands.leases import held_lease
+from cluster.commands.name_owners import OtherStacks
+from cluster.commands.stacks import Deployment, deploy_stack
+from cluster.commands.token_quota import Sizes, check_quota
+from cluster.commands.token_scope import check_change, visible
+from cluster.errors import ClusterError, NotFound, OutOfSequence
+from cluster.model.ids import NewId
+from cluster.model.network import Network
+from cluster.model.secrets_configs import Config, Secret
+from cluster.model.service import Service
+from cluster.model.token import DeployToken
+from cluster.model.units import Timestamp
+from cluster.store.state import ClusterState
+from cluster.store.transaction import Transaction
+
+_OF_OTHERS: Final = (
+    "it conflicts with something outside the stacks of the deploy token: choose another one, or "
+    "ask an administrator"
+)
+
+
+class Refusal(NamedTuple):
+    """Why an object is refused, and the member of its spec, if that is known."""
+
+    member: str
+    text: str
+
+
+class Outcome(NamedTuple):
+    """The first refusal of each object by its kind and name, or of the kind "stack"; warnings."""
+
+    refusals: Mapping[tuple[str, str], Refusal]
+    warnings: tuple[str, ...]
+
+
+def try_deployment(
+    state: ClusterState,
+    now: Timestamp,
+    name: str,
+    wanted: Deployment,
+    new_id: NewId,
+    token: DeployToken | None,
+    sizes: Sizes,
+) -> Outcome:
+    """Return what would become of a deployment once no other client deploys the stack.
+
+    The whole state decides what is refused. But a deploy token gets the words that a trial on its
+    part of the state has, so that none names an object of others, or tells whether it exists.
+    """
+    lease = held_lease(state.stack_by_name(name), now)
+    wanted = replace(wanted, lease=lease.token if lease else "", ends_lease=False)
+    whole = _tried(Transaction(state, now), name, wanted, new_id, token, sizes)
+    if token is None:
+        return whole
+    own = _tried(Transaction(visible(state, token), now), name, wanted, new_id, token, sizes)
+    refusals = {
+        key: own.refusals.get(key, Refusal(refusal.member, _OF_OTHERS))
+        for key, refusal in whole.refusals.items()
+    }
+    return Outcome(dict(sorted(refusals.items())), () if refusals else own.warnings)
+
+
+def _tried(
+    tx: Transaction,
+    name: str,
+    wanted: Deployment,
+    new_id: NewId,
+    token: DeployToken | None,
+    sizes: Sizes,
+) -> Outcome:
+    before = tx.state
+    refusals: dict[tuple[str, str], Refusal] = {}
+    lacking: set[str] = set()  # kinds of refused objects
+
+    @contextmanager
+    def attempt(kind: str, called: str) -> Iterator[None]:
+        try:
+            yield
+        except OutOfSequence:
+            return  # a deployment reads the service again
+        except ClusterError as error:
+            if not (isinstance(error, NotFound) and lacking - {"service"}):  # else it follows
+                text = str(error).removeprefix(f"{error.place}: ")
+                refusals.setdefault((kind, called), Refusal(error.place, text))
+            lacking.add(kind)
+
+    warnings: tuple[str, ...] = ()
+    with attempt("stack", name):
+        warnings = deploy_stack(tx, name, wanted, new_id, attempt).warnings
+    if token is not None:
+        others = OtherStacks(tx.state, token)
+        for change in tx.changes:
+            item, key = change.item, ("stack", name)
+            if isinstance(item, Service | Network | Secret | Config):
+                key = (type(item).__name__.lower(), item.spec.name)
+            with attempt(*key):
+                check_change(change, tx.state, before, token, others)
+        with attempt("stack", name):
+            check_quota(tx, before, token, sizes)
+    return Outcome(refusals, warnings)

@@ -1,0 +1,87 @@
+"""Defines what a rule finds, and turns it into the error of a request."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final, Literal
+
+import msgspec
+
+from cluster.errors import AlreadyExists, ClusterError, InvalidArgument, Unimplemented
+
+Kind = Literal["invalid", "taken", "limit", "unsupported", "fails"]
+"""Why something is refused.
+
+- invalid: Docker Swarm refuses it too, or cannot run it.
+- taken: the same, for a name.
+- limit: a limit of this cluster, which Docker Swarm does not have.
+- unsupported: this version cannot do it, but Docker Swarm can.
+- fails: every task would be rejected or fail to start.
+"""
+
+_ERRORS: Final[dict[Kind, type[ClusterError]]] = {
+    "taken": AlreadyExists,
+    "unsupported": Unimplemented,
+}
+_SHOWN: Final = 40
+
+
+class Problem(msgspec.Struct, frozen=True):
+    """What is wrong with the member of a request at `place`, such as ``EndpointSpec.Ports[0]``.
+
+    `text` has the value, unless that may be secret, and the way out. `message` is the API's error
+    where that is not place and text. With `may_stay` an earlier release has accepted it, so that a
+    service that has it already can be updated.
+    """
+
+    place: str
+    text: str
+    kind: Kind = "invalid"
+    message: str = ""
+    may_stay: bool = False
+
+    def error(self) -> ClusterError:
+        """Return the error with which managers refuse the request."""
+        message = self.message or f"{self.place}: {self.text}"
+        return _ERRORS.get(self.kind, InvalidArgument)(message).at(self.place)
+
+    def below(self, place: str) -> Problem:
+        """Return the problem of a part that stands at `place`."""
+        return msgspec.structs.replace(
+            self, place=f"{place}: {self.place}", message=f"{place}: {self.error()}"
+        )
+
+
+def unplaced(place: str, text: str, kind: Kind = "invalid") -> Problem:
+    """Return a problem of which the API's error does not name the place, as Docker Swarm's."""
+    return Problem(place, text, kind, message=text)
+
+
+def of_error(error: ClusterError, place: str, advice: str = "") -> Problem:
+    """Return the problem that a parser has raised about the text at `place`."""
+    message = f"{error}{advice}"
+    if not message.startswith(place):
+        return Problem(place, message)
+    return Problem(place, message.removeprefix(place).lstrip(":, "), message=message)
+
+
+def refuse(problems: Iterable[Problem]) -> None:
+    """Raise the error of the first problem, if there is one; later rules do not run."""
+    for problem in problems:
+        raise problem.error()
+
+
+def shown(text: str) -> str:
+    """Return a text for a message: quoted, shortened, and without control characters."""
+    if len(text) <= _SHOWN:
+        return repr(text)
+    return f"{text[:_SHOWN]!r}… ({len(text)} characters)"
+
+
+def suggestion(word: str, known: Iterable[str]) -> str:
+    """Return the end of a message about an unknown word: the nearest known one, or all."""
+    import difflib  # most requests have no such word
+
+    known = list(known)
+    near = difflib.get_close_matches(word[:_SHOWN], known, n=1)
+    return f"did you mean {near[0]}?" if near else f"known are {', '.join(known)}"

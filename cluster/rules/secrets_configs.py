@@ -1,0 +1,48 @@
+"""The rules of a secret or config: its name, size and template. Problems never show content."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Final
+
+from cluster.errors import InvalidArgument
+from cluster.model.secrets_configs import ConfigSpec, SecretSpec
+from cluster.rules.problem import Problem, of_error, unplaced
+
+_MAX_NAME_LENGTH: Final = 64
+_LIMITS_BYTES: Final = {"secret": 512_000, "config": 1_024_000}
+_TEMPLATING: Final = "golang"
+_NAME: Final = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9_.-]*[a-zA-Z0-9])?")
+
+
+def secret_or_config_problems(spec: SecretSpec | ConfigSpec) -> Iterator[Problem]:
+    """Yield the problems of a spec whose values `value_checks` has checked."""
+    if isinstance(spec, SecretSpec) and spec.driver is not None:
+        text = "secrets of plugins are not in this version; send Data"
+        yield Problem("Driver", text, "unsupported")
+        return
+    kind = "secret" if isinstance(spec, SecretSpec) else "config"
+    if not spec.name:
+        yield unplaced("Name", "name must be provided")
+    elif len(spec.name) > _MAX_NAME_LENGTH or not _NAME.fullmatch(spec.name):
+        yield unplaced(
+            "Name",
+            "invalid name, only 64 [a-zA-Z0-9-_.] characters allowed, and the start and end "
+            "character must be [a-zA-Z0-9]",
+        )
+    limit = _LIMITS_BYTES[kind]
+    if not 0 < len(spec.data) < limit:
+        text = f"{kind} data must be larger than 0 and less than {limit} bytes"
+        yield Problem("Data", f"is {'too long' if spec.data else 'empty'}: {text}", message=text)
+        return
+    templating = spec.templating.name if spec.templating is not None else ""
+    if templating == _TEMPLATING:
+        from cluster.model.task_templates import check_file  # `stack` starts faster without it
+
+        try:
+            check_file(spec.data, "Data", is_secret=kind == "secret")
+        except InvalidArgument as error:
+            yield of_error(error, "Data")
+    elif templating:
+        yield Problem("Templating.Name", f"{templating!r} is unknown: use {_TEMPLATING}")

@@ -1,0 +1,419 @@
+"""The rules of a service, from its name to the hooks of its tasks.
+
+`service_problems` lists the checks in order, and the functions below follow that order. A problem
+has the member, its value and what is allowed; texts are those of Docker Swarm where it has one. A
+setting that the cluster does not support is rejected, not dropped.
+
+`containers` has the rules of the container, `engine_limits` what an engine would refuse.
+`cluster.commands.service_validation` adds what depends on the cluster's state.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from cluster.errors import InvalidArgument
+from cluster.model.container import ContainerSpec
+from cluster.model.endpoint import EndpointSpec, PortConfig
+from cluster.model.placement import Placement
+from cluster.model.service import (
+    ServiceMode,
+    ServiceSpec,
+    TaskExtensions,
+    TaskSpec,
+    UpdateConfig,
+    numbers_of,
+)
+from cluster.rules.containers import (
+    container_problems,
+    file_problems,
+    ip_version,
+    negative_numbers,
+    resource_problems,
+)
+from cluster.rules.engine_limits import engine_problems
+from cluster.rules.extensions import PLACE, decode_extensions
+from cluster.rules.problem import Problem, of_error, shown, unplaced
+from cluster.rules.spec_forms import form_problems
+from cluster.rules.value_checks import value_problems
+from stack.engine_api.extensions import (
+    Extensions,
+    NetworkExtensions,
+    PortExtensions,
+    PreStartStep,
+    is_mac_address,
+)
+from stack.engine_api.extensions import container_problems as setting_problems
+from stack.engine_api.well_known import PREDEFINED_NETWORKS
+
+MAX_NAME_LENGTH: Final = 63
+MAX_REPLICAS: Final = 100_000
+"""Far more than a cluster can run; catches typing errors."""
+
+MAX_PREFERENCES: Final = 32
+"""The scheduler recurses once for each preference."""
+
+_MAX_SIZE_BYTES: Final = 1_500_000  # about as much as Docker Swarm can store
+_PORT_BYTES: Final = 200  # more for each port, as ranges may be long
+_MAX_PORT: Final = 65_535
+_MESH_PROTOCOLS: Final = (None, "tcp", "udp")
+_ENDPOINT_MODES: Final = ("", "vip", "dnsrr")
+
+# The pattern never backtracks over a long text: that would block the leader for minutes.
+_NAME: Final = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9_-]*[a-zA-Z0-9])?")
+
+
+def service_problems(spec: ServiceSpec, former: ServiceSpec | None = None) -> Iterator[Problem]:
+    """Yield the problems of a spec whose values `value_checks` has checked.
+
+    `former` is the service's present spec: what an earlier release has accepted there may stay.
+    """
+    kept: set[str] | None = None
+    for problem in _problems(spec, former):
+        if problem.may_stay and former is not None:
+            if kept is None:
+                kept = {one.text for one in _problems(former, former)}
+            if problem.text in kept:
+                continue
+        yield problem
+
+
+def _problems(spec: ServiceSpec, former: ServiceSpec | None) -> Iterator[Problem]:
+    yield from form_problems(spec)  # first: it limits the work of the others
+    yield from _of_size(spec, former)
+    yield from _of_name(spec.name)
+    yield from _of_mode(spec.mode or ServiceMode())
+
+    template = spec.task_template
+    container = template.container_spec
+    if container is None:
+        yield Problem("TaskTemplate.ContainerSpec", "it is required")
+        return
+    yield from container_problems(container)
+    yield from resource_problems(template.resources)
+    if template.restart_policy is not None:
+        yield from negative_numbers("TaskTemplate.RestartPolicy", template.restart_policy)
+    yield from _of_placement(template.placement or Placement())
+
+    if spec.is_job and spec.update_config is not None:
+        yield Problem("UpdateConfig", "Jobs may not have an update config")
+    yield from _of_update("UpdateConfig", spec.update_config)
+    yield from _of_update("RollbackConfig", spec.rollback_config)
+    endpoint = spec.endpoint_spec or EndpointSpec()
+    yield from _of_endpoint(endpoint)
+
+    try:
+        extensions = decode_extensions(spec.labels)
+    except InvalidArgument as error:
+        yield replace(of_error(error, error.place or PLACE), kind="limit")
+        return
+    yield from form_problems(extensions, PLACE)
+    yield from _of_extensions(extensions, spec.name, endpoint)
+    yield from file_problems(container)
+    yield from _of_networks(template, endpoint)
+    template = replace(template, extensions=TaskExtensions(container=extensions.container))
+    yield from engine_problems(template)
+    yield from _of_hooks(extensions, template)
+
+
+# Size, name and mode
+
+
+def _of_size(spec: ServiceSpec, former: ServiceSpec | None) -> Iterator[Problem]:
+    size = len(msgspec.json.encode(spec))
+    ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else ()
+    most = _MAX_SIZE_BYTES + _PORT_BYTES * len(ports)
+    if size > most and (former is None or size > len(msgspec.json.encode(former))):
+        yield unplaced(
+            "",
+            f"the service's settings have {size} bytes, the most is {most}: put long texts into "
+            "configs or secrets",
+        )
+
+
+def _of_name(name: str) -> Iterator[Problem]:
+    if not name:
+        yield Problem("Name", "it is required")
+    elif len(name) > MAX_NAME_LENGTH:
+        yield Problem("Name", f"name must be {MAX_NAME_LENGTH} characters or fewer: {shown(name)}")
+    elif not _NAME.fullmatch(name):
+        yield Problem(
+            "Name",
+            f"name must be valid as a DNS name component: {name!r} may hold letters, digits, "
+            "- and _, and must begin and end with a letter or digit",
+        )
+
+
+def _of_mode(mode: ServiceMode) -> Iterator[Problem]:
+    members = (mode.replicated, mode.global_, mode.replicated_job, mode.global_job)
+    if sum(member is not None for member in members) > 1:
+        yield Problem(
+            "Mode",
+            "must specify only one service mode: Replicated, Global, ReplicatedJob or GlobalJob",
+        )
+    if mode.replicated is not None:
+        yield from _of_task_count("Mode.Replicated.Replicas", mode.replicated.replicas)
+    job = mode.replicated_job
+    if job is not None:
+        yield from _of_task_count("Mode.ReplicatedJob.MaxConcurrent", job.max_concurrent)
+        yield from _of_task_count("Mode.ReplicatedJob.TotalCompletions", job.total_completions)
+
+
+def _of_task_count(place: str, number: int | None) -> Iterator[Problem]:
+    if number is not None and not 0 <= number <= MAX_REPLICAS:
+        problem = "below 0" if number < 0 else f"above {MAX_REPLICAS}, the most of a service"
+        yield Problem(place, f"{number} is {problem}", "limit")
+
+
+# Placement, updates, ports and networks
+
+
+def _of_placement(placement: Placement) -> Iterator[Problem]:
+    for number, text in enumerate(placement.constraints):
+        from cluster.model.constraint import parse  # `stack` starts faster without it
+
+        try:
+            parse(text)
+        except InvalidArgument as error:
+            yield of_error(error, f"TaskTemplate.Placement.Constraints[{number}]")
+    if len(placement.preferences) > MAX_PREFERENCES:
+        yield Problem(
+            "TaskTemplate.Placement.Preferences",
+            f"{len(placement.preferences)} labels to spread over, at most {MAX_PREFERENCES} are "
+            "allowed",
+            "limit",
+        )
+    for number, preference in enumerate(placement.preferences):
+        place = f"TaskTemplate.Placement.Preferences[{number}]"
+        if preference.spread is None or not preference.spread.spread_descriptor:
+            yield Problem(f"{place}.Spread.SpreadDescriptor", "it is required")
+
+
+def _of_update(place: str, config: UpdateConfig | None) -> Iterator[Problem]:
+    if config is None:
+        return
+    yield from negative_numbers(place, config)
+    if not 0 <= config.max_failure_ratio <= 1:
+        text = f"{config.max_failure_ratio} is not between 0 and 1"
+        yield Problem(f"{place}.MaxFailureRatio", text)
+
+
+def _of_endpoint(endpoint: EndpointSpec) -> Iterator[Problem]:
+    if endpoint.mode not in _ENDPOINT_MODES:
+        yield Problem("EndpointSpec.Mode", f"{endpoint.mode!r} is neither vip nor dnsrr")
+    published = set()
+    has_ingress = any(port.publish_mode != "host" for port in endpoint.ports)
+    for number, port in enumerate(endpoint.ports):
+        place = f"EndpointSpec.Ports[{number}]"
+        yield from _of_port(place, port, endpoint.mode)
+        if has_ingress:
+            yield from _of_routing_mesh_port(place, port)
+        key = (port.protocol or "tcp", port.published_port)
+        if port.published_port and key in published:
+            text = f"duplicate published ports provided: {port.published_port}/{key[0]}"
+            yield Problem(f"{place}.PublishedPort", f"{text}: publish each port once")
+        published.add(key)
+
+
+def _of_port(place: str, port: PortConfig, mode: str) -> Iterator[Problem]:
+    if not 1 <= port.target_port <= _MAX_PORT:
+        text = f"{port.target_port} is no port number: use one from 1 to {_MAX_PORT}"
+        yield Problem(f"{place}.TargetPort", text)
+    if not 0 <= port.published_port <= _MAX_PORT:
+        yield Problem(f"{place}.PublishedPort", f"{port.published_port} is no port number")
+    if port.publish_mode != "host" and mode == "dnsrr":
+        text = "port published with ingress mode can't be used with dnsrr mode"
+        yield Problem(place, f"{text}: publish it in mode host, or use the endpoint mode vip")
+
+
+def _of_routing_mesh_port(place: str, port: PortConfig) -> Iterator[Problem]:
+    """Check a port of a service with ports in mode ingress: the routing mesh publishes all."""
+    if port.protocol not in _MESH_PROTOCOLS:
+        yield Problem(
+            f"{place}.Protocol",
+            f"{port.protocol} ports cannot be published in mode ingress, nor beside a port in mode "
+            "ingress: use mode=host for all ports of the service",
+            "unsupported",
+        )
+    if port.publish_mode == "host" and not port.published_port:
+        text = "a port in mode host beside one in mode ingress must be named"
+        yield Problem(f"{place}.PublishedPort", text, "unsupported")
+
+
+def _of_networks(template: TaskSpec, endpoint: EndpointSpec) -> Iterator[Problem]:
+    """Check networks that exclude others, and those that exclude ports in mode ingress."""
+    published = next((port for port in endpoint.ports if port.publish_mode != "host"), None)
+    targets, named = {one.target for one in template.networks}, set()
+    for number, attachment in enumerate(template.networks):
+        place, target = f"TaskTemplate.Networks[{number}]", attachment.target
+        if not target:
+            yield Problem(f"{place}.Target", "it is required")
+        elif target in named:
+            yield named_before(number, target)
+        elif len(targets) > 1 and target in ("host", "none"):
+            yield Problem(
+                place,
+                f"{target}: a container in this network is in no other one; leave it out, or the "
+                "others",
+            )
+        elif published is not None and target in PREDEFINED_NETWORKS:
+            yield Problem(
+                place,
+                f"{target}: port {published.target_port} is published in mode ingress, which leads "
+                "to tasks in networks of the cluster only; leave the network out, or the port: in "
+                "the network host a program's ports are the node's own",
+                "limit" if target == "bridge" else "invalid",
+            )
+        named.add(target)
+
+
+def named_before(number: int, network: str) -> Problem:
+    """Return the problem of a service that joins a network twice."""
+    return Problem(
+        f"TaskTemplate.Networks[{number}].Target",
+        f"network {network} is named before: name each network once, with all its aliases",
+    )
+
+
+# The extension label: settings without a member in the Engine API
+
+
+def _of_extensions(extensions: Extensions, name: str, endpoint: EndpointSpec) -> Iterator[Problem]:
+    """Check values; `decode_extensions` has checked members and types."""
+    for place, problem in setting_problems(extensions.container):
+        yield Problem(f"{PLACE}.container.{place}", problem, "limit")
+    published = {numbers_of(port): port for port in endpoint.ports}
+    has_ingress = any(port.publish_mode != "host" for port in endpoint.ports)
+    versions = (4,) if has_ingress else (4, 6)  # the routing mesh is IPv4 only
+    for number, settings in enumerate(extensions.ports):
+        port = published.get(numbers_of(settings))
+        yield from _of_port_settings(f"{PLACE}.ports[{number}]", settings, port, versions)
+    for network, membership in extensions.networks.items():
+        yield from _of_network_settings(f"{PLACE}.networks.{network}", membership)
+    for other in extensions.depends_on:
+        if other in {"", name}:
+            yield Problem(f"{PLACE}.depends_on.{other}", "a service cannot depend on itself")
+
+
+def _of_port_settings(
+    place: str, settings: PortExtensions, port: PortConfig | None, versions: tuple[int, ...]
+) -> Iterator[Problem]:
+    if port is None:
+        # A `host_ips` without its port would leave that port open to all networks.
+        yield Problem(
+            place,
+            f"the service publishes no port {settings.published} -> {settings.target}/"
+            f"{settings.protocol} at all; change or remove this member together with the port",
+        )
+        return
+    if not settings.host_ips and not settings.hide_client:
+        yield Problem(f"{place}.host_ips", "is empty, and nothing else is said of the port")
+    if settings.hide_client and port.publish_mode == "host":
+        text = "is for ports of mode ingress; of others clients are seen"
+        yield Problem(f"{place}.hide_client", text, "limit")
+    for number, address in enumerate(settings.host_ips):
+        if ip_version(address) == 6 and 6 not in versions:
+            yield Problem(
+                f"{place}.host_ips[{number}]",
+                f"{address!r} is no IPv4 address, which a service with ports in mode ingress "
+                "needs: name one, or use mode host for all ports",
+            )
+        else:
+            yield from _of_address(f"{place}.host_ips[{number}]", address, versions)
+
+
+def _of_network_settings(place: str, settings: NetworkExtensions) -> Iterator[Problem]:
+    if settings.ipv4_address:
+        yield from _of_address(f"{place}.ipv4_address", settings.ipv4_address, (4,))
+    if settings.ipv6_address:
+        yield from _of_address(f"{place}.ipv6_address", settings.ipv6_address, (6,))
+    for number, address in enumerate(settings.link_local_ips):
+        yield from _of_address(f"{place}.link_local_ips[{number}]", address, (4, 6))
+    if settings.mac_address and not is_mac_address(settings.mac_address):
+        text = f"{settings.mac_address!r} is no MAC address"
+        yield Problem(f"{place}.mac_address", text, "limit")
+
+
+def _of_address(place: str, text: str, versions: tuple[int, ...]) -> Iterator[Problem]:
+    if ip_version(text) not in versions:
+        kind = "/".join(f"IPv{version}" for version in versions)
+        yield Problem(place, f"{text!r} is no {kind} address", "limit")
+
+
+def fixed_address_problem(spec: ServiceSpec) -> str:
+    """Return why tasks of a service cannot have fixed addresses, "" if they can."""
+    if spec.mode_name != "replicated":
+        return f"a service of mode {spec.mode_name} may have several tasks at a time"
+    if spec.replicas > 1:
+        return f"{spec.replicas} replicas cannot share it"
+    if any(
+        c is not None and c.order == "start-first"
+        for c in (spec.update_config, spec.rollback_config)
+    ):
+        return "with order start-first a new task would wait for the old one's; use stop-first"
+    return ""
+
+
+def subnet_problems(spec: ServiceSpec, subnets: Mapping[str, str]) -> Iterator[Problem]:
+    """Yield the fixed addresses of tasks that are outside the subnets, which are given by name."""
+    import ipaddress  # `stack` starts faster without it
+
+    try:
+        networks = {} if fixed_address_problem(spec) else decode_extensions(spec.labels).networks
+    except InvalidArgument:  # `service_problems` has reported it
+        return
+    for name, settings in networks.items():
+        address, subnet = settings.ipv4_address, subnets.get(name)
+        if subnet is None or ip_version(address) != 4:
+            continue
+        if ipaddress.IPv4Address(address) not in ipaddress.IPv4Network(subnet):
+            text = f"{address} is not in {subnet}, the network's subnet; name an address of it"
+            yield Problem(f"{PLACE}.networks.{name}.ipv4_address", text, "limit")
+
+
+def _of_hooks(extensions: Extensions, template: TaskSpec) -> Iterator[Problem]:
+    """Check what runs beside a service's containers."""
+    for number, step in enumerate(extensions.pre_start):
+        yield from _of_step(f"{PLACE}.pre_start[{number}]", step, template)
+    for kind, hooks in (("post_start", extensions.post_start), ("pre_stop", extensions.pre_stop)):
+        for number, hook in enumerate(hooks):
+            place = f"{PLACE}.{kind}[{number}]"
+            if not hook.command or not hook.command[0]:
+                yield Problem(f"{place}.command", "names no program")
+            yield from _of_variables(place, hook.environment)
+
+
+def _of_step(place: str, step: PreStartStep, template: TaskSpec) -> Iterator[Problem]:
+    """Check a step as a service with its settings; those of the service have been checked."""
+    from cluster.model.hooks import step_spec  # `stack` starts faster without it
+
+    for member, text in setting_problems(step.container):
+        yield Problem(f"{place}.container.{member}", text, "limit")
+    yield from _of_variables(place, step.environment)
+    assert template.container_spec is not None
+    bare = replace(template, container_spec=ContainerSpec(image=template.container_spec.image))
+    try:
+        own = step_spec(bare, step)
+    except InvalidArgument as error:
+        yield of_error(error, place)
+        return
+    assert own.container_spec is not None
+    for problems in (
+        value_problems(own),
+        form_problems(ServiceSpec(task_template=own)),
+        container_problems(own.container_spec),
+        resource_problems(own.resources),
+        engine_problems(step_spec(template, step)),
+    ):
+        yield from (problem.below(place) for problem in problems)
+
+
+def _of_variables(place: str, environment: Mapping[str, str]) -> Iterator[Problem]:
+    for name in environment:
+        if not name or "=" in name:
+            yield Problem(f"{place}.environment", f"{name!r} is no name of a variable")

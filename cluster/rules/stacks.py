@@ -1,0 +1,123 @@
+"""Applies all rules to the requests that create a stack's objects; `stack` calls this module.
+
+It adds the conflicts between these objects. Managers find those in their state, among the objects
+of all stacks (`cluster.allocator`, `cluster.store.transaction`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, Final
+
+import msgspec
+
+from cluster.model.network import NetworkSpec
+from cluster.model.service import ServiceSpec
+from cluster.rules.networks import network_problems
+from cluster.rules.problem import Problem, shown
+from cluster.rules.services import service_problems, subnet_problems
+from cluster.rules.value_checks import readable, value_problems
+
+Json = Mapping[str, Any]
+Found = Iterator[tuple[str, int, Problem]]
+"""Problems, each after the kind of its object and the number of that among the requests."""
+
+_MOST_OF_ONE: Final = 100
+"""Problems of one object; a range of ports may have one for each port."""
+
+
+def stack_problems(requests: Mapping[str, Iterable[Json]], present: Iterable[Json] = ()) -> Found:
+    """Yield the problems of the requests for each kind: network, secret, config and service.
+
+    `present` are the specs of the stack's services in the cluster.
+    """
+    former = {spec["Name"]: spec for spec in present}
+    misnamed: set[str] = set()  # not told again for each service that uses them
+    networks: dict[int, NetworkSpec] = {}
+    services: dict[int, ServiceSpec] = {}
+    for kind, trees in requests.items():
+        names = set()
+        for number, tree in enumerate(trees):
+            try:
+                spec = msgspec.convert(tree, _spec_type(kind))
+            except msgspec.ValidationError as error:
+                place, _, text = readable(str(error)).partition(": ")
+                yield kind, number, Problem(place, text)
+                continue
+            for problems in (value_problems(spec), _problems(spec, former.get(spec.name))):
+                for _, problem in zip(range(_MOST_OF_ONE), problems, strict=False):
+                    if problem.place == "Name":
+                        misnamed.add(shown(spec.name))
+                    if problem.text.rpartition(": use at most")[0] not in misnamed:
+                        yield kind, number, problem
+            if spec.name.lower() in names:
+                text = f"another {kind} is called {spec.name}, regardless of case: rename one"
+                yield kind, number, Problem("Name", text, "taken")
+            names.add(spec.name.lower())
+            if isinstance(spec, NetworkSpec):
+                networks[number] = spec
+            elif isinstance(spec, ServiceSpec):
+                services[number] = spec
+    yield from _of_ports(services)
+    if any(spec.ipam for spec in networks.values()):
+        yield from _of_addresses(networks, services)
+
+
+def _spec_type(kind: str) -> Any:
+    if kind in {"network", "service"}:
+        return NetworkSpec if kind == "network" else ServiceSpec
+    from cluster.model.secrets_configs import ConfigSpec, SecretSpec  # many stacks have none
+
+    return SecretSpec if kind == "secret" else ConfigSpec
+
+
+def _problems(spec: Any, former: Json | None) -> Iterator[Problem]:
+    if isinstance(spec, NetworkSpec):
+        return network_problems(spec)
+    if isinstance(spec, ServiceSpec):
+        return service_problems(spec, msgspec.convert(former, ServiceSpec) if former else None)
+    from cluster.rules.secrets_configs import secret_or_config_problems  # many stacks have none
+
+    return secret_or_config_problems(spec)
+
+
+def _of_ports(services: Mapping[int, ServiceSpec]) -> Found:
+    """Check that a port in mode ingress belongs to one service."""
+    owners: dict[tuple[int, str | None], tuple[str, bool]] = {}
+    for number, spec in services.items():
+        for index, port in enumerate(spec.endpoint_spec.ports if spec.endpoint_spec else ()):
+            is_on_all = port.publish_mode != "host"
+            key = (port.published_port, port.protocol)
+            owner, owner_is_on_all = owners.setdefault(key, (spec.name, is_on_all))
+            if port.published_port and owner != spec.name and (is_on_all or owner_is_on_all):
+                text = f"port '{port.published_port}' is already in use by service '{owner}'"
+                place = f"EndpointSpec.Ports[{index}].PublishedPort"
+                yield "service", number, Problem(place, f"{text}: publish another one")
+
+
+def _of_addresses(
+    networks: Mapping[int, NetworkSpec], services: Mapping[int, ServiceSpec]
+) -> Found:
+    """Check that subnets do not overlap, and that fixed addresses are in them."""
+    import ipaddress  # few stacks name a subnet
+
+    given = []
+    for number, network in networks.items():
+        for index, config in enumerate(network.ipam.config if network.ipam else ()):
+            try:
+                given.append((ipaddress.IPv4Network(config.subnet, strict=False), number, index))
+            except ValueError:  # of IPv6, or reported already
+                continue
+            break
+    widest = None
+    for one in sorted(given):
+        if widest is None or not widest[0].overlaps(one[0]):
+            widest = one
+            continue
+        (taken, owner, _), (subnet, number, index) = sorted((widest, one), key=lambda it: it[1])
+        text = f"subnet {subnet} overlaps {taken} of network {networks[owner].name}: choose another"
+        yield "network", number, Problem(f"IPAM.Config[{index}].Subnet", text)
+    subnets = {networks[number].name: str(subnet) for subnet, number, _ in given}
+    for number, spec in services.items():
+        for problem in subnet_problems(spec, subnets):
+            yield "service", number, problem

@@ -1,0 +1,100 @@
+"""Tells at file, line and key what the managers would refuse of a project.
+
+The rules are the managers' own, `cluster.rules`, applied to the requests that `stack.translate`
+makes. `stack.check.compose_keys` finds the places.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from stack.engine.payloads import Json
+from stack.engine_api.well_known import EXTENSION_LABEL
+from stack.translate.stack_spec import StackSpec
+
+if TYPE_CHECKING:
+    from stack.check.project import Place
+
+_INSTEAD: Final = {
+    ("service", "Name"): "rename the service; an alias in its networks can keep the old name",
+    ("service", "Mode"): "give the service another name, or remove it first",
+    ("secret", "Driver"): "in a compose file that is file or environment",
+}
+"""Ways out that only make sense in a compose file."""
+
+_OF_THE_API: Final = (
+    f'Labels["{EXTENSION_LABEL}"]: ',
+    "TaskTemplate.StackyardExtensions.container.",
+)
+"""Places within the managers' messages, which the key stands for."""
+
+
+class Refusal(msgspec.Struct, frozen=True):
+    """Something that the managers refuse; Docker Swarm may accept what `is_of_stackd`."""
+
+    place: Place
+    text: str
+    is_of_stackd: bool = False
+
+    def __str__(self) -> str:
+        path = f"{self.place.path}: " if self.place.path else ""
+        return f"{self.place.mark}: {path}{self.text}"
+
+
+def refusals(wanted: StackSpec, present: Iterable[Json] = ()) -> list[Refusal]:
+    """Return all that the managers refuse of a stack in any cluster, in the order of the files.
+
+    `present` are the specs of its services in the cluster: these may keep what they have.
+    """
+    from cluster.rules.stacks import stack_problems  # not all importers apply the rules
+
+    requests = _requests(wanted)
+    found: dict[tuple[str, int, str], Refusal] = {}
+    said: set[tuple[str, int, str]] = set()
+    for kind, number, problem in stack_problems(requests, present):
+        is_inherited = ".pre_start[" in problem.place and (kind, number, problem.text) in said
+        said.add((kind, number, problem.text))
+        if not is_inherited:
+            request = requests[kind][number]
+            before = requests[kind][:number] if kind != "service" else ()
+            same = sum(one["Name"] == request["Name"] for one in before)
+            place, text = _placed(wanted, kind, request, problem.place, problem.text, same)
+            is_of_stackd = problem.kind in {"limit", "unsupported", "fails"}
+            key = place.path if place.path.count(".") > 1 else f"{place.path} {text}"
+            found.setdefault(
+                (place.mark.file, place.mark.line, key), Refusal(place, text, is_of_stackd)
+            )
+    return [found[key] for key in sorted(found)]
+
+
+def refusal_of(wanted: StackSpec, kind: str, name: str, member: str, text: str) -> str:
+    """Return what the managers have said of an object, or of the stack, with its place."""
+    if wanted.tree is None or kind not in _requests(wanted):
+        return text
+    for words in _OF_THE_API:
+        text = text.replace(words, "")
+    named = (one for one in _requests(wanted)[kind] if one["Name"] == name)
+    return str(Refusal(*_placed(wanted, kind, next(named, {"Name": name}), member, text)))
+
+
+def _requests(wanted: StackSpec) -> Mapping[str, tuple[Json, ...]]:
+    return {
+        "network": wanted.networks,
+        "secret": wanted.secrets,
+        "config": wanted.configs,
+        "service": wanted.services,
+    }
+
+
+def _placed(
+    wanted: StackSpec, kind: str, request: Json, member: str, text: str, skipped: int = 0
+) -> tuple[Place, str]:
+    from stack.check.compose_keys import place_of  # most projects are refused nothing
+
+    assert wanted.tree is not None
+    instead = _INSTEAD.get((kind, member))
+    place = place_of(wanted.tree, kind, request, member, skipped)
+    return place, f"{text}; {instead}" if instead else text

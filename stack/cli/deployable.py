@@ -1,0 +1,48 @@
+"""Translates a loaded project for a deployment, and ends it if the managers would refuse a part.
+
+That happens before anything is built or created. `stack.check.refusals` applies the rules.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from stack.check.refusals import Refusal, refusals
+from stack.cli.project import report
+from stack.errors import ComposeError, StackError
+from stack.translate.object_names import stack_label
+from stack.translate.stack_spec import StackSpec, stack_spec
+
+if TYPE_CHECKING:
+    from stack.compose.loader import Loaded
+    from stack.engine.client import EngineClient
+
+
+def deployable(loaded: Loaded, connect: Callable[[], EngineClient], *, strict: bool) -> StackSpec:
+    """Return the stack of a project, and print what is not applied of it.
+
+    Raises:
+        ComposeError: all that would be refused, a line for each.
+    """
+    wanted = stack_spec(loaded.compose, loaded.root)
+    found = refused = refusals(wanted)
+    if found and not strict:
+        with contextlib.suppress(StackError):  # the files have to be mended all the same
+            refused = _refused_there(connect(), wanted, found)
+    ending = set(refused)
+    warnings = [str(one) for one in found if strict or one not in ending]
+    report([*wanted.notes, *warnings], strict=strict)
+    if refused:
+        raise ComposeError("\n".join(map(str, refused)))
+    return wanted
+
+
+def _refused_there(client: EngineClient, wanted: StackSpec, found: list[Refusal]) -> list[Refusal]:
+    """Leave out what Docker Swarm may accept, or what services have from an earlier release."""
+    components = {one["Name"] for one in client.version().get("Components") or ()}
+    if "stackd" not in components and not client.is_stackd():
+        return [one for one in found if not one.is_of_stackd]
+    present = client.services({"label": stack_label(wanted.name)})
+    return refusals(wanted, (one["Spec"] for one in present))
