@@ -43,13 +43,18 @@ def _with_defaults(service: Mapping) -> Mapping:
         ("pre_start.*", _with_defaults),
         ("ports.*", _port),
         ("secrets.*", _secret),
-        ("depends_on.*", lambda needed: _missing(needed, required=True)),
+        ("depends_on.*", required_by_default),
         ("build", lambda build: _missing(build, context=".")),
     ):
         service = change_maps(service, path, default)
     for path in ("gpus", "deploy.resources.reservations.devices"):
         service = change_at(service, path, _requests)
     return service
+
+
+def required_by_default(dependency: Mapping) -> Mapping:
+    """Add the default of an entry of ``depends_on``."""
+    return _missing(dependency, required=True)
 
 
 def _missing(node: Mapping, **values: object) -> Mapping:

@@ -22,7 +22,12 @@ from stack.compose.interpolation import interpolate_tree, with_unfilled
 from stack.compose.keys import ROOT
 from stack.compose.lost_values import lost_values
 from stack.compose.merge import finish, merge_values, without_ineffective_nulls
-from stack.compose.normalise import normalise, set_defaults, without_absent_dependencies
+from stack.compose.normalise import (
+    normalise,
+    required_by_default,
+    set_defaults,
+    without_absent_dependencies,
+)
 from stack.compose.paths import BaseDirectory, resolve_paths
 from stack.compose.short_syntax import expand
 from stack.compose.source import MAX_FILE_BYTES, Source
@@ -299,7 +304,7 @@ class _ProjectLoader:
         services = map_at(root, "services")
         if services is None:
             raise ComposeError(f"{file}: the file has no services to extend")
-        return services
+        return change_maps(services, "*.depends_on.*", required_by_default)  # as in Compose
 
     def _included(
         self,

@@ -45,12 +45,13 @@ DIFFERENCES: dict[str, str] = {
         ("ext-devices-all", "merge-gpus"),
         "gpus: all replaces a list and is replaced by one, and two requests for all devices are one",
     ),
+    "inc-build-secrets": "a build secret that is named again counts once; docker-compose may repeat it",
     "inc-env-file-again": "an env_file or label_file that a service names again over an included or "
     "extended one is read again, and wins; docker-compose leaves it at its first place",
     "inc-override-reset": "!reset also removes an included service, and a variable of a list",
     "inc-secret-env": "a config of an include may come from a variable; docker-compose refuses it",
-    "inc-value-again": "the last of three values wins also if it equals the first; with includes, "
-    "docker-compose takes the second",
+    "inc-value-again": "the last of three values wins also if it equals the first; with includes or "
+    "extends docker-compose may take the second",
     "merge-subnet-ipv6": "a later file's subnets replace those of their IP version only",
     "env-no-name": "variables and labels are printed as a list if one has no name",
     "port-long-target-0": "0 is printed as a port's target and as mem_swappiness",

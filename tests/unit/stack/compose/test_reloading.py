@@ -58,7 +58,7 @@ def deployed(source: Source, profiles: tuple[str, ...] = ()) -> object:
         task = service["TaskTemplate"]
         task["ContainerSpec"]["Hosts"] = sorted(task["ContainerSpec"].get("Hosts") or ())
         task["Resources"] = {key: one for key, one in task["Resources"].items() if one}
-    for kind in ("secrets", "configs", "external_networks"):
+    for kind in ("secrets", "configs", "external_networks", "built_images"):
         objects[kind] = sorted(objects[kind], key=repr)
     return objects
 

@@ -1,0 +1,3 @@
+services:
+  a: {extends: {file: other.yml, service: y}}
+  b: {image: x}

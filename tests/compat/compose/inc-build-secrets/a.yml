@@ -1,0 +1,2 @@
+services: {a: {build: {context: ., secrets: [s]}}}
+secrets: {s: {file: s.txt}}

@@ -1,0 +1,2 @@
+include: [a.yml]
+services: {a: {build: {secrets: [s]}}}
