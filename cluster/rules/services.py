@@ -49,7 +49,7 @@ from stack.engine_api.extensions import (
     is_mac_address,
 )
 from stack.engine_api.extensions import container_problems as setting_problems
-from stack.engine_api.well_known import PREDEFINED_NETWORKS
+from stack.engine_api.well_known import EXTENSION_LABEL, PREDEFINED_NETWORKS
 
 MAX_NAME_LENGTH: Final = 63
 MAX_REPLICAS: Final = 100_000
@@ -112,8 +112,9 @@ def _problems(spec: ServiceSpec, former: ServiceSpec | None) -> Iterator[Problem
     except InvalidArgument as error:
         yield replace(of_error(error, error.place or PLACE), kind="limit")
         return
-    yield from form_problems(extensions, PLACE)
-    yield from _of_extensions(extensions, spec.name, endpoint)
+    if EXTENSION_LABEL in spec.labels:
+        yield from form_problems(extensions, PLACE)
+        yield from _of_extensions(extensions, spec.name, endpoint)
     yield from file_problems(container)
     yield from _of_networks(template, endpoint)
     template = replace(template, extensions=TaskExtensions(container=extensions.container))

@@ -12,6 +12,7 @@ from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
 import msgspec
+from msgspec.structs import astuple
 
 from cluster.model.container import ConfigReference, ContainerSpec, Mount, SecretReference
 from cluster.model.service import NetworkAttachmentConfig
@@ -65,10 +66,7 @@ def form_problems(value: object, place: str = "") -> Iterator[Problem]:
             if "{{" not in name and not form.fits(name):
                 text = f"{shown(name)}: use at most {form.longest} {form.description}"
                 yield Problem(f"{place}.{member}".lstrip("."), text, may_stay=True)
-        for name, encoded in zip(
-            value.__struct_fields__, value.__struct_encode_fields__, strict=True
-        ):
-            item = getattr(value, name)
+        for encoded, item in zip(value.__struct_encode_fields__, astuple(value), strict=True):
             if item and not isinstance(item, _PLAIN):
                 yield from form_problems(item, f"{place}.{encoded}".lstrip("."))
     elif isinstance(value, tuple | list | Mapping):

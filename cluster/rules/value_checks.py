@@ -13,6 +13,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 import msgspec
+from msgspec.structs import astuple
 
 from cluster.model.units import WholeNumbers
 from cluster.rules.problem import Problem, refuse
@@ -65,9 +66,10 @@ def value_problems(value: Any, place: str = "", member: _Member | None = None) -
 
 def _of_members(value: msgspec.Struct, place: str) -> Iterator[Problem]:
     kind = type(value)
-    for number, name in enumerate(kind.__struct_fields__):
-        member = getattr(value, name)
-        if member and name not in _undecoded(kind):  # most members are absent or empty
+    for number, member in enumerate(astuple(value)):
+        if not member or (type(member) is str and "\0" not in member):
+            continue  # most members are absent, empty or plain texts
+        if kind.__struct_fields__[number] not in _undecoded(kind):
             inner = f"{place}.{kind.__struct_encode_fields__[number]}".removeprefix(".")
             yield from value_problems(member, inner, (kind, number))
 

@@ -27,6 +27,7 @@ from stack.translate.object_names import scoped
 from stack.translate.security import privileges
 
 _PULL_POLICIES: Final = ("always", "missing", "never")
+_NO_SETTINGS: Final = Extensions()
 
 
 def extension_label(compose: Compose, service: Service) -> dict[str, str]:
@@ -42,7 +43,7 @@ def extension_label(compose: Compose, service: Service) -> dict[str, str]:
         pre_stop=service.pre_stop,
         pull_policy=cast("PullPolicy", policy),
     )
-    text = label_text(document)
+    text = label_text(document) if document != _NO_SETTINGS else ""  # as most, and faster
     return {EXTENSION_LABEL: text} if text else {}
 
 

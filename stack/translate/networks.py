@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Sequence
 
 from stack.compose.types import Compose, Ipam, Network, Service
 from stack.engine.payloads import Json
@@ -42,19 +42,29 @@ def network_request(stack: str, network: Network) -> Json:
     return plain(request)
 
 
-def attachments(compose: Compose, service: Service) -> list[Json]:
+def link_aliases(compose: Compose) -> dict[str, list[str]]:
+    """The names that links give to each service."""
+    aliases: dict[str, list[str]] = {}
+    for service in compose.services:
+        for alias, linked in service.links.items():
+            aliases.setdefault(linked, []).append(alias)
+    return aliases
+
+
+def attachments(compose: Compose, service: Service, linked_as: Sequence[str]) -> list[Json]:
     """A service's ``TaskTemplate.Networks``, in the order of their targets.
 
     ``network_mode: bridge`` needs none: a task without networks is on its engine's bridge.
     """
     if service.network_mode in _MODES_OF_THE_NODE:
         return [{"Target": service.network_mode}]
+    own_name = [service.container_name] if service.container_name and is_one(service) else []
     joined: list[Json] = []
     for reference in service.networks:
         target = full_name(compose.name, compose.networks[reference.name])
         attachment: Json = {"Target": target}
         if not is_predefined(target):
-            names = [*reference.aliases, service.name, *_further_names(compose, service)]
+            names = [*reference.aliases, service.name, *own_name, *linked_as]
             attachment["Aliases"] = list(dict.fromkeys(names))
         if reference.driver_opts:
             attachment["DriverOpts"] = reference.driver_opts
@@ -69,12 +79,3 @@ def network_settings(compose: Compose, service: Service) -> dict[str, NetworkExt
         for joined in service.networks
         if joined.settings != NetworkExtensions()
     }
-
-
-def _further_names(compose: Compose, service: Service) -> Iterator[str]:
-    """Names by which a service is known on one machine: its container's, and those of links."""
-    if service.container_name and is_one(service):
-        yield service.container_name
-    for other in compose.services:
-        if other.links:
-            yield from (alias for alias, linked in other.links.items() if linked == service.name)

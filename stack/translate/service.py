@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from stack.compose.types import Compose, Deploy, Placement, Service
 from stack.engine.payloads import Json
 from stack.engine_api.well_known import IMAGE_LABEL
@@ -13,8 +15,8 @@ from stack.translate.networks import attachments
 from stack.translate.object_names import labelled, scoped
 
 
-def service_spec(compose: Compose, service: Service) -> Json:
-    """The body of ``POST /services/create``.
+def service_spec(compose: Compose, service: Service, linked_as: Sequence[str] = ()) -> Json:
+    """The body of ``POST /services/create``; `linked_as` are the names that links give it.
 
     ``docker stack deploy`` sends the same for what it knows of the same file.
     """
@@ -26,7 +28,7 @@ def service_spec(compose: Compose, service: Service) -> Json:
             IMAGE_LABEL: service.image,
             **extension_label(compose, service),
         },
-        "TaskTemplate": _task_template(compose, service),
+        "TaskTemplate": _task_template(compose, service, linked_as),
         "Mode": _mode(deploy),
         "EndpointSpec": endpoint_spec(service),
     }
@@ -34,13 +36,13 @@ def service_spec(compose: Compose, service: Service) -> Json:
     return plain(spec | filled(policies))
 
 
-def _task_template(compose: Compose, service: Service) -> Json:
+def _task_template(compose: Compose, service: Service, linked_as: Sequence[str]) -> Json:
     deploy = service.deploy
     template = {
         "ContainerSpec": container_spec(compose, service),
         "Resources": filled({"Limits": deploy.limits, "Reservations": deploy.reservations}),
         "Placement": _placement(deploy.placement, service.platform),
-        "Networks": attachments(compose, service),
+        "Networks": attachments(compose, service, linked_as),
         "ForceUpdate": 0,
     }
     return template | filled({"RestartPolicy": deploy.restart_policy, "LogDriver": service.logging})

@@ -10,7 +10,7 @@ import msgspec
 from stack.compose.tree import Mapping as Tree
 from stack.compose.types import Compose, DeclaredObject, FormerReading
 from stack.engine.payloads import Json
-from stack.translate.networks import network_request
+from stack.translate.networks import link_aliases, network_request
 from stack.translate.object_names import full_name, is_predefined
 from stack.translate.preparation import prepared
 from stack.translate.secrets_configs import object_request
@@ -46,11 +46,14 @@ def stack_spec(compose: Compose, tree: Tree | None = None) -> StackSpec:
     networks, external_networks = _declared(compose, compose.networks, network_request)
     secrets, external_secrets = _declared(compose, compose.secrets, object_request)
     configs, external_configs = _declared(compose, compose.configs, object_request)
+    links = link_aliases(compose)
     return StackSpec(
         name=compose.name,
         networks=networks,
         external_networks=tuple(name for name in external_networks if not is_predefined(name)),
-        services=tuple(service_spec(compose, service) for service in compose.services),
+        services=tuple(
+            service_spec(compose, one, links.get(one.name, ())) for one in compose.services
+        ),
         secrets=secrets,
         external_secrets=external_secrets,
         configs=configs,

@@ -113,7 +113,7 @@ def test_other_options_and_a_second_writer_are_refused_or_said(cluster: Cluster)
     (running,) = cluster.wait_running("shop_web", 1)
     wait_for("the report", lambda: cluster.rows("volume", "ls"))
     text = f"volume shop_files on h{TIGHT} has device 'old' instead of 'new'"
-    assert text in deploy({"device": "new"}, "--dry-run", code=10)
+    assert text in deploy({"device": "new"}, "--dry-run", code=1)
     assert text in deploy({"device": "new"}, code=1)
     # only the node can fill a template in
     assert "on this node has device 'old' instead of 'h3'" in deploy(

@@ -32,6 +32,7 @@ from stack.check.refusals import refusals
 from stack.cli.main import run
 from stack.compose.loader import load
 from stack.compose.source import Source, SourceFile, read_source
+from stack.compose.types import Compose, Network, Service, ServiceNetwork
 from stack.deploy.apply import deployment_request
 from stack.deploy.plan import ObservedStack, make_plan
 from stack.engine_api.well_known import NAMESPACE_LABEL
@@ -393,6 +394,19 @@ def test_the_time_grows_evenly_with_the_slips() -> None:
         return seconds_of(lambda: refusals(wanted))
 
     assert not grows_too_fast(seconds, 200, noticeable_s=0.01)
+
+
+def test_the_time_to_translate_grows_evenly_with_the_services() -> None:
+    def seconds(size: int) -> float:
+        joined = (ServiceNetwork(name="default"),)
+        services = tuple(
+            Service(name=f"s{n}", image="i", networks=joined, links={"first": "s0"})
+            for n in range(size)
+        )
+        compose = Compose(name="a", services=services, networks={"default": Network(key="default")})
+        return seconds_of(lambda: stack_spec(compose))
+
+    assert not grows_too_fast(seconds, 500, noticeable_s=0.01)
 
 
 # Every refusal has a case
