@@ -57,8 +57,9 @@ def try_deployment(
 ) -> Outcome:
     """Return what would become of a deployment once no other client deploys the stack.
 
-    The whole state decides what is refused. But a deploy token gets the words that a trial on its
-    part of the state has, so that none names an object of others, or tells whether it exists.
+    The whole state decides whether it is refused. But a deploy token gets the refusals of a trial
+    on its part of the state, so that none names an object of others, or tells whether it exists.
+    Only if that has none it learns which members conflict with others.
     """
     lease = held_lease(state.stack_by_name(name), now)
     wanted = replace(wanted, lease=lease.token if lease else "", ends_lease=False)
@@ -66,11 +67,10 @@ def try_deployment(
     if token is None:
         return whole
     own = _tried(Transaction(visible(state, token), now), name, wanted, new_id, token, sizes)
-    refusals = {
-        key: own.refusals.get(key, Refusal(refusal.member, _OF_OTHERS))
-        for key, refusal in whole.refusals.items()
-    }
-    return Outcome(dict(sorted(refusals.items())), () if refusals else own.warnings)
+    if not whole.refusals:
+        return Outcome({}, own.warnings)
+    hidden = {key: Refusal(one.member, _OF_OTHERS) for key, one in whole.refusals.items()}
+    return Outcome(own.refusals or hidden, ())
 
 
 def _tried(

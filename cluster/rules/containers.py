@@ -225,7 +225,7 @@ def file_problems(container: ContainerSpec) -> Iterator[Problem]:
     """Yield the problems of the files that a container gets from secrets and configs."""
     for number, config in enumerate(container.configs):
         if config.runtime is not None:
-            text = "credential specs are for Windows only; use File"
+            text = "credential specs are for Windows only: leave it out, or make the config a file"
             yield Problem(f"{CONTAINER}.Configs[{number}].Runtime", text, "unsupported")
     taken: dict[tuple[str, str], str] = {}
     for kind, place, name, file in files_of(container):

@@ -7,6 +7,8 @@ sorts are found by their values. Where the files have no such key, the nearest o
 
 from __future__ import annotations
 
+import ast
+import contextlib
 import json
 import re
 from collections.abc import Callable, Iterator
@@ -97,6 +99,7 @@ _WORDS: Final = {
 }
 """Members further down whose keys have other names."""
 
+_MOST_PARTS: Final = 32
 _INDEX: Final = re.compile(r"\[(\d+)\]")
 _WORD: Final = re.compile(r"\.(\w+)")
 _STEP: Final = re.compile(rf"{re.escape(_LABEL)}\.pre_start\[(\d+)\](?:: |\.|$)")
@@ -130,17 +133,26 @@ class _At:
         if index := _INDEX.match(members):
             found = self.below(int(index[1]))
             return found.nearest(members[index.end() :]) if found else self
-        keys = self.node.entries if isinstance(self.node, Mapping) else {}
-        for key in sorted(keys, key=len, reverse=True):  # those of users may have dots
-            for spelled in (f".{key}", f"[{key}]", f"[{key!r}]"):
-                rest = members.removeprefix(spelled)
-                if rest != members and rest[:1] in {"", ".", "["}:
-                    return (self.below(key) or self).nearest(rest)
+        for key, rest in _keys_in(members):
+            if found := self.below(key):
+                return found.nearest(rest)
         if (word := _WORD.match(members)) is None:
             return self
         snake = re.sub(r"(?<=[a-z])(?=[A-Z])", "_", word[1]).lower()
         found = self if word[1] == "File" else self.below(_WORDS.get(word[1], snake))
         return found.nearest(members[word.end() :]) if found else self
+
+
+def _keys_in(members: str) -> Iterator[tuple[str, str]]:
+    """Yield the keys with which a text may begin, and the rest; those of users may have dots."""
+    if members.startswith("["):  # these end a member
+        key = members[1:-1]
+        yield key, ""
+        with contextlib.suppress(ValueError, SyntaxError):
+            yield str(ast.literal_eval(key)), ""
+        return
+    ends = [found.start() for found in re.finditer(r"[.\[]|$", members)]
+    yield from ((members[1:end], members[end:]) for end in reversed(ends[1:_MOST_PARTS]))
 
 
 def place_of(root: Mapping, kind: str, request: Json, member: str, skipped: int = 0) -> Place:
@@ -174,6 +186,11 @@ def place_of(root: Mapping, kind: str, request: Json, member: str, skipped: int 
     if member == "Name":
         return service.place
     return (_of_item(top, service, request, member) or _key_of(service, member, _KEYS)).place
+
+
+def place_of_key(root: Mapping, path: str) -> Place:
+    """Return the place of a key, such as ``services.web.ports[0]``."""
+    return _At(root, Place("", root.mark)).nearest(f".{path}").place
 
 
 def _keys_named(root: Node, section: str, name: str) -> Iterator[str]:

@@ -13,15 +13,17 @@ import msgspec
 
 from stack.engine.payloads import Json
 from stack.engine_api.well_known import EXTENSION_LABEL
-from stack.translate.stack_spec import StackSpec
+from stack.errors import ComposeError
+from stack.translate.stack_spec import StackSpec, stack_spec
 
 if TYPE_CHECKING:
     from stack.check.project import Place
+    from stack.compose.loader import Loaded
+    from stack.compose.tree import Mapping as Tree
 
 _INSTEAD: Final = {
     ("service", "Name"): "rename the service; an alias in its networks can keep the old name",
     ("service", "Mode"): "give the service another name, or remove it first",
-    ("secret", "Driver"): "in a compose file that is file or environment",
 }
 """Ways out that only make sense in a compose file."""
 
@@ -42,6 +44,26 @@ class Refusal(msgspec.Struct, frozen=True):
     def __str__(self) -> str:
         path = f"{self.place.path}: " if self.place.path else ""
         return f"{self.place.mark}: {path}{self.text}"
+
+
+def translated(loaded: Loaded) -> StackSpec:
+    """Translate a project; its notes and errors, which begin with a key, get file and line.
+
+    Raises:
+        ComposeError: what no request can say.
+    """
+    try:
+        wanted = stack_spec(loaded.compose, loaded.root)
+    except ComposeError as error:
+        raise ComposeError(_with_line(loaded.root, str(error))) from None
+    notes = tuple(_with_line(loaded.root, note) for note in wanted.notes)
+    return msgspec.structs.replace(wanted, notes=notes)
+
+
+def _with_line(root: Tree, text: str) -> str:
+    from stack.check.compose_keys import place_of_key  # most projects have no such text
+
+    return f"{place_of_key(root, text.partition(': ')[0]).mark}: {text}"
 
 
 def refusals(wanted: StackSpec, present: Iterable[Json] = ()) -> list[Refusal]:

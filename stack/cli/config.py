@@ -144,14 +144,13 @@ def _report_as_deployed(
 
     A project that cannot be deployed can still be printed: its error is a warning.
     """
-    from stack.check.refusals import refusals
+    from stack.check.refusals import refusals, translated
     from stack.compose.loader import load
-    from stack.translate.stack_spec import stack_spec
 
     project = options.project
     try:
         loaded = load(source, options.stack, project.profiles, resolved=resolved)
-        wanted = stack_spec(loaded.compose, loaded.root)
+        wanted = translated(loaded)
     except ComposeError as error:
         if project.strict:
             raise
@@ -197,11 +196,10 @@ def _hashes(shown: Any, names: str) -> str:
 
 
 def _objects(options: _Options) -> str:
-    from stack.check.refusals import refusals
-    from stack.translate.stack_spec import stack_spec
+    from stack.check.refusals import refusals, translated
 
     loaded = load_project(options.project, options.stack)
-    spec = stack_spec(loaded.compose, loaded.root)
+    spec = translated(loaded)
     report([*spec.notes, *map(str, refusals(spec))], strict=options.project.strict)
     return _printed(
         {

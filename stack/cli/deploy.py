@@ -6,14 +6,17 @@
 
 from __future__ import annotations
 
+import functools
+
 import msgspec
 
+from stack.check.refusals import translated
 from stack.cli.command_context import api_client, print_warnings
-from stack.cli.deployable import deployable
+from stack.cli.deployable import apply_rules, deployable
 from stack.cli.image_options import ImageOptions, image_options
 from stack.cli.output.deploy_output import JsonLines, Output, output_option
 from stack.cli.parser import lazy_click as click
-from stack.cli.project import ProjectOptions, load_project, project_options
+from stack.cli.project import ProjectOptions, load_project, project_options, report
 from stack.cli.wait_options import lock_options, waiting_options
 from stack.deploy.deployment import Deployment, DeployOptions
 from stack.deploy.options import StackOptions, WaitOptions
@@ -91,13 +94,19 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
             _check_times(waiting)
         plan = _read_plan(plan_path) if plan_path else None
         stack = stack or (plan.stack if plan else "")
+        judge = None
         if builds:
             from stack.cli.build import built_stack  # other deployments do not need it
 
             wanted = built_stack(api_client(ctx), project, stack, images, is_dry=dry_run, plan=plan)
-        else:
+        elif dry_run or project.strict:
             loaded = load_project(project, stack)
             wanted = deployable(loaded, lambda: api_client(ctx), strict=project.strict)
+        else:  # the rules take time to load, and a stack that does not change needs none
+            loaded = load_project(project, stack)
+            wanted = translated(loaded)
+            report(wanted.notes, strict=False)
+            judge = functools.partial(apply_rules, wanted, lambda: api_client(ctx))
         client = api_client(ctx)
         if dry_run:
             from stack.cli.diff import show_differences  # other deployments do not need it
@@ -109,7 +118,9 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
                 client, wanted, images, prune=stack_options.prune, out="", form=changes_form
             )
         images = msgspec.structs.replace(images, strict=project.strict)
-        choices = DeployOptions(images=images, waiting=waiting, plan=plan, stack=stack_options)
+        choices = DeployOptions(
+            images=images, waiting=waiting, plan=plan, stack=stack_options, judge=judge
+        )
         Deployment(client, wanted, output.show, choices, output.poller()).run()
     output.end(is_detached=waiting.is_detached)
     return 0

@@ -9,11 +9,11 @@ import contextlib
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from stack.check.refusals import Refusal, refusals
+from stack.check.refusals import Refusal, refusals, translated
 from stack.cli.project import report
 from stack.errors import ComposeError, StackError
 from stack.translate.object_names import stack_label
-from stack.translate.stack_spec import StackSpec, stack_spec
+from stack.translate.stack_spec import StackSpec
 
 if TYPE_CHECKING:
     from stack.compose.loader import Loaded
@@ -24,19 +24,25 @@ def deployable(loaded: Loaded, connect: Callable[[], EngineClient], *, strict: b
     """Return the stack of a project, and print what is not applied of it.
 
     Raises:
-        ComposeError: all that would be refused, a line for each.
+        ComposeError: all that would be refused, or with `strict` not applied, a line for each.
     """
-    wanted = stack_spec(loaded.compose, loaded.root)
+    wanted = translated(loaded)
+    report([*wanted.notes, *map(str, refusals(wanted) if strict else ())], strict=strict)
+    if not strict:
+        apply_rules(wanted, connect)
+    return wanted
+
+
+def apply_rules(wanted: StackSpec, connect: Callable[[], EngineClient]) -> None:
+    """Raise a `ComposeError` with all that the server would refuse; warn of what it lets pass."""
     found = refused = refusals(wanted)
-    if found and not strict:
+    if found:
         with contextlib.suppress(StackError):  # the files have to be mended all the same
             refused = _refused_there(connect(), wanted, found)
     ending = set(refused)
-    warnings = [str(one) for one in found if strict or one not in ending]
-    report([*wanted.notes, *warnings], strict=strict)
+    report((str(one) for one in found if one not in ending), strict=False)
     if refused:
         raise ComposeError("\n".join(map(str, refused)))
-    return wanted
 
 
 def _refused_there(client: EngineClient, wanted: StackSpec, found: list[Refusal]) -> list[Refusal]:

@@ -75,12 +75,16 @@ class Images(Protocol):
 
 
 class DeployOptions(msgspec.Struct, frozen=True, kw_only=True):
-    """The options of a deployment; `plan` limits it to the changes of a saved plan."""
+    """The options of a deployment; `plan` limits it to the changes of a saved plan.
+
+    `judge` raises an error for what the files must not say. It is called before any change.
+    """
 
     images: Images
     waiting: WaitOptions
     plan: PlanFile | None = None
     stack: StackOptions = StackOptions()
+    judge: Callable[[], None] | None = None
 
 
 class Comparison(msgspec.Struct, frozen=True):
@@ -118,7 +122,7 @@ class Deployment:
             NotConverged: the deployment was accepted and failed.
             StackError: the server refused something.
         """
-        found = self._compare()
+        found = self._compare_and_judge()
         for message in found.observed.unchangeable:
             self._notify(WarningEvent(message=message))
         if self._is_unchanged(found) and not self._logins():
@@ -135,6 +139,17 @@ class Deployment:
                 found = self._deploy(lease, found)
             if self._waiting is not None or not self._managers_prune:
                 self._remove_surplus(lease, found)
+
+    def _compare_and_judge(self) -> Comparison:
+        judge = self._options.judge or (lambda: None)
+        try:
+            found = self._compare()
+        except StackError:
+            judge()  # a slip in the files may be the cause
+            raise
+        if not self._is_unchanged(found):
+            judge()
+        return found
 
     def _compare(self) -> Comparison:
         observed = read_stack(self._client, self._described)

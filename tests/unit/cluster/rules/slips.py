@@ -94,6 +94,9 @@ REFUSED = [
     web("stop_signal", "invalid signal", "stop_signal: SIGTREM #!"),
     web("healthcheck.interval", "less than 1ms", "healthcheck:\n  test: 'true'\n  interval: 5us #!"),
     web("volumes[1].target", "must be an absolute path", "volumes:\n- /a:/a\n- /b:b/c #!"),
+    web("volumes[0].source", "is not an absolute path", "volumes:\n- c:/data:/data #!"),
+    web("environment.", "a variable without a name", "environment:\n- =a #!"),
+    web("stop_grace_period", "a negative duration", "stop_grace_period: -1s #!"),
     web("volumes[0].target", "the container's root", "volumes:\n- /b:/ #!"),
     web("tmpfs[1]", "must be an absolute path", "volumes: [/a:/a]\ntmpfs:\n- /run\n- tmp #!"),
     web("volumes[0].type", "cluster volumes", "volumes:\n- {type: cluster, source: 'group:a', target: /a} #!"),
@@ -202,8 +205,7 @@ FAILING = [
 """What earlier releases have accepted, although no task could start with it."""
 
 NOT_LOADED = {
-    "a negative duration": "stop_grace_period: -1s #!",
-    "image reference must be provided": "image: ''",
+    "image reference must be provided": "image: '' #!",
     "is none of bind, volume, tmpfs": "volumes: [{type: disk, target: /a}] #!",
     "_of_mounts: (yield Problem(f'{place}.Target', 'it is required'": "volumes: [{type: tmpfs, target: ''}] #!",
     "duplicate mount point": "volumes: [/a:/b]\ntmpfs: [/b] #!",

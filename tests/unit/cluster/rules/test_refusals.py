@@ -53,7 +53,8 @@ class Shop:
     """A project in the current folder, and a cluster."""
 
     def __init__(self, api: HeaderClient, node: MemoryNode, socket: Path, capsys: Any) -> None:
-        self.api, self.node, self._socket, self._capsys = api, node, socket, capsys
+        self.api, self.node, self._capsys = api, node, capsys
+        self.host = ("-H", f"unix://{socket}")
         self.out = ""
 
     @property
@@ -64,7 +65,7 @@ class Shop:
         """Run a command that must end with `code`; return its standard error."""
         if file:
             Path("compose.yaml").write_text(file)
-        found = await asyncio.to_thread(run, ["-H", f"unix://{self._socket}", *arguments])
+        found = await asyncio.to_thread(run, [*self.host, *arguments])
         self.out, err = self._capsys.readouterr()
         assert found == code, err + self.out[:2000]
         return str(err)
@@ -137,14 +138,22 @@ async def test_a_slip_is_told_at_its_line_by_all_commands(shop: Shop, slip: Slip
     assert shop.state is before
 
 
-@pytest.mark.parametrize("text", NOT_LOADED.values())
+@pytest.mark.parametrize(
+    "text",
+    [
+        *NOT_LOADED.values(),
+        "init: true\nipc: container:a #!",
+        "init: true\nsecurity_opt: [seccomp=a.json] #!",
+        "init: true\nports: [{target: 80, published: 80-81, mode: host}] #!",
+    ],
+)
 async def test_a_slip_that_cannot_be_translated_is_told_at_its_line(shop: Shop, text: str) -> None:
     slip = web("", "", text)
     for command in (("config", "--strict"), DRY_RUN):
         err = await shop(*command, code=2, file=slip.file)
-        assert re.match(rf"error: compose.yaml:({slip.line}|3): services.web", err), err
+        assert re.match(rf"error: compose.yaml:{slip.line}: services.web", err), err
     await shop("check", code=1)
-    assert re.search(rf"compose.yaml:({slip.line}|3): error", shop.out)
+    assert re.search(rf"compose.yaml:{slip.line}: error", shop.out)
 
 
 @pytest.mark.parametrize(
@@ -279,6 +288,7 @@ async def test_a_trial_does_not_tell_a_token_whether_an_object_of_others_exists(
             {"ContainerSpec": {"Image": "i", "Secrets": [secret]}},
         )
         bodies = [{"Services": [{"Spec": spec | {"TaskTemplate": template | use}}]} for use in uses]
+        bodies += [body | {"Secrets": [{"Name": "shop_empty"}]} for body in bodies]
         answers = [(await shop.api("POST", "/stacks/shop/try", body))[1] for body in bodies]
         assert all(one["Refusals"] for one in answers)
         return json.dumps(answers).replace(name, "NAME")
@@ -385,6 +395,19 @@ async def test_a_service_that_an_earlier_release_has_stored_can_be_changed(
     await shop("service", "rm", "shop_web")
 
 
+async def test_a_deployment_that_changes_nothing_does_not_load_the_rules(shop: Shop) -> None:
+    await shop(*DEPLOY, file=FINE)
+    code = f"import sys; from stack.cli.main import run; sys.exit(run({[*shop.host, *DEPLOY]}) or 'cluster' in sys.modules)"
+    process = await asyncio.create_subprocess_exec(sys.executable, "-c", code)
+    assert await process.wait() == 0
+
+
+async def test_slips_are_told_without_a_server(shop: Shop) -> None:
+    shop.host = ("-H", f"unix://{Path.cwd()}/nothing.sock")
+    for command in (DEPLOY, DRY_RUN, ("diff",)):
+        assert_told(await shop(*command, code=2, file=REFUSED[0].file), REFUSED[0])
+
+
 def test_the_time_grows_evenly_with_the_slips() -> None:
     def seconds(size: int) -> float:
         lines = (f"  s.{n}: {{image: i, ports: ['80:80'], cap_add: [A]}}\n" for n in range(size))
@@ -432,7 +455,7 @@ NOT_FROM_FILES = {
     ),
     "the client never sends such a request": (
         "is already present: remove it first", "malformed {kind} reference", "named_before(number, attachment.target).error",
-        "both updates and removes", "its label says stack", "{mount.source!r} is not an absolute path", "a variable without a name",
+        "both updates and removes", "its label says stack",
         "write it as in a hosts file", "is none of {modes}", "NamedResourceSpec", "name must be provided", "only one service mode",
         "'TaskTemplate.ContainerSpec', 'it is required'", "'Name', 'it is required'", "_of_networks: (yield Problem(f'{place}.Target'",
         "nothing else is said of the port", "stack_problems: (yield (kind, number, Problem(place, text)))",

@@ -193,7 +193,7 @@ networks: {default: {enable_ipv6: true}}
     assert run(["config", "-q"]) == 0
     assert capsys.readouterr().err == (
         "warning: compose.yaml:4: services.web.build: not applied: deploy with --build\n"
-        "warning: networks.default.enable_ipv6: stackd gives containers no IPv6 address\n"
+        "warning: compose.yaml:6: networks.default.enable_ipv6: stackd gives containers no IPv6 address\n"
     )
     (folder / "compose.yaml").write_text(text % "stop")
     assert run(["config", "-q"]) == 0
