@@ -18,6 +18,11 @@ def test_a_token_works_at_every_manager_until_it_is_removed(group: ManagerGroup)
     for host in (followers[0], leader):
         group.stack("deploy", "-c", file, *here, "shop", host=host, env=mine)
         assert "shop_web" in group.stack("services", "shop", host=host, env=mine).stdout
+    wider = group.compose_file({"services": {"web": {**idle(), "privileged": True}}})
+    said = group.stack(
+        "deploy", "--dry-run", "-c", wider, "shop", host=followers[0], env=mine, code=1
+    )
+    assert "services.web.privileged: deploy token ci may not" in said.stderr
     said = group.stack("deploy", "-c", file, "other", host=followers[1], env=mine, code=1)
     assert "deploy token ci may only deploy shop" in said.stderr
     assert "may not" in group.stack("token", "ls", host=followers[1], env=mine, code=1).stderr

@@ -176,7 +176,7 @@ def test_a_task_has_the_fixed_address_of_its_service(cluster: Cluster) -> None:
         cluster.docker("service", "update", "--detach", "--force", "shop_web")
         cluster.wait_running("shop_web", 1, without=[web.id])
     file["services"]["web"]["networks"]["default"]["ipv4_address"] = "10.9.9.9"
-    said = cluster.stack(*deploy, cluster.compose_file(file), code=1).stderr
+    said = cluster.stack(*deploy, cluster.compose_file(file), code=2).stderr
     assert "ipv4_address: 10.9.9.9 is not in 10.44.7.0/24" in said
 
 
