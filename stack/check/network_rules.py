@@ -210,11 +210,15 @@ def _network_external(project: Project) -> Found:
     "let other stacks use the full name, STACK_SERVICE, or an alias that no other stack has",
 )
 def _network_names(project: Project) -> Found:
+    members: dict[str, list[str]] = defaultdict(list)
+    for service in project.services:
+        for key in entries_at(service.node, "networks"):
+            members[key].append(service.name)
     for key, network in project.networks.items():
         name = network.text("name") or key
         if not network.is_true("external") or name in {"host", "none", "bridge"}:
             continue
-        joined = [one.name for one in project.services if key in entries_at(one.node, "networks")]
+        joined = members[key]
         if len(joined) > 1:
             text = (
                 f"{', '.join(joined)} share network {name} with other stacks: a stack without "

@@ -111,11 +111,10 @@ def in_order(findings: Iterable[Finding], files: Iterable[str]) -> list[Finding]
     """
     order = {name: number for number, name in enumerate(files)}
     unique = list(dict.fromkeys(findings))
-    said = {finding.path for finding in unique if finding.rule != NOT_APPLIED.id}
+    paths = {finding.path for finding in unique if finding.rule != NOT_APPLIED.id}
+    said = {one for path in paths for one in _with_parents(path)}
     kept = [
-        finding
-        for finding in unique
-        if finding.rule != NOT_APPLIED.id or not _is_said(finding.path, said)
+        finding for finding in unique if finding.rule != NOT_APPLIED.id or finding.path not in said
     ]
     return sorted(
         kept,
@@ -127,5 +126,5 @@ def in_order(findings: Iterable[Finding], files: Iterable[str]) -> list[Finding]
     )
 
 
-def _is_said(path: str, said: set[str]) -> bool:
-    return any(other == path or other.startswith((f"{path}.", f"{path}[")) for other in said)
+def _with_parents(path: str) -> list[str]:
+    return [path, *(path[:end] for end, sign in enumerate(path) if sign in ".[")]

@@ -45,9 +45,9 @@ def extended_part(root: Mapping, wanted: str) -> Mapping:
         other = value.text if isinstance(value, Scalar) else text_at(value, "service")
         if other and other not in names and not text_at(value, "file"):
             names.append(other)
-    others = (name for name in services if name not in names)
+    kept = {name: services[name] for name in names if name in services}
     part = without(root, *(key for key in root.entries if key != "services"))
-    return change_maps(part, "services", lambda one: without(one, *others))
+    return change_maps(part, "services", lambda one: Mapping(kept, one.mark, one.tag))
 
 
 def without_nulls(root: Mapping) -> Mapping:

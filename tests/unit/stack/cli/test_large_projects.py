@@ -1,0 +1,69 @@
+"""The time of `stack config` and `stack check` grows evenly with a project."""
+
+import cProfile
+import gc
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from stack.cli.main import run
+from tests.support.growth import grows_too_fast, seconds_of
+
+
+@pytest.fixture(autouse=True)
+def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+def numbered(line: str, count: int) -> str:
+    return "".join(line.replace("#", str(number)) + "\n" for number in range(count))
+
+
+def extending_services(count: int) -> dict[str, str]:
+    service = "  s#: {extends: {file: base.yml, service: b#}}"
+    return {
+        "compose.yaml": f"services:\n{numbered(service, count)}",
+        "base.yml": f"services:\n{numbered('  b#: {image: i}', count)}",
+    }
+
+
+def services_with_findings(count: int) -> dict[str, str]:
+    service = "  s#: {image: i, user: $UNSET#, umask: 18, container_name: c#, networks: [n#]}"
+    networks = numbered("  n#: {external: true}", count)
+    return {"compose.yaml": f"services:\n{numbered(service, count)}networks:\n{networks}"}
+
+
+@pytest.mark.parametrize("files", [extending_services, services_with_findings])
+@pytest.mark.parametrize("command", ["config", "check"])
+def test_four_times_the_services_need_four_times_the_calls(
+    command: str, files: Callable[[int], dict[str, str]]
+) -> None:
+    def calls(count: int) -> int:
+        for name, text in files(count).items():
+            Path(name).write_text(text)
+        with cProfile.Profile() as profile:
+            assert run([command]) == 0
+        return sum(entry.callcount for entry in profile.getstats())
+
+    calls(1)  # imports
+    assert calls(200) < 4.1 * calls(50)
+
+
+@pytest.mark.parametrize("strict", [False, True])
+def test_the_time_for_unset_variables_grows_evenly(
+    capsys: pytest.CaptureFixture[str], strict: bool
+) -> None:
+    Path("compose.yaml").write_text("services: {web: {image: i}}")
+
+    def seconds(count: int) -> float:
+        Path(".env").write_text(numbered("V#=$UNSET#", count))
+        gc.disable()  # its time depends on what other tests have left
+        try:
+            taken = seconds_of(lambda: run(["config", *["--strict"] * strict]))
+        finally:
+            gc.enable()
+        assert capsys.readouterr().err.count("is not set") == count
+        return taken
+
+    assert not grows_too_fast(seconds, 5000, noticeable_s=0.15)
