@@ -64,7 +64,7 @@ def create_payload(
     config: Json = {
         "Image": spec.image,
         "Labels": _labels(task, spec, cluster_id),
-        "HostConfig": _host_config(task, spec, templates, api_version),
+        "HostConfig": _host_config(task, spec, templates),
         **config_settings(extensions_of(task.spec).container, api_version),
         **kept(
             ExposedPorts={key: {} for key in _port_bindings(task)},
@@ -144,13 +144,11 @@ def _labels(task: Task, spec: ContainerSpec, cluster_id: ClusterId) -> Mapping[s
     }
 
 
-def _host_config(
-    task: Task, spec: ContainerSpec, templates: TemplateContext, api_version: ApiVersion
-) -> Json:
+def _host_config(task: Task, spec: ContainerSpec, templates: TemplateContext) -> Json:
     dns = spec.dns_config
     log_driver = task.spec.log_driver or task.default_log_driver
     extensions = extensions_of(task.spec).container
-    as_tmpfs = [mount for mount in spec.mounts if _is_old_tmpfs(mount, api_version)]
+    as_tmpfs = [mount for mount in spec.mounts if _is_tmpfs_with_options(mount)]
     return {
         "RestartPolicy": {"Name": "no"},
         "NetworkMode": _network_mode(task),
@@ -297,11 +295,7 @@ def _mount(mount: Mount, templates: TemplateContext) -> Json:
             Subpath=volume.subpath,
         )
     if mount.type == "tmpfs" and tmpfs is not None:
-        options["TmpfsOptions"] = kept(
-            SizeBytes=tmpfs.size_bytes,
-            Mode=tmpfs.mode,
-            Options=[list(option) for option in tmpfs.options],
-        )
+        options["TmpfsOptions"] = kept(SizeBytes=tmpfs.size_bytes, Mode=tmpfs.mode)
     return {
         "Type": mount.type,
         "Target": target,
@@ -320,15 +314,10 @@ def _filled(
     return {name: templates.fill(text, f"{place} {name}") for name, text in (texts or {}).items()}
 
 
-def _is_old_tmpfs(mount: Mount, api_version: ApiVersion) -> bool:
-    """Whether a tmpfs has options that an older engine only accepts in ``HostConfig.Tmpfs``."""
+def _is_tmpfs_with_options(mount: Mount) -> bool:
+    """Whether it needs ``HostConfig.Tmpfs``: in a mount engines take exec and noexec at most."""
     options = mount.tmpfs_options
-    return (
-        mount.type == "tmpfs"
-        and options is not None
-        and bool(options.options)
-        and api_version < ApiVersion(1, 46)
-    )
+    return mount.type == "tmpfs" and options is not None and bool(options.options)
 
 
 def _tmpfs_options(mount: Mount) -> str:

@@ -37,6 +37,7 @@ mem_limit: 64m
 memswap_limit: 64m
 oom_score_adj: 1000
 working_dir: /tmp
+tmpfs: ["/run:rw,noexec,nosuid,size=1m,uid=1000"]
 ulimits: {nofile: {soft: 1024, hard: 1024}, core: 0}
 sysctls: {net.core.somaxconn: 1024, kernel.shmmni: 4096, fs.mqueue.msg_max: 10}
 security_opt: [no-new-privileges:true, systempaths=unconfined]

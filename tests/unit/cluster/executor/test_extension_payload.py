@@ -161,7 +161,7 @@ def test_a_setting_that_needs_a_newer_engine_is_rejected_by_name() -> None:
         request(extended(cgroup="host"), (1, 40))
 
 
-def test_options_of_a_tmpfs_work_with_older_engines() -> None:
+def test_options_of_a_tmpfs_go_where_all_engines_take_them() -> None:
     options = TmpfsOptions(size_bytes=4096, mode=0o1770, options=(("noexec",), ("uid", "5")))
     mount = Mount(type="tmpfs", target="/run/{{.Task.Slot}}", tmpfs_options=options)
     task = a_task(ContainerSpec(image="app:1", mounts=(mount,)))
@@ -169,8 +169,7 @@ def test_options_of_a_tmpfs_work_with_older_engines() -> None:
     assert old["Tmpfs"] == {"/run/2": "size=4096,mode=1770,noexec,uid=5"}
     assert "Mounts" not in old
     new = request(task, (1, 46))["HostConfig"]
-    assert "Tmpfs" not in new
-    assert new["Mounts"][0]["TmpfsOptions"]["Options"] == [["noexec"], ["uid", "5"]]
+    assert (new["Tmpfs"], new.get("Mounts")) == (old["Tmpfs"], None)
 
 
 def test_a_request_for_a_number_of_devices_names_those_assigned_to_the_task() -> None:
