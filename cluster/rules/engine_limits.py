@@ -52,11 +52,12 @@ _SECURITY_OPTIONS: Final = (
 
 _PROPAGATIONS: Final = ("private", "rprivate", "shared", "rshared", "slave", "rslave")
 _VOLUME_OPTIONS: Final = ("device", "o", "size", "type")
+_LOG_FILES: Final = ("json-file", "local")
 _LOG_OPTIONS: Final = (
     "cache-compress", "cache-disabled", "cache-max-file", "cache-max-size", "compress", "env",
     "env-regex", "labels", "labels-regex", "max-buffer-size", "max-file", "max-size", "mode", "tag",
 )  # fmt: skip
-"""Those of the driver json-file."""
+"""Those of the driver json-file; local has some of them."""
 
 
 def engine_problems(template: TaskSpec) -> Iterator[Problem]:
@@ -210,7 +211,11 @@ def _of_volume(place: str, mount: Mount) -> _Found:
 
 
 def _of_logging(driver: Driver) -> _Found:
-    for name in (driver.options or ()) if driver.name == "json-file" else ():
+    for name, value in (driver.options or {}).items() if driver.name in _LOG_FILES else ():
+        place = f"TaskTemplate.LogDriver.Options[{name!r}]"
+        unit = value.lower().lstrip("0123456789.+e ").removesuffix("b").removesuffix("i")
         if name not in _LOG_OPTIONS:
-            text = f"json-file has no option {shown(name)}; {suggestion(name, _LOG_OPTIONS)}"
-            yield f"TaskTemplate.LogDriver.Options[{name!r}]", text
+            text = f"{driver.name} has no option {shown(name)}; {suggestion(name, _LOG_OPTIONS)}"
+            yield place, text
+        elif name == "max-size" and unit not in {"", "k", "m", "g", "t", "p"}:
+            yield place, f"{shown(value)} is no size: write it like 10m"

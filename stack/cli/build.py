@@ -9,8 +9,7 @@ from typing import TYPE_CHECKING
 from stack.cli.command_context import api_client
 from stack.cli.deployable import deployable
 from stack.cli.parser import lazy_click as click
-from stack.cli.project import ProjectOptions, project_options, report
-from stack.compose.loader import Loaded, load
+from stack.cli.project import ProjectOptions, load_project, project_options
 from stack.deploy.build import build_images, images_without_registry, pin_images
 from stack.deploy.image_push import as_if_pushed, check_server, push_images
 from stack.deploy.plan_file import PlanFile, check_plan
@@ -37,7 +36,7 @@ def build(ctx: click.Context, stack: str, *, project: ProjectOptions, push: bool
     Services with 'build:' and no 'image:' get the image STACK-SERVICE. Docker's client does the
     build. It uses the engine of $STACK_BUILD_HOST, else its usual one.
     """
-    builds = _load(project, stack).builds
+    builds = load_project(project, stack, builds=True).builds
     if not push:
         build_images(builds, find_local_engine(os.environ), show_progress)
     elif builds:
@@ -62,7 +61,7 @@ def built_stack(
     Raises:
         StackHasMoved: `plan` does not fit; nothing was pushed.
     """
-    loaded = _load(project, stack)
+    loaded = load_project(project, stack, builds=True)
     wanted = deployable(loaded, lambda: client, strict=project.strict)
     if not loaded.builds:
         return wanted
@@ -102,9 +101,3 @@ def _is_of_no_registry(client: EngineClient, image: str, stack: str) -> bool:
 def show_progress(line: str) -> None:
     """Print a line to standard error."""
     click.echo(line, err=True)
-
-
-def _load(project: ProjectOptions, stack: str) -> Loaded:
-    loaded = load(project.source(), stack, project.profiles, builds=True)
-    report(loaded.notices, strict=project.strict)
-    return loaded

@@ -57,6 +57,7 @@ class _Options(msgspec.Struct, frozen=True):
     lists: str | None
     hashed: str | None
     no_interpolate: bool
+    builds: bool
     output: str | None
     quiet: bool
 
@@ -80,6 +81,12 @@ class _Options(msgspec.Struct, frozen=True):
     help="Print the config hash of these services, separated by commas; '*' for all.",
 )
 @click.option("--no-interpolate", is_flag=True, help="Do not interpolate environment variables.")
+@click.option(
+    "--build",
+    "builds",
+    is_flag=True,
+    help="Validate for stack deploy --build, which applies 'build:'. Nothing is built.",
+)
 @click.option("-o", "--output", metavar="FILE", help="Write to a file instead of standard output.")
 @click.option("-q", "--quiet", is_flag=True, help="Only validate the project; print nothing.")
 def config(**values: Any) -> None:
@@ -149,7 +156,9 @@ def _report_as_deployed(
 
     project = options.project
     try:
-        loaded = load(source, options.stack, project.profiles, resolved=resolved)
+        loaded = load(
+            source, options.stack, project.profiles, builds=options.builds, resolved=resolved
+        )
         wanted = translated(loaded)
     except ComposeError as error:
         if project.strict:
@@ -198,7 +207,7 @@ def _hashes(shown: Any, names: str) -> str:
 def _objects(options: _Options) -> str:
     from stack.check.refusals import refusals, translated
 
-    loaded = load_project(options.project, options.stack)
+    loaded = load_project(options.project, options.stack, builds=options.builds)
     spec = translated(loaded)
     report([*spec.notes, *map(str, refusals(spec))], strict=options.project.strict)
     return _printed(

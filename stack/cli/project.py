@@ -84,7 +84,7 @@ project_options = click.option_group(
 )
 
 
-def load_project(project: ProjectOptions, stack: str) -> Loaded:
+def load_project(project: ProjectOptions, stack: str, *, builds: bool = False) -> Loaded:
     """Load a project and print its warnings to standard error.
 
     Raises:
@@ -92,7 +92,7 @@ def load_project(project: ProjectOptions, stack: str) -> Loaded:
     """
     from stack.compose.loader import load
 
-    loaded = load(project.source(), stack, project.profiles)
+    loaded = load(project.source(), stack, project.profiles, builds=builds)
     report(loaded.notices, strict=project.strict)
     return loaded
 

@@ -103,6 +103,7 @@ def _check_port(service: Service, port: Port) -> None:
         )
 
 
+_NETWORK_MODES = ("", "bridge", "default", "host", "none")
 _PULL_POLICIES = ("", "always", "never", "missing", "if_not_present")
 
 
@@ -138,6 +139,13 @@ def _of_service(service: Service) -> Iterator[tuple[str, str]]:
             "platform",
             f"the variant in {service.platform} is not applied: nodes differ by architecture only",
         )
+    if service.network_mode not in _NETWORK_MODES:
+        instead = "declare it as an external network, and name it in networks"
+        yield "network_mode", f"tasks do not join the network {service.network_mode}: {instead}"
+    for index, server in enumerate(service.dns):
+        if server and not _is_address(server):
+            problem = "Docker Engine 28 starts no task with it: write one address without a port"
+            yield f"dns[{index}]", f"{server} is no IP address, and {problem}"
     for network in service.networks:
         if network.settings.ipv4_address and (why := _why_no_address(service)):
             key = f"networks.{network.name}.ipv4_address"
@@ -145,6 +153,16 @@ def _of_service(service: Service) -> Iterator[tuple[str, str]]:
     for index, mount in enumerate(service.mounts):
         if mount.selinux:
             yield f"volumes[{index}]", f"the SELinux label {mount.selinux} is not applied"
+
+
+def _is_address(text: str) -> bool:
+    from ipaddress import ip_address  # few services name their DNS servers
+
+    try:
+        ip_address(text)
+    except ValueError:
+        return False
+    return True
 
 
 def _why_no_address(service: Service) -> str:

@@ -201,6 +201,8 @@ FAILING = [
     volume("driver_opts.opts", "has no option 'opts'", "driver_opts:\n      type: tmpfs\n      device: tmpfs\n      opts: size=1m #!"),
     volume("driver_opts", "needs type too", "driver_opts: {o: bind, device: /tmp} #!"),
     web("logging.options.max_size", "did you mean max-size?", "logging:\n  driver: json-file\n  options:\n    max_size: 1m #!"),
+    web("logging.options.maxsize", "local has no option", "logging:\n  driver: local\n  options:\n    maxsize: 1m #!"),
+    web("logging.options.max-size", "is no size", "logging:\n  driver: json-file\n  options:\n    max-size: 10 megs #!"),
 ]
 """What earlier releases have accepted, although no task could start with it."""
 

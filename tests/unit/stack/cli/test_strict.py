@@ -42,6 +42,8 @@ VALUES = {
     "an address for several tasks": "networks: {front: {ipv4_address: 10.1.1.1}}, deploy: {replicas: 2}",
     "an address for the old task and the new one": "networks: {front: {ipv4_address: 10.1.1.1}}, deploy: {update_config: {order: start-first}}",
     "a variant of an architecture": "platform: linux/arm/v7",
+    "a network as a mode": "network_mode: proxy",
+    "a name for a DNS server": "dns: dns.example.com",
     "a label for SELinux": "volumes: ['/x:/x:z']",
 }
 """Values that are not applied as they stand, though their keys are."""
