@@ -128,7 +128,7 @@ FIELDS: dict[str, Row] = {
     f"{_MOUNT}.BindOptions.ReadOnlyNonRecursive": Row("yes", _ENGINE.format("1.44"), _NEWER),
     f"{_MOUNT}.VolumeOptions.Subpath": Row("yes", _ENGINE.format("1.45"), _NEWER),
     f"{_MOUNT}.TmpfsOptions.Options[][]": Row(
-        "yes", "", "unit/cluster/executor/test_extension_payload.py::test_options_of_a_tmpfs_work_with_older_engines"
+        "yes", "", "unit/cluster/executor/test_extension_payload.py::test_options_of_a_tmpfs_go_where_all_engines_take_them"
     ),
 }  # fmt: skip
 
