@@ -124,9 +124,10 @@ def _differences(before: Base, after: Base) -> Iterator[str]:
 
 
 def _digest(wanted: StackSpec, salt: str) -> str:
-    described = msgspec.to_builtins(wanted)
+    notes = tuple(note.partition(": ")[2] for note in wanted.notes)  # without file and line
+    described = msgspec.to_builtins(msgspec.structs.replace(wanted, notes=notes, tree=None))
     del described["built_images"]  # the digests count, whoever has built them
-    del described["former"]  # it names a directory, and plans travel
+    del described["former"], described["tree"]  # they name paths, and plans travel
     text = json.dumps(described, sort_keys=True).encode()
     import hashlib  # loads OpenSSL, and few stacks need it
 

@@ -127,6 +127,15 @@ def test_a_plan_can_be_deployed_while_the_stack_is_unchanged(shop: Cli) -> None:
     assert shop.engine.requests == []
 
 
+def test_a_plan_does_not_depend_on_where_the_files_say_something(shop: Cli) -> None:
+    change("db: {image: i,", "db: {image: i, pull_policy: daily,")
+    shop("diff", "-o", "plan.json", code=10)
+    assert "warning: docker-compose.yml:11: services.db." in shop.err
+    moved = Path("docker-compose.yml").rename("moved.yml")
+    moved.write_text(f"# a comment\n{moved.read_text()}")
+    shop(*DEPLOY, "-c", str(moved.absolute()), "--plan", "plan.json")
+
+
 def test_a_plan_for_a_changed_stack_or_file_is_refused(shop: Cli) -> None:
     shop(*DEPLOY)
     change("i:1", "i:2")
