@@ -5,6 +5,7 @@ It runs `stacks.deploy_stack` and the guards of deploy tokens, so a trial has no
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import Final, NamedTuple
@@ -61,6 +62,10 @@ def try_deployment(
     on its part of the state, so that none names an object of others, or tells whether it exists.
     Only if that has none it learns which members conflict with others.
     """
+    for called, count in Counter(one.spec.name for one in wanted.services).items():
+        if count > 1:  # a trial goes on after a refusal, and would read the stored one each time
+            text = "the request has this service more than once: send it once"
+            return Outcome({("service", called): Refusal("", text)}, ())
     lease = held_lease(state.stack_by_name(name), now)
     wanted = replace(wanted, lease=lease.token if lease else "", ends_lease=False)
     whole = _tried(Transaction(state, now), name, wanted, new_id, token, sizes)

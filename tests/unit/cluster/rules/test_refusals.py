@@ -297,6 +297,18 @@ async def test_a_trial_does_not_tell_a_token_whether_an_object_of_others_exists(
     assert (await shop.api("POST", "/stacks/other/try", {}))[0] == 403
 
 
+async def test_a_trial_compares_with_a_stored_service_only_once(shop: Shop) -> None:
+    """Else a short request that repeats a large service would keep the leader busy for minutes."""
+    await shop(*DEPLOY, file=FINE)
+    (service,), (spec,) = (
+        shop.state.services,
+        wanted_by(web("", "", "working_dir: a").file).services,
+    )
+    body = {"Services": [{"ID": service.id, "Spec": spec}] * 2}
+    (refusal,) = (await shop.api("POST", "/stacks/shop/try", body))[1]["Refusals"]
+    assert (refusal["Name"], "more than once" in refusal["Message"]) == ("shop_web", True)
+
+
 async def test_a_dry_run_names_all_refusals_also_while_the_stack_is_locked(
     beside_other: Shop,
 ) -> None:
