@@ -23,13 +23,13 @@ SHOP = {NAMESPACE_LABEL: "shop"}
 
 
 def node(name: str, device: str, stack: str = "shop", **state: Any) -> Node:
-    options = {"device": device, "o": "password=(not shown)"}
+    options = {"type": "cifs", "device": device, "o": "password=(not shown)"}
     volume = NodeVolume(name="nas", labels={NAMESPACE_LABEL: stack}, options=options)
     return replace(make_node(name, **state), volumes=(volume,))
 
 
 def spec(device: str, *constraints: str, read_only: bool = False) -> ServiceSpec:
-    driver = Driver(options={"device": device, "o": "password=hunter2"})
+    driver = Driver(options={"type": "cifs", "device": device, "o": "password=hunter2"})
     options = VolumeOptions(labels=SHOP, driver_config=driver)
     mount = Mount(
         type="volume", source="nas", target="/d", volume_options=options, read_only=read_only
