@@ -65,8 +65,7 @@ def built_stack(
     wanted = deployable(loaded, lambda: client, strict=project.strict)
     if not loaded.builds:
         return wanted
-    if not is_dry:  # what the managers would refuse after the build, they refuse before it
-        try_stack(client, wanted, prune=True)
+    try_stack(client, wanted, prune=True)  # what would be refused after the build
     engine, names = _build_for(client, loaded.builds)
     if images.resolve != "never":
         here = [name for name in images_without_registry(wanted, names) if engine.has(name)]

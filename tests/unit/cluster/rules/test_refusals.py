@@ -322,6 +322,15 @@ async def test_a_dry_run_names_all_refusals_also_while_the_stack_is_locked(
     assert "ann" not in err
 
 
+@pytest.mark.parametrize("command", [DEPLOY, DRY_RUN])
+async def test_the_managers_are_asked_before_anything_is_built(
+    beside_other: Shop, command: tuple[str, ...], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("STACK_BUILD_HOST", f"unix://{Path.cwd()}/nothing.sock")
+    slip = IN_USE[0]._replace(text=f"build: .\n{IN_USE[0].text}")
+    assert_told(await beside_other(*command, "--build", code=1, file=slip.file), slip)
+
+
 async def test_a_port_of_a_service_that_is_pruned_is_free(shop: Shop) -> None:
     await shop(*DEPLOY, file="services: {old: {image: i, ports: [80:80]}}")
     file = "services: {new: {image: i, ports: [80:80]}}"
