@@ -158,7 +158,12 @@ def _is_slow(use: tuple[re.Pattern[Any], str], beginning: str, run: str, end: st
             return seconds_of(lambda: list(call(text)))
         return seconds_of(lambda: call(*arguments))
 
-    return grows_too_fast(seconds, RUNS, noticeable_s=NOTICEABLE_S * RUNS * len(run))
+    # In two steps: a letter costs up to three times more from the length on at which the
+    # matcher's stack needs fresh pages, but that happens once.
+    return all(
+        grows_too_fast(seconds, runs, noticeable_s=NOTICEABLE_S * runs * len(run))
+        for runs in (RUNS, 4 * RUNS)
+    )
 
 
 def _slow_text(use: tuple[re.Pattern[Any], str]) -> str | None:
@@ -170,6 +175,11 @@ def _slow_text(use: tuple[re.Pattern[Any], str]) -> str | None:
         if _is_slow(use, beginning, run, end):
             return beginning + run * 3
     return None
+
+
+@pytest.mark.parametrize(("text", "method"), [(r"\s+$", "search"), (r"\d*\d+x", "match")])
+def test_a_slow_pattern_is_found(text: str, method: str) -> None:
+    assert _slow_text((re.compile(text), method))
 
 
 @pytest.mark.parametrize("file", list(_modules()))

@@ -14,7 +14,9 @@ def seconds_of(work: Callable[[], object]) -> float:
 
 
 def grows_too_fast(seconds: Callable[[int], float], size: int, *, noticeable_s: float) -> bool:
-    """Return whether four times the size needs far more than four times as long.
+    """Return whether four times the size needs more than eight times as long.
+
+    Work that grows with its square needs sixteen times as long.
 
     Args:
         seconds: does the work for a size, and returns its time.
@@ -25,6 +27,6 @@ def grows_too_fast(seconds: Callable[[int], float], size: int, *, noticeable_s: 
         return False
     for _ in range(3):  # a busy machine is slow by chance, but not each time
         short, long = (min(seconds(one) for _ in range(3)) for one in (size, 4 * size))
-        if long <= 6 * short:
+        if long <= 8 * short:
             return False
     return True
