@@ -306,14 +306,15 @@ class RpcServer:
         return caller
 
     def _caller_of(self, method: Method[Any, Any], context: Context) -> NodeIdentity:
-        certificates = tuple(context.auth_context().get("x509_pem_cert", ()))
+        authenticated = context.auth_context()  # each call copies the certificates
+        certificates = tuple(authenticated.get("x509_pem_cert", ()))
         if not certificates:
             raise Unauthenticated("the client sent no certificate")
         caller = _cached_identity_of(certificates[0])
         check_caller(caller, method, self._cluster_id, self._clock.now())
         if self._check_member is not None:
             # on a server the chain does not include the client's own certificate
-            chain = tuple(context.auth_context().get("x509_pem_cert_chain", ()))
+            chain = tuple(authenticated.get("x509_pem_cert_chain", ()))
             self._check_member(caller, b"".join((certificates[0], *chain)).decode(), method)
         for key, value in context.invocation_metadata() or ():
             if key == CLOCK_KEY and value.isdigit() and len(value) <= _CLOCK_DIGITS:
