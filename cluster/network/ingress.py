@@ -7,6 +7,7 @@ connected to that network's namespace by the uplink, a veth pair; the rules on b
 
 from __future__ import annotations
 
+import errno
 import socket
 from collections.abc import Collection, Mapping
 from contextlib import suppress
@@ -270,7 +271,16 @@ def _bind(protocol: str, address: str, port: int) -> socket.socket:
     try:
         # the node may not have the address yet
         bound.setsockopt(socket.IPPROTO_IP, FREEBIND, 1)
-        bound.bind((address, port))
+        try:
+            bound.bind((address, port))
+        except OSError as error:
+            if protocol != "tcp" or error.errno != errno.EADDRINUSE:
+                raise
+            # The connections of a listener that has ended hold the port for another minute. Only
+            # a listener refuses this attempt; without the option, the socket refuses later ones.
+            bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            bound.bind((address, port))
+            bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 0)
     except OSError:
         bound.close()
         raise

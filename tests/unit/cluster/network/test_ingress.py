@@ -1,14 +1,15 @@
-"""Which UDP flows are deleted when published ports or their tasks change."""
+"""Which ports the host reserves, and which UDP flows go when ports or their tasks change."""
 
 from __future__ import annotations
 
 import socket
+from contextlib import closing
 
 import pytest
 
 from cluster.network.conntrack import Connection
 from cluster.network.device_names import UPLINK_INSIDE_ADDRESS
-from cluster.network.ingress import is_misdirected, is_unpublished
+from cluster.network.ingress import PortReservations, is_misdirected, is_unpublished
 from cluster.network.ingress_rules import PortRule
 
 HOST, TASK, OTHER = "192.0.2.1", "10.255.0.7", "10.255.0.8"
@@ -53,3 +54,18 @@ def test_a_flow_that_is_older_than_its_published_port_is_not_redirected() -> Non
     assert not is_unpublished(flow("198.51.100.1", 514, "198.51.100.1"), {514}, {HOST})
     assert not is_unpublished(flow(HOST, 515, HOST), {514}, {HOST})
     assert not is_unpublished(flow(HOST, 514, HOST, socket.IPPROTO_TCP), {514}, {HOST})
+
+
+def test_a_port_is_reserved_as_soon_as_its_listener_has_ended() -> None:
+    with closing(PortReservations()) as reservations:
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            address = listener.getsockname()
+            rule = PortRule(protocol="tcp", published_port=address[1], target_port=80, backends=())
+            assert "already in use" in reservations.reserve({rule.key: rule})[rule.key]
+            with socket.create_connection(address) as client:
+                listener.accept()[0].close()  # the side that closes first stays in TIME-WAIT
+                assert client.recv(1) == b""
+
+        assert reservations.reserve({rule.key: rule}) == {}
+        with pytest.raises(OSError, match="already in use"):
+            socket.create_server(address).close()
