@@ -23,6 +23,7 @@ from cluster.model.container import (
 )
 from cluster.model.resources import GenericResource, Limits, ResourceRequirements, Resources
 from cluster.model.units import MILLISECOND_NS
+from cluster.rules.images import image_problems
 from cluster.rules.problem import Problem, of_error, unplaced
 
 CONTAINER: Final = "TaskTemplate.ContainerSpec"
@@ -33,9 +34,6 @@ _MOUNT_TYPES: Final = ("bind", "volume", "tmpfs", "npipe", "cluster", "image")
 _SECCOMP_MODES: Final = ("", "default", "unconfined", "custom")
 _HOST_GATEWAY: Final = "host-gateway"  # the engine replaces it with its own address
 _NO_TEMPLATE: Final = '; write {{"{{"}} for braces that begin no template'
-
-_PLAIN_IMAGE: Final = re.compile(r"[a-z0-9]+(?:[./-][a-z0-9]+)*(?::[a-z0-9][a-z0-9.-]{0,127})?")
-"""Most images, so that `stack` seldom needs the whole pattern, which takes long to compile."""
 
 _MAX_SIGNAL: Final = 64
 _SIGNAL_DIGITS: Final = 3
@@ -48,7 +46,7 @@ _SIGNAL: Final = re.compile(
 
 def container_problems(container: ContainerSpec) -> Iterator[Problem]:
     """Yield the problems of a container, apart from its secrets and configs."""
-    yield from _of_image(container.image)
+    yield from image_problems(f"{CONTAINER}.Image", container.image)
     if container.stop_grace_period is not None and container.stop_grace_period < 0:
         yield Problem(f"{CONTAINER}.StopGracePeriod", "a negative duration")
     yield from _of_mounts(container.mounts)
@@ -69,21 +67,6 @@ def container_problems(container: ContainerSpec) -> Iterator[Problem]:
         yield from _of_health_check(container.health_check)
     if container.privileges is not None and container.privileges.seccomp is not None:
         yield from _of_seccomp(container.privileges.seccomp)
-
-
-def _of_image(image: str) -> Iterator[Problem]:
-    if _PLAIN_IMAGE.fullmatch(image):
-        return
-    from cluster.model.image_origin import IMAGE
-
-    if not image:
-        yield Problem(f"{CONTAINER}.Image", "image reference must be provided")
-    elif not IMAGE.fullmatch(image):
-        yield Problem(
-            f"{CONTAINER}.Image",
-            f'"{image}" is not a valid repository/tag (the repository\'s name must be lower case): '
-            "write [registry/]name[:tag][@digest]",
-        )
 
 
 def _of_mounts(mounts: tuple[Mount, ...]) -> Iterator[Problem]:
@@ -135,7 +118,8 @@ def _of_mount_templates(place: str, mount: Mount) -> Iterator[Problem]:
     target = mount.target
     if target and not target.startswith(("/", "{{")):
         text = f"invalid mount target, must be an absolute path: {target!r}"
-        yield Problem(f"{place}.Target", text)
+        drive = "; a name of one letter is read as a drive of Windows" if target[1:2] == ":" else ""
+        yield Problem(f"{place}.Target", text + drive)
     elif target and not target.strip("/."):
         yield Problem(f"{place}.Target", f"{target!r} is the container's root; mount below it")
 

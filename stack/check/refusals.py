@@ -6,13 +6,15 @@ makes. `stack.check.compose_keys` finds the places.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+import re
+from collections.abc import Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from stack.compose.tree import entries_at, items_at, text_at
 from stack.engine.payloads import Json
-from stack.engine_api.well_known import EXTENSION_LABEL
+from stack.engine_api.well_known import EXTENSION_LABEL, PLAIN_IMAGE
 from stack.errors import ComposeError
 from stack.translate.stack_spec import StackSpec, stack_spec
 
@@ -90,6 +92,19 @@ def refusals(wanted: StackSpec, present: Iterable[Json] = ()) -> list[Refusal]:
                 (place.mark.file, place.mark.line, key), Refusal(place, text, is_of_stackd)
             )
     return [found[key] for key in sorted(found)]
+
+
+def misnamed_images(root: Tree) -> Iterator[str]:
+    """Yield an error for each image whose name must not be passed to an engine or a registry."""
+    for name, entry in entries_at(root, "services").items():
+        steps = enumerate(items_at(entry.value, "pre_start"))
+        for path, node in (("", entry.value), *((f".pre_start[{n}]", one) for n, one in steps)):
+            image = text_at(node, "image")
+            if image and not re.fullmatch(PLAIN_IMAGE, image):
+                from cluster.rules.images import image_problems  # an unchanged stack needs no rules
+
+                for problem in image_problems(f"services.{name}{path}.image", image):
+                    yield _with_line(root, f"{problem.place}: {problem.text}")
 
 
 def refusal_of(wanted: StackSpec, kind: str, name: str, member: str, text: str) -> str:

@@ -41,9 +41,9 @@ AGAINST_SPECIFICATION = Rule(
 NOT_APPLIED = Rule(
     "not-applied",
     Severity.WARNING,
-    "Key without effect",
+    "Key or value without effect",
     "The key is valid, but a stack does not apply it. stack deploy prints the same warning.",
-    "remove the key, or see docs/compose.md",
+    "do as the message says, else remove the key; see docs/compose.md",
 )
 
 FILE_RULES = (NOT_LOADED, REFUSED, AGAINST_SPECIFICATION, NOT_APPLIED)

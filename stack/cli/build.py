@@ -6,6 +6,7 @@ import os
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from stack.check.refusals import misnamed_images
 from stack.cli.command_context import api_client
 from stack.cli.deployable import deployable
 from stack.cli.parser import lazy_click as click
@@ -17,7 +18,7 @@ from stack.deploy.stack_reader import read_stack
 from stack.deploy.trial import try_stack
 from stack.engine.client import EngineClient
 from stack.engine.local_engine import LocalEngine, find_local_engine
-from stack.errors import EngineError
+from stack.errors import ComposeError, EngineError
 from stack.translate.stack_spec import StackSpec
 
 if TYPE_CHECKING:
@@ -36,7 +37,10 @@ def build(ctx: click.Context, stack: str, *, project: ProjectOptions, push: bool
     Services with 'build:' and no 'image:' get the image STACK-SERVICE. Docker's client does the
     build. It uses the engine of $STACK_BUILD_HOST, else its usual one.
     """
-    builds = load_project(project, stack, builds=True).builds
+    loaded = load_project(project, stack, builds=True)
+    if misnamed := "\n".join(misnamed_images(loaded.root)):
+        raise ComposeError(misnamed)
+    builds = loaded.builds
     if not push:
         build_images(builds, find_local_engine(os.environ), show_progress)
     elif builds:

@@ -209,7 +209,9 @@ def _objects(options: _Options) -> str:
 
     loaded = load_project(options.project, options.stack, builds=options.builds)
     spec = translated(loaded)
-    report([*spec.notes, *map(str, refusals(spec))], strict=options.project.strict)
+    ending = "" if options.project.strict else " (stack deploy fails)"
+    refused = (f"{one}{ending}" for one in refusals(spec))
+    report([*spec.notes, *refused], strict=options.project.strict)
     return _printed(
         {
             "name": spec.name,

@@ -10,7 +10,7 @@ import functools
 
 import msgspec
 
-from stack.check.refusals import translated
+from stack.check.refusals import misnamed_images, translated
 from stack.cli.command_context import api_client, print_warnings
 from stack.cli.deployable import apply_rules, deployable
 from stack.cli.image_options import ImageOptions, image_options
@@ -107,6 +107,8 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
             wanted = translated(loaded)
             report(wanted.notes, strict=False)
             judge = functools.partial(apply_rules, wanted, lambda: api_client(ctx))
+            if any(misnamed_images(loaded.root)):  # the comparison asks about images
+                judge()
         client = api_client(ctx)
         if dry_run:
             from stack.cli.diff import show_differences  # other deployments do not need it

@@ -122,7 +122,7 @@ def load(
 def _no_services(profiles: tuple[str, ...]) -> str:
     if not profiles:
         return "the project has no services"
-    names = one_of(map(repr, profiles))
+    names = one_of(repr(name) for name in profiles if name or len(profiles) == 1)
     return (
         "the project has no services, as all have profiles and none of these is enabled: "
         f"choose {names} with --profile or COMPOSE_PROFILES"

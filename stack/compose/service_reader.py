@@ -208,7 +208,10 @@ def _dependencies(reader: Reader) -> dict[str, Dependency]:
 
 
 def _hooks(reader: Reader, key: str) -> tuple[Hook, ...]:
-    return tuple(item.read(Hook, command=item.words("command")) for _, item in reader.maps(key))
+    # An empty list would be left out of the request, and refused in the words of the API.
+    return tuple(
+        item.read(Hook, command=item.words("command") or ("",)) for _, item in reader.maps(key)
+    )
 
 
 def _ulimits(reader: Reader) -> tuple[Ulimit, ...]:

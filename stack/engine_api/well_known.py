@@ -65,6 +65,9 @@ FREE_SPACE: Final = (
 )
 """The advice for a node whose disk is nearly full."""
 
+PLAIN_IMAGE: Final = r"[a-z0-9]+(?:[./-][a-z0-9]+)*(?::[a-z0-9][a-z0-9.-]{0,127})?"
+"""Most images, so that `stack` seldom needs the whole pattern, which takes long to compile."""
+
 
 def taken_by_local_network(name: str, node: str) -> str:
     """Return the error for a stack's network whose name is that of a network of one engine."""

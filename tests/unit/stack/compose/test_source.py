@@ -264,7 +264,7 @@ def test_profiles_are_those_of_the_options_else_of_the_variable_else_the_empty_o
 
 def test_profiles_that_leave_no_service_are_named() -> None:
     source = Source((SourceFile("a.yml", WITH_PROFILES),), "/shop", {})
-    with pytest.raises(ComposeError, match=r"no services.*'debug' or 'full' with --profile"):
+    with pytest.raises(ComposeError, match=r"no services.*choose 'debug' or 'full' with --profile"):
         load(source, "", ("ful",))
 
 

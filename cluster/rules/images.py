@@ -1,0 +1,24 @@
+"""The rule of an image's name; `stack` applies it before it asks an engine about the image."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+from cluster.rules.problem import Problem
+from stack.engine_api.well_known import PLAIN_IMAGE
+
+
+def image_problems(place: str, image: str) -> Iterator[Problem]:
+    """Yield the problem of a text that names no image."""
+    if re.fullmatch(PLAIN_IMAGE, image):
+        return
+    from cluster.model.image_origin import IMAGE
+
+    if not image:
+        yield Problem(place, "image reference must be provided")
+    elif not IMAGE.fullmatch(image):
+        is_of_case = IMAGE.fullmatch(image.lower())
+        cause = " (the repository's name must be lower case)" if is_of_case else ""
+        text = f'"{image}" is not a valid repository/tag{cause}'
+        yield Problem(place, f"{text}: write [registry/]name[:tag][@digest]")
