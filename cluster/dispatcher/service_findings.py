@@ -135,6 +135,7 @@ def _reason(culprits: Sequence[TaskFacts]) -> str:
 
 
 def _remedy(facts: ServiceFacts, text: str) -> str:
+    text = text.partition("unhealthy container")[0]  # the rest is what its check has printed
     return next((remedy for sign, remedy in _REMEDIES if sign in text), f"stack logs {facts.name}")
 
 

@@ -72,6 +72,13 @@ def test_a_missing_image_is_found_with_its_node() -> None:
     assert "--with-registry-auth" in remedy
 
 
+def test_the_output_of_a_health_check_does_not_choose_the_remedy() -> None:
+    error = "task: non-zero exit (1): dockerexec: unhealthy container: /manifest.json is missing"
+    crashes = [failed(f"t{i}", NOW - 100 + i, error) for i in range(3)]
+    [(_, _, _, remedy)] = found(WEB, *crashes, running())
+    assert remedy == "stack logs web"
+
+
 def test_a_crash_loop_is_found_between_two_crashes() -> None:
     error = "task: non-zero exit (3)"
     crashes = [failed(f"t{i}", NOW - 100 + i, error) for i in range(3)]
