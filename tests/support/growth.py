@@ -2,15 +2,22 @@
 
 from __future__ import annotations
 
+import gc
 import time
 from collections.abc import Callable
 
 
 def seconds_of(work: Callable[[], object]) -> float:
     """Do something and return the processor's time for it, which other processes do not change."""
-    start = time.thread_time()
-    work()
-    return time.thread_time() - start
+    was_enabled = gc.isenabled()
+    gc.disable()  # a collection takes as long as earlier tests have left objects
+    try:
+        start = time.thread_time()
+        work()
+        return time.thread_time() - start
+    finally:
+        if was_enabled:
+            gc.enable()
 
 
 def grows_too_fast(seconds: Callable[[int], float], size: int, *, noticeable_s: float) -> bool:
