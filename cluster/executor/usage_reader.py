@@ -25,6 +25,9 @@ from cluster.model.ids import TaskId
 from cluster.model.usage import HostCounters, TaskCounters, UsageCounters
 
 _TICKS_PER_S: Final = os.sysconf("SC_CLK_TCK")
+_MOST_INTERFACES: Final = 64
+"""More are shown as their sum only: a container with NET_ADMIN can make any number."""
+
 _START_FIELD: Final = 19
 """Of ``/proc/PID/stat`` after the name: when the process started, in ticks since the boot."""
 
@@ -234,6 +237,8 @@ def total_traffic(devices: Iterable[Traffic]) -> Traffic:
 
 
 def _by_interface(interfaces: Mapping[str, Traffic]) -> dict[str, dict[str, int]]:
+    if len(interfaces) > _MOST_INTERFACES:
+        return {}
     return {
         member: {name: traffic[index] for name, traffic in interfaces.items()}
         for index, member in enumerate(Traffic._fields)

@@ -84,3 +84,15 @@ def test_traffic_and_disks_are_shown_by_device(
     assert shown(received, "/", "interface") == {"eth0": 1338936904}
     assert shown("fs_reads_bytes_total", container, "device") == read_bytes
     assert list(shown("fs_limit_bytes", "/", "device")) == ["/dev/vda2"]
+
+
+def test_very_many_interfaces_are_shown_as_their_sum(tmp_path: Path) -> None:
+    devices = f"proc/{PID}/net/dev"
+    more = "".join(f"  d{number}: {'1 ' * 16}\n" for number in range(100))
+    write_host(tmp_path, VERSION_2 | {devices: VERSION_2[devices] + more})
+    task, page = make_task("t1", make_service("web")), MetricsPage()
+    running = RunningContainer(task.id, CONTAINER, PID)
+    add_usage(page, UsageReader(tmp_path).read([running], "", 7.0), {task.id: task})
+
+    line = r'^container_network_receive_bytes_total{id="/docker/.*} (\d+)$'
+    assert re.findall(line, page.text().decode(), re.MULTILINE) == [str(6204 + 100 + 100)]
