@@ -209,9 +209,11 @@ def _objects(options: _Options) -> str:
 
     loaded = load_project(options.project, options.stack, builds=options.builds)
     spec = translated(loaded)
+    refused = refusals(spec)
+    if not all(one.is_of_stackd for one in refused):  # no server would create these objects
+        raise ComposeError("\n".join(map(str, refused)))
     ending = "" if options.project.strict else " (stack deploy fails)"
-    refused = (f"{one}{ending}" for one in refusals(spec))
-    report([*spec.notes, *refused], strict=options.project.strict)
+    report([*spec.notes, *(f"{one}{ending}" for one in refused)], strict=options.project.strict)
     return _printed(
         {
             "name": spec.name,

@@ -24,8 +24,11 @@ def test_no_engine_hears_of_it(cli: Cli, command: tuple[str, ...], key: str, lin
     assert not [request for request in cli.engine.requests if "/app" in str(request)]
 
 
-def test_the_objects_are_printed_with_a_warning_that_they_are_refused(cli: Cli) -> None:
+def test_objects_are_printed_only_if_some_server_would_create_them(cli: Cli) -> None:
     Path("docker-compose.yml").write_text("services: {web: {image: shop/Web}}")
-    assert "shop/Web" in cli("config", "--objects")
+    assert cli("config", "--objects", code=2) == ""
     assert "lower case" in cli.err
+
+    Path("docker-compose.yml").write_text("services: {web: {image: web, cap_add: [NET_ADMN]}}")
+    assert "NET_ADMN" in cli("config", "--objects")
     assert cli.err.endswith(" (stack deploy fails)\n")
