@@ -45,7 +45,8 @@ if TYPE_CHECKING:
     from stack.deploy.plan_file import PlanFile
 
 _PRUNE_TIMEOUT_S = 60.0
-_REFUSED = (400, 403, 404, 409, 501)
+_FORBIDDEN = 403
+_REFUSED = (400, _FORBIDDEN, 404, 409, 501)
 _PRUNED_AT_ONCE = ("service", "network")
 """Kinds that are pruned at once; secrets and configs stay while a kept revision needs them."""
 
@@ -373,7 +374,10 @@ class Deployment:
         with contextlib.suppress(StackError):
             steps = [*found.steps, *found.removals]
             if refusals := try_steps(self._client, self._described, steps).refusals:
-                error.args = ("\n".join(refusals),)
+                text = "\n".join(refusals)
+                if error.status == _FORBIDDEN and str(error) not in text:
+                    text += f"\n{error}"  # a trial tells a token less, as it is not audited
+                error.args = (text,)
 
     def _explain(self, observed: ObservedStack, error: StackError) -> None:
         """Add to the error of a first deployment how to remove what it has created."""
