@@ -36,20 +36,25 @@ from stack.engine_api.well_known import PREDEFINED_NETWORKS
 
 
 def validate_service_spec(
-    state: ClusterState, spec: ServiceSpec, former: ServiceSpec | None = None
+    state: ClusterState,
+    spec: ServiceSpec,
+    former: ServiceSpec | None = None,
+    *,
+    must_start: bool = False,
 ) -> ServiceSpec:
     """Check a spec and return it as it is stored.
 
     The stored spec has the defaults that the API shows, names networks by ID, and holds the
     settings of the extension label as typed members of the task template. `former` is the service's
-    present spec, None for a new service.
+    present spec, None for a new service. Only `must_start` refuses settings with which no task can
+    start: clients of the Engine API rely on Docker Swarm's accepting them.
 
     Raises:
         InvalidArgument: an invalid member.
         NotFound: a network that does not exist.
         Unimplemented: a setting that is not supported.
     """
-    refuse(service_problems(spec, former))
+    refuse(one for one in service_problems(spec, former) if must_start or one.kind != "fails")
     spec = _with_defaults(spec)
     template = spec.task_template
     assert template.container_spec is not None

@@ -17,7 +17,7 @@ from cluster.model.engine_version import HAS_START_INTERVAL, release
 from cluster.model.service import ServiceSpec
 from cluster.model.stack import stack_of
 from cluster.rules.extensions import decode_extensions
-from cluster.rules.services import fixed_address_problem
+from cluster.rules.services import fixed_address_problem, service_problems
 from cluster.store.mount_conflicts import other_writers
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import NetworkExtensions
@@ -34,6 +34,12 @@ def service_warnings(state: ClusterState, spec: ServiceSpec) -> tuple[str, ...]:
         *_missing_volumes(state, spec),
         *(f"{text}: {remedy}" for _, text, remedy in other_writers(state, spec)),
     )
+
+
+def failure_warnings(spec: ServiceSpec) -> tuple[str, ...]:
+    """Return a sentence for each setting with which no task can start."""
+    failing = (one for one in service_problems(spec) if one.kind == "fails")
+    return tuple(f"no task can start: {one.error()}" for one in failing)
 
 
 def _ignored_network_settings(spec: ServiceSpec) -> Iterator[str]:

@@ -16,7 +16,7 @@ from cluster.commands.files import with_references
 from cluster.commands.lookup import find_service
 from cluster.commands.service_names import name_from_id
 from cluster.commands.service_validation import check_references, validate_service_spec
-from cluster.commands.service_warnings import service_warnings
+from cluster.commands.service_warnings import failure_warnings, service_warnings
 from cluster.commands.stack_revisions import archive_if_empty
 from cluster.errors import FailedPrecondition, Unimplemented
 from cluster.model.ids import NewId, ServiceId
@@ -65,10 +65,13 @@ def create_service(
     new_id: NewId,
     auth: RegistryAuth | None = None,
     released: Iterable[Service] = (),
+    *,
+    must_start: bool = False,
 ) -> Accepted:
     """Create a service, with a new name if the spec has none.
 
     `released` are services that release ports in the same transaction, as in `with_ports`.
+    A setting with which no task can start is refused if `must_start`, and else a warning.
 
     Raises:
         InvalidArgument: an invalid member.
@@ -80,7 +83,7 @@ def create_service(
     service_id = ServiceId(new_id())
     if not spec.name:
         spec = replace(spec, name=_free_name(tx.state, new_id))
-    spec = validate_service_spec(tx.state, spec)
+    spec = validate_service_spec(tx.state, spec, must_start=must_start)
     _check_volumes(tx.state, spec, None)
     service = Service(
         id=service_id,
@@ -92,7 +95,8 @@ def create_service(
     if spec.is_job:
         service = replace(service, job_began_at=tx.now)
     tx.create(with_ports(tx.state, service, released))
-    return Accepted(service_id=service_id, warnings=service_warnings(tx.state, spec))
+    failing = () if must_start else failure_warnings(spec)
+    return Accepted(service_id=service_id, warnings=failing + service_warnings(tx.state, spec))
 
 
 def update_service(
@@ -102,11 +106,13 @@ def update_service(
     spec: ServiceSpec,
     credentials: Credentials = KEEP_CREDENTIALS,
     released: Iterable[Service] = (),
+    *,
+    must_start: bool = False,
 ) -> Accepted:
     """Replace a service's spec and keep the old one for a rollback.
 
     A paused update continues, also if the spec is unchanged. `version` is the one that the user has
-    read, and `released` as for `create_service`.
+    read, and the last two are as for `create_service`.
 
     Raises:
         InvalidArgument: an invalid member.
@@ -119,7 +125,7 @@ def update_service(
     service = find_service(tx.state, service_text)
     if spec.name != service.spec.name:
         raise Unimplemented("renaming services is not supported")
-    spec = validate_service_spec(tx.state, spec, service.spec)
+    spec = validate_service_spec(tx.state, spec, service.spec, must_start=must_start)
     if spec.mode_name != service.spec.mode_name:
         raise Unimplemented("service mode change is not allowed").at("Mode")
     _check_volumes(tx.state, spec, service.spec)
@@ -133,7 +139,8 @@ def update_service(
         service = replace(service, update_status=None)
     service = replace(service, registry_auth=auth)
     tx.update(service, expected_version=version)
-    return Accepted(service_id=service.id, warnings=service_warnings(tx.state, spec))
+    failing = () if must_start else failure_warnings(spec)
+    return Accepted(service_id=service.id, warnings=failing + service_warnings(tx.state, spec))
 
 
 def roll_back_service(tx: Transaction, service_text: str, version: int) -> Accepted:

@@ -201,11 +201,12 @@ def _deploy_service(
     """Create or update a service; it may take ports that services in `released` give up."""
     spec = _with_file_ids(tx.state, wanted.spec)
     if not wanted.service_id:
-        return create_service(tx, spec, new_id, wanted.auth, released.values())
+        return create_service(tx, spec, new_id, wanted.auth, released.values(), must_start=True)
     auth = Credentials(given=wanted.auth, is_given=wanted.is_auth_given)
     found = find_service(tx.state, wanted.service_id)
     released.pop(found.id, None)
-    return update_service(tx, found.id, wanted.version, spec, auth, released.values())
+    others = released.values()
+    return update_service(tx, found.id, wanted.version, spec, auth, others, must_start=True)
 
 
 def _surplus(state: ClusterState, name: str, wanted: Deployment) -> _Surplus:

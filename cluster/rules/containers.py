@@ -181,8 +181,10 @@ def _of_seccomp(options: SeccompOptions) -> Iterator[Problem]:
         profile = base64.b64decode(options.profile, validate=True).decode()
         if options.mode == "custom":
             msgspec.json.decode(profile)
-    except (ValueError, RecursionError, msgspec.DecodeError):
-        yield Problem(f"{place}.Profile", "is not base64 of a JSON text", "fails", may_stay=True)
+    except (RecursionError, msgspec.DecodeError):
+        yield Problem(f"{place}.Profile", "is no JSON text", "fails", may_stay=True)
+    except ValueError:
+        yield Problem(f"{place}.Profile", "is not base64 of a JSON text")
 
 
 def negative_numbers(place: str, part: msgspec.Struct) -> Iterator[Problem]:

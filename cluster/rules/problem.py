@@ -16,7 +16,7 @@ Kind = Literal["invalid", "taken", "limit", "unsupported", "fails"]
 - taken: the same, for a name.
 - limit: a limit of this cluster, which Docker Swarm does not have.
 - unsupported: this version cannot do it, but Docker Swarm can.
-- fails: every task would be rejected or fail to start.
+- fails: every task would be rejected or fail to start. The Engine API's routes only warn of it.
 """
 
 _ERRORS: Final[dict[Kind, type[ClusterError]]] = {

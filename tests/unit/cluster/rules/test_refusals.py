@@ -396,6 +396,13 @@ async def test_all_slips_are_told_at_once_in_the_files_that_have_them(shop: Shop
         assert "hush" not in err
 
 
+async def test_a_single_service_that_cannot_start_is_accepted_with_a_warning(shop: Shop) -> None:
+    create = ("service", "create", "--detach", "--resolve-image", "never", "--name", "one")
+    assert "no task can start: " in await shop(*create, "--cap-add", "NET_ADMN", "i")
+    assert [service.spec.name for service in shop.state.services] == ["one"]
+    assert "NET_ADMN" in await shop("service", "update", "--detach", "--replicas", "2", "one")
+
+
 @pytest.mark.parametrize("slip", [one for one in FAILING if "--" not in one.text], ids=name_of)
 async def test_a_service_that_an_earlier_release_has_stored_can_be_changed(
     shop: Shop, slip: Slip
@@ -476,7 +483,7 @@ NOT_FROM_FILES = {
     ),
     "the client never sends such a request": (
         "is already present: remove it first", "malformed {kind} reference", "named_before(number, attachment.target).error",
-        "both updates and removes", "its label says stack",
+        "both updates and removes", "its label says stack", "is not base64",
         "write it as in a hosts file", "is none of {modes}", "NamedResourceSpec", "name must be provided", "only one service mode",
         "'TaskTemplate.ContainerSpec', 'it is required'", "'Name', 'it is required'", "_of_networks: (yield Problem(f'{place}.Target'",
         "nothing else is said of the port", "stack_problems: (yield (kind, number, Problem(place, text)))",
