@@ -37,6 +37,7 @@ from tests.support.lab_host import (
     CGROUPS,
     NETNS,
     ROOT,
+    Families,
     Host,
     LabError,
     Service,
@@ -58,7 +59,7 @@ from tests.support.lab_host import (
     tail,
 )
 from tests.support.lab_release import engine_command, releases, search_path
-from tests.support.lab_switch import Switch
+from tests.support.lab_switch import SUBNET6, Switch
 from tests.support.warm_start import WarmStarts
 
 SUBNET = "198.18.77.0/24"
@@ -70,7 +71,7 @@ START_LIMIT_S = 180  # generous: a machine may have a load of 60 while labs come
 
 
 class Lab:
-    """Hosts h1..hN with the addresses .1 to .N of a subnet.
+    """Hosts h1..hN with the addresses .1 to .N of a subnet, and ::1 to ::N of `SUBNET6`.
 
     `checkout` is where the stackd comes from that it starts: another one is there to compare with.
     `warm_starts` starts the daemons of this checkout if it is given; else their commands do.
@@ -141,7 +142,8 @@ class Lab:
             raise LabError(f"{which}: no host; hosts are h1, h2, …")
         index = int(digits[1])
         name = f"h{index}"
-        return Host(index, str(self.subnet[index]), self.state / name, f"{self.label}-{name}")
+        addresses = str(self.subnet[index]), str(SUBNET6[index])
+        return Host(index, *addresses, self.state / name, f"{self.label}-{name}")
 
     def hosts(self) -> list[Host]:
         """The hosts of this lab in order, powered off ones too."""
@@ -150,13 +152,21 @@ class Lab:
 
     # ---- the whole lab
 
-    def up(self, count: int, *, stackd: bool = False, images: Sequence[str] = ("hello",)) -> None:
+    def up(
+        self,
+        count: int,
+        *,
+        stackd: bool = False,
+        images: Sequence[str] = ("hello",),
+        families: Sequence[Families] = (),
+    ) -> None:
         """Bring hosts h1..h`count` up with their engines; what is up already stays as it is.
 
         Args:
             count: number of hosts, at least 1.
             stackd: start stackd in each as well.
             images: sets of images (see scripts/build-test-image) that each engine shall have.
+            families: given to the hosts in turn; default: hosts keep theirs, new ones have both.
 
         Raises:
             LabError: something cannot work here, or did not come up; `down` removes the rest.
@@ -173,6 +183,8 @@ class Lab:
             def bring_up(host: Host) -> None:
                 if images and not host.folder.exists():
                     give_images(host, self._turn(host))
+                if families:
+                    self.set_families(host.index, families[(host.index - 1) % len(families)])
                 self.poweron(host.index)
                 if self._changes_releases:
                     self.start_engine(host.index, release=self._turn(host))
@@ -211,7 +223,8 @@ class Lab:
         return [
             {
                 "HOST": host.name,
-                "ADDRESS": host.address,
+                "ADDRESS": "-" if host.families == "ipv6" else host.address4,
+                "IPV6": "-" if host.families == "ipv4" else host.address6,
                 "DOCKER": self.release(host.index),
                 "POWER": of(host, "init"),
                 "NETD": of(host, "netd"),
@@ -246,7 +259,18 @@ class Lab:
         host.folder.mkdir(parents=True, exist_ok=True)
         if not running(host, "init"):
             self.switch.plug_in(host)
-            boot(host, self.hosts(), self.switch.name_server)
+            is_ipv6 = host.families == "ipv6"
+            boot(
+                host, self.hosts(), self.switch.name_server6 if is_ipv6 else self.switch.name_server
+            )
+
+    def set_families(self, which: int | str, families: Families) -> None:
+        """Give a host's link IPv4, IPv6 or both, at once; its files in /etc follow when it boots."""
+        host = self.host(which)
+        host.folder.mkdir(parents=True, exist_ok=True)
+        (host.folder / "families").write_text(families)
+        if running(host, "init"):
+            self.switch.give_addresses(host)
 
     def poweroff(self, which: int | str) -> None:
         """Cut a host's power: all processes stop at once, and no connection is closed."""

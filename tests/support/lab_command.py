@@ -62,6 +62,13 @@ def command_line() -> argparse.ArgumentParser:
     up.add_argument("count", type=int, metavar="N")
     up.add_argument("--stackd", action="store_true", help="start stackd in each host as well")
     up.add_argument("--images", default="hello", help="sets of images to load: hello,guestbook")
+    up.add_argument(
+        "--families",
+        nargs="+",
+        choices=("both", "ipv4", "ipv6"),
+        default=(),
+        help="the addresses that the hosts get, in turn (default both)",
+    )
     add("down", lambda lab, _: lab.down(), "remove hosts, processes, namespaces and data")
     add("status", do_status, "show hosts and what runs in them")
     add("check", do_check, "say whether this machine can have a lab")
@@ -107,7 +114,8 @@ def do_up(lab: Lab, options: argparse.Namespace) -> None:
     if options.count < 1:
         raise LabError(f"up {options.count}: want at least 1 host")
     began = time.monotonic()
-    lab.up(options.count, stackd=options.stackd, images=[s for s in options.images.split(",") if s])
+    images = [name for name in options.images.split(",") if name]
+    lab.up(options.count, stackd=options.stackd, images=images, families=options.families)
     print(f"{options.count} hosts are up in {lab.state} after {time.monotonic() - began:.1f} s")
 
 

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Literal
+from typing import Literal, cast
 
 ROOT = Path(__file__).resolve().parents[2]
 CGROUPS = Path("/sys/fs/cgroup")
@@ -23,6 +23,7 @@ NETNS = Path("/run/netns")
 END_LIMIT_S = 120  # for a program after its signal, on a busy machine
 
 Service = Literal["engine", "netd", "stackd"]
+Families = Literal["both", "ipv4", "ipv6"]
 
 
 class LabError(Exception):
@@ -31,10 +32,11 @@ class LabError(Exception):
 
 @dataclass(frozen=True)
 class Host:
-    """Names and places of one host; nothing here looks at whether they exist."""
+    """Names and places of one host, whether they exist or not."""
 
     index: int  # from 1
-    address: str
+    address4: str
+    address6: str
     folder: Path
     label: str  # unique on the machine: network namespace and control group carry it
 
@@ -42,6 +44,17 @@ class Host:
     def name(self) -> str:
         """The host's own name, h1 for the first."""
         return f"h{self.index}"
+
+    @property
+    def families(self) -> Families:
+        """Which of its addresses its link has: both, unless `Lab.set_families` said otherwise."""
+        chosen = self.folder / "families"
+        return cast("Families", chosen.read_text()) if chosen.exists() else "both"
+
+    @property
+    def address(self) -> str:
+        """Its IPv4 address, or the IPv6 one if it has only that."""
+        return self.address6 if self.families == "ipv6" else self.address4
 
     @property
     def engine_socket(self) -> Path:

@@ -7,6 +7,9 @@ import ipaddress
 
 from tests.support.lab_host import NETNS, Host, run
 
+SUBNET6 = ipaddress.IPv6Network("2001:2:0:77::/64")
+"""Of the range for measurements between machines (RFC 5180); the same in all labs."""
+
 
 class Switch:
     """A bridge in a network namespace of its own."""
@@ -26,12 +29,17 @@ class Switch:
         """The address of a name server that refuses all queries."""
         return str(self.subnet[-2])
 
+    @property
+    def name_server6(self) -> str:
+        """Its IPv6 address."""
+        return str(SUBNET6[0xFFFE])
+
     def up(self) -> None:
         """Make it, if it is not there."""
         if self.exists:
             return
         run("ip", "netns", "add", self.name)
-        run("ip", "-n", self.name, "link", "add", "bridge", "type", "bridge")
+        run("ip", "-n", self.name, "link", "add", "bridge", "type", "bridge", "mcast_snooping", "0")
         # A server at this address refuses queries at once, which would otherwise time out.
         run(
             "ip",
@@ -43,8 +51,10 @@ class Switch:
             "dev",
             "bridge",
         )
+        own = f"{self.name_server6}/{SUBNET6.prefixlen}"
+        run("ip", "-n", self.name, "address", "add", own, "dev", "bridge", "nodad")
         # By default a kernel refuses six times and then once a second: the others would time out.
-        unlimited = "echo 0 >/proc/sys/net/ipv4/icmp_ratemask"
+        unlimited = "cd /proc/sys/net; echo 0 >ipv4/icmp_ratemask; echo 0 >ipv6/icmp/ratelimit"
         run("ip", "netns", "exec", self.name, "sh", "-c", unlimited)
         for device in ("lo", "bridge"):
             run("ip", "-n", self.name, "link", "set", device, "up")
@@ -58,18 +68,23 @@ class Switch:
             *("name", "eth0", "address", _hardware_address(host), "netns", host.label),
         )
         run("ip", "-n", self.name, "link", "set", host.name, "master", "bridge", "up")
-        run(
-            "ip",
-            "-n",
-            host.label,
-            "address",
-            "add",
-            f"{host.address}/{self.subnet.prefixlen}",
-            "dev",
-            "eth0",
-        )
+        # The link has its IPv6 addresses at once, and keeps them while it is down.
+        at_once = "cd /proc/sys/net/ipv6/conf/eth0; echo 0 >accept_dad; echo 1 >keep_addr_on_down"
+        run("ip", "netns", "exec", host.label, "sh", "-c", at_once)
+        self.give_addresses(host)
         for device in ("lo", "eth0"):
             run("ip", "-n", host.label, "link", "set", device, "up")
+
+    def give_addresses(self, host: Host) -> None:
+        """Let a host's link have the addresses of its families, and not the other."""
+        addresses = {
+            "ipv4": (f"{host.address4}/{self.subnet.prefixlen}",),
+            "ipv6": (f"{host.address6}/{SUBNET6.prefixlen}", "nodad"),
+        }
+        for family, address in addresses.items():
+            is_wanted = host.families in {family, "both"}
+            verb = "replace" if is_wanted else "delete"
+            run("ip", "-n", host.label, "address", verb, *address, "dev", "eth0", check=is_wanted)
 
     def unplug(self, host: Host) -> None:
         """Remove a host's cable and network namespace."""
