@@ -4,6 +4,7 @@ import os
 import signal
 import socket
 import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -13,7 +14,7 @@ from tests.support.browser import chromium, opened
 from tests.support.cluster import wait_for
 from tests.support.free_port import free_port
 from tests.support.lab import Lab
-from tests.support.lab_host import CGROUPS, NETNS, LabError, members, run, running
+from tests.support.lab_host import CGROUPS, NETNS, ROOT, LabError, members, run, running, start_time
 
 GET = "import sys, urllib.request as u; print(u.urlopen(sys.argv[1], timeout=5).read().decode())"
 
@@ -222,3 +223,44 @@ def test_hosts_are_found_by_number_or_name(tmp_path: Path) -> None:
     assert lab.host(3).address == "198.18.77.3"
     with pytest.raises(LabError, match="h0: no host"):
         lab.host("h0")
+
+
+BENCHMARK = """
+import subprocess, sys
+from tests.support.client_host import ClientHost
+from tests.support.ending import until_signal
+from tests.support.lab import Lab
+
+def main():
+    with Lab("signal-test", subnet="10.79.0.0/24") as lab:
+        lab.up(1, images=())
+        with ClientHost(lab).plugged_in() as client:
+            subprocess.run(client.argv("sh", "-c", "echo $$; exec sleep 600"))
+
+sys.exit(until_signal(main))
+"""
+
+
+@pytest.mark.parametrize("sig", [signal.SIGTERM, signal.SIGKILL])
+def test_a_benchmark_leaves_nothing_after_sigterm_and_down_removes_all_after_sigkill(
+    sig: int,
+) -> None:
+    command = [sys.executable, "-c", BENCHMARK]
+    with (
+        Lab("signal-test", subnet="10.79.0.0/24") as lab,
+        subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE) as benchmark,
+    ):
+        assert benchmark.stdout is not None
+        client = int(benchmark.stdout.readline())
+        benchmark.send_signal(sig)
+        assert benchmark.wait() == (143 if sig == signal.SIGTERM else -sig)
+        if sig == signal.SIGKILL:
+            lab.down()
+        assert members(lab.host(1)) == []
+        assert not list(NETNS.glob(f"{lab.label}*"))
+        wait_for("the client's end", lambda: start_time(client) is None)
+
+
+def test_every_benchmark_cleans_up_at_a_signal() -> None:
+    scripts = (ROOT / "scripts/bench").iterdir()
+    assert [one.name for one in scripts if "until_signal(main)" not in one.read_text()] == []

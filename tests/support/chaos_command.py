@@ -11,6 +11,7 @@ from pathlib import Path
 
 from tests.simulation.seeds_command import seeds
 from tests.support.chaos import Schedule
+from tests.support.ending import until_signal
 from tests.support.lab import Lab
 from tests.support.lab_host import LabError
 from tests.support.linearizability import check
@@ -65,4 +66,4 @@ def one(group: ManagerGroup, seed: int) -> bool:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(until_signal(main))

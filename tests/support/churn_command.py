@@ -10,6 +10,7 @@ from pathlib import Path
 
 from tests.support.churn import Churn, Load, summary
 from tests.support.cluster import HOSTS, Cluster
+from tests.support.ending import until_signal
 from tests.support.lab import Lab
 from tests.support.lab_host import LabError
 
@@ -57,4 +58,4 @@ def _run(churn: Churn, count: int) -> None:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(until_signal(main))

@@ -199,7 +199,7 @@ class Lab:
         """Remove hosts, processes, namespaces, control groups and data, whatever is left of them."""
         if os.geteuid() != 0:
             raise LabError("needs root")
-        if not self.state.exists() and not self._leftovers():
+        if not self.state.exists() and not self._leftovers() and not self._namespaces():
             return
         self.state.mkdir(parents=True, exist_ok=True)
         with self._locked():
@@ -209,6 +209,10 @@ class Lab:
                 remove_cgroups(host)
                 shutil.rmtree(host.folder, ignore_errors=not host.folder.exists())
             self.switch.down()
+            for name in self._namespaces():  # as of a client whose run was killed
+                for pid in run("ip", "netns", "pids", name).stdout.split():
+                    kill(int(pid), signal.SIGKILL)
+                run("ip", "netns", "delete", name)
             self._record.unlink(missing_ok=True)
         (self.state / "lock").unlink(missing_ok=True)
         with contextlib.suppress(OSError):  # images may stay, and other labs
@@ -619,6 +623,10 @@ class Lab:
         with (self.state / "lock").open("w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
             yield
+
+    def _namespaces(self) -> list[str]:
+        """The names of all network namespaces of this lab."""
+        return [path.name for path in NETNS.glob(f"{self.label}-*")]
 
     def _leftovers(self) -> list[Host]:
         """Hosts that still have a namespace or a control group, perhaps without a folder."""

@@ -13,6 +13,7 @@ import time
 from pathlib import Path
 
 from tests.support.certificates import TestAuthority
+from tests.support.ending import until_signal
 from tests.support.lab import Lab
 from tests.support.lab_engine import call
 from tests.support.lab_host import ROOT, Host, LabError, environment, running
@@ -166,4 +167,4 @@ def _try(lab: Lab, folder: Path, options: argparse.Namespace) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(until_signal(main))

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import argparse
 import shutil
-import signal
 import sys
 import time
 from collections.abc import Callable, Sequence
 
 from tests.support.client_host import ClientHost
 from tests.support.cluster import three_hosts
+from tests.support.ending import until_signal
 from tests.support.lab import Lab
 from tests.support.lab_disk import FILE_SYSTEMS
 from tests.support.lab_host import ROOT, LabError
@@ -21,16 +21,11 @@ from tests.support.volume_trial_faults import FAULTS, FaultTrial, hosts_with_dis
 def main() -> int:
     """Run the trial; one line for each step."""
     options = command_line().parse_args()
-    # Both take the lab down. In the background of a shell, commands would also ignore SIGINT.
-    for sig in (signal.SIGINT, signal.SIGTERM):
-        signal.signal(sig, signal.default_int_handler)
     try:
         return run_steps(options) if options.minutes is None else run_faults(options)
     except (AssertionError, LabError) as error:
         print(f"volume-trial: seed {options.seed}: {error}", file=sys.stderr)
         return 1
-    except KeyboardInterrupt:
-        return 130
 
 
 def command_line() -> argparse.ArgumentParser:
@@ -122,4 +117,4 @@ def run_faults(options: argparse.Namespace) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(until_signal(main))
