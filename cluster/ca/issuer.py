@@ -17,7 +17,8 @@ from cluster.ca.join_token import role_for
 from cluster.ca.revocation import not_a_member, with_certificate
 from cluster.ca.root_rotation import chain_of
 from cluster.clock import Clock
-from cluster.errors import InvalidArgument, Unavailable
+from cluster.errors import FailedPrecondition, InvalidArgument, Unavailable
+from cluster.model.address_family import ONE_FAMILY, family_of
 from cluster.model.audit import Author
 from cluster.model.cluster import Cluster, RootCa
 from cluster.model.ids import NewId, NodeId
@@ -45,7 +46,12 @@ class CertificateIssuer:
         return _cluster(self._store.view().cluster).root_ca.cert_pem
 
     async def admit(
-        self, token: str, csr_pem: str, availability: Availability, manager_addr: str
+        self,
+        token: str,
+        csr_pem: str,
+        availability: Availability,
+        manager_addr: str,
+        network_addr: str = "",
     ) -> Issued:
         """Create a node and its certificate; the token determines the role.
 
@@ -57,9 +63,11 @@ class CertificateIssuer:
             csr_pem: the certificate request.
             availability: initial availability of the node.
             manager_addr: address (host:port) of the node as a manager.
+            network_addr: its IP address for the traffic of networks, "" if it does not say.
 
         Raises:
             InvalidArgument: the join token or the request is invalid; nothing was changed.
+            FailedPrecondition: the other nodes have addresses of the other family.
             NotLeader: this manager is not the leader.
         """
 
@@ -68,6 +76,7 @@ class CertificateIssuer:
             role = role_for(
                 token, worker_token=cluster.worker_token, manager_token=cluster.manager_token
             )
+            _check_family(tx, network_addr)
             node_id = NodeId(self._new_id())
             manager_status = None
             if role == "manager":
@@ -159,6 +168,17 @@ def next_raft_id(tx: Transaction) -> int:
 @functools.lru_cache(maxsize=2)
 def _authority(root: RootCa) -> Authority:
     return Authority(root)
+
+
+def _check_family(tx: Transaction, address: str) -> None:
+    statuses = [node.status for node in tx.state.nodes]
+    used = {family_of(one.addr) for one in statuses if one.addr and not one.has_left}
+    if address and used and family_of(address) not in used:
+        raise FailedPrecondition(
+            f"this node's address {address[:45]!r} is {family_of(address)}, but {ONE_FAMILY}, and"
+            f" these use {min(used)}: give it an {min(used)} address, and name that with"
+            " --advertise-addr (or --data-path-addr, if you give one)"
+        )
 
 
 def _cluster(cluster: Cluster | None) -> Cluster:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
 import fcntl
 import ipaddress
 import socket
 import struct
 from collections.abc import Sequence
+from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
@@ -15,9 +17,13 @@ from cluster.api.local_node import MemberRequest
 from cluster.daemon.config import DEFAULT_PORT
 from cluster.daemon.state_dir import Membership
 from cluster.errors import InvalidArgument
+from cluster.model.address_family import ONE_FAMILY
 
 _SIOCGIFADDR = 0x8915
-_ENGINE_INTERFACES = ("docker", "br-", "veth", "lo")  # the engine's own, and loopback
+_ENGINE_INTERFACES = ("docker", "br-", "veth", "stk", "lo")  # the engine's, stack-netd's, loopback
+_IPV6_ADDRESSES = Path("/proc/net/if_inet6")
+_NOT_LASTING = 0x01 | 0x08 | 0x20  # IFA_F_TEMPORARY, IFA_F_DADFAILED, IFA_F_DEPRECATED
+_IPV6_ADDR_PREFERENCES, _IPV6_PREFER_SRC_PUBLIC = 72, 2  # RFC 5014: no temporary address
 
 
 class NodeAddresses(NamedTuple):
@@ -98,6 +104,7 @@ def resolve_advertise_addr(addr: str, listen_host: str, *, is_certain: bool = Fa
     if not ipaddress.ip_address(listen_host).is_unspecified:
         return listen_host
     found = own_addresses()
+    found = [(name, ip) for name, ip in found if ":" not in ip] or found
     if len(found) == 1:
         return found[0][1]
     if not found:
@@ -113,17 +120,25 @@ def resolve_advertise_addr(addr: str, listen_host: str, *, is_certain: bool = Fa
 
 
 def address_towards(remote: str) -> str:
-    """Return the IP address this machine uses to reach a remote host:port; sends nothing."""
+    """Return the IP address this machine uses to reach a remote host:port; sends nothing.
+
+    For a name with addresses of both families it is the IPv4 one, if there is a route.
+    """
     host, port = _split(remote, DEFAULT_PORT)
+    remedy = "check it, or give this node's own address with --advertise-addr"
     try:
-        family, kind, *_, target = socket.getaddrinfo(host, port, type=socket.SOCK_DGRAM)[0]
-        with socket.socket(family, kind) as probe:
-            probe.connect(target)
-            return str(probe.getsockname()[0])
+        *preferred, last = sorted(socket.getaddrinfo(host, port, type=socket.SOCK_DGRAM))
+        for family, *_, target in preferred:
+            with contextlib.suppress(OSError):
+                return _source_towards(family, target)
+        is_ipv6 = last[0] == socket.AF_INET6
+        if all((":" in ip) != is_ipv6 for _, ip in own_addresses()):
+            remedy = f"this machine has no IPv{6 if is_ipv6 else 4} address; {ONE_FAMILY}"
+        return _source_towards(last[0], last[-1])
     except OSError as error:
         raise InvalidArgument(
             f"manager address {remote!r} cannot be reached from here: {error.strerror or error};"
-            " check it, or give this node's own address with --advertise-addr"
+            f" {remedy}"
         ) from error
 
 
@@ -159,13 +174,13 @@ def is_own(ip: str) -> bool:
 
 
 def own_addresses() -> list[tuple[str, str]]:
-    """Return (interface, IPv4 address) of this machine, without loopback and the engine's."""
-    found = []
-    for _, name in socket.if_nameindex():
-        ip = None if name.startswith(_ENGINE_INTERFACES) else _interface_ip(name)
-        if ip:
-            found.append((name, ip))
-    return found
+    """Return (interface, IP address) of this machine, without loopback and the engine's.
+
+    An interface has at most one address of each family here.
+    """
+    names = [name for _, name in socket.if_nameindex() if not name.startswith(_ENGINE_INTERFACES)]
+    found = ((name, of(name)) for of in (_interface_ipv4, _interface_ipv6) for name in names)
+    return [(name, ip) for name, ip in found if ip]
 
 
 def with_addresses(
@@ -220,6 +235,16 @@ def seeds_of(membership: Membership) -> tuple[str, ...]:
     return tuple(dict.fromkeys((*membership.managers, *own)))
 
 
+def listening_place(membership: Membership) -> tuple[str, int]:
+    """Return the IP address and port on which a manager listens.
+
+    Clients send 0.0.0.0 for "all addresses". It includes IPv6 on a node that advertises that.
+    """
+    host, port = resolve_listen_addr(membership.listen_addr)
+    is_for_ipv6 = ipaddress.ip_address(host).is_unspecified and ":" in membership.advertise_addr
+    return "::" if is_for_ipv6 else host, port
+
+
 def way_to(manager_addr: str, membership: Membership) -> str:
     """Return the host:port on which this node connects to a manager.
 
@@ -228,7 +253,7 @@ def way_to(manager_addr: str, membership: Membership) -> str:
     """
     if not membership.is_translated or manager_addr != membership.manager_addr:
         return manager_addr
-    host, port = resolve_listen_addr(membership.listen_addr)
+    host, port = listening_place(membership)
     if ipaddress.ip_address(host).is_unspecified:
         host = "::1" if ":" in host else "127.0.0.1"
     return with_port(host, port)
@@ -248,11 +273,22 @@ def _split(addr: str, default_port: int) -> tuple[str, int]:
     return host, int(port)
 
 
+def _source_towards(family: int, target: tuple[object, ...]) -> str:
+    with socket.socket(family, socket.SOCK_DGRAM) as probe:
+        if family == socket.AF_INET6:
+            probe.setsockopt(socket.IPPROTO_IPV6, _IPV6_ADDR_PREFERENCES, _IPV6_PREFER_SRC_PUBLIC)
+        probe.connect(target)
+        ip = _ip_of(probe.getsockname()[0], "own address")
+    _check_reachable(ip, "own address")
+    return ip
+
+
 def _ip_of(host: str, what: str) -> str:
     try:
-        return str(ipaddress.ip_address(host))
+        address = ipaddress.ip_address(host)
+        return str(getattr(address, "ipv4_mapped", None) or address)
     except ValueError:
-        ip = _interface_ip(host)
+        ip = _interface_ipv4(host) or _interface_ipv6(host)
     if ip is None:
         raise InvalidArgument(
             f"{what} {host!r} is neither an IP address nor an interface with one;"
@@ -261,7 +297,7 @@ def _ip_of(host: str, what: str) -> str:
     return ip
 
 
-def _interface_ip(name: str) -> str | None:
+def _interface_ipv4(name: str) -> str | None:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         try:
             answer = fcntl.ioctl(
@@ -272,10 +308,25 @@ def _interface_ip(name: str) -> str | None:
     return socket.inet_ntoa(answer[20:24])
 
 
+def _interface_ipv6(name: str) -> str | None:
+    """Return an interface's lowest IPv6 address that lasts and counts beyond its link."""
+    lines = _IPV6_ADDRESSES.read_text().splitlines() if _IPV6_ADDRESSES.exists() else []
+    found = [
+        ipaddress.IPv6Address(int(digits, 16))
+        for digits, _, _, scope, flags, device in map(str.split, lines)
+        if device == name and not int(scope, 16) and not int(flags, 16) & _NOT_LASTING
+    ]
+    return str(min(found)) if found else None
+
+
 def _check_reachable(ip: str, what: str) -> None:
     address = ipaddress.ip_address(ip)
     if address.is_unspecified or address.is_multicast:
         raise InvalidArgument(f"{what} must be a non-zero IP address of one machine, not {ip}")
+    if address.version == 6 and (address.is_link_local or "%" in ip):
+        raise InvalidArgument(
+            f"{what} {ip} counts on one link only: use a global or unique local IPv6 address"
+        )
 
 
 def _foreign(what: str, ip: str) -> str:

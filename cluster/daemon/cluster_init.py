@@ -218,6 +218,7 @@ async def join_cluster(
                 csr_pem,
                 availability=availability,
                 manager_addr=addresses.manager_addr,
+                network_addr=addresses.data_host or addresses.advertise_host,
             )
         except InvalidArgument:
             raise  # the next manager would refuse the token too

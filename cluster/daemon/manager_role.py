@@ -26,6 +26,7 @@ from cluster.ca.identity import NodeIdentity
 from cluster.ca.issuer import CertificateIssuer, next_raft_id
 from cluster.ca.root_rotation import accepted_roots
 from cluster.control.change_counts import ChangeCounts
+from cluster.daemon.addresses import listening_place
 from cluster.daemon.autolock import Autolock
 from cluster.daemon.leader_duties import leader_duties, run_duties
 from cluster.daemon.leaderless_diagnosis import check_majority_lost
@@ -74,7 +75,6 @@ from cluster.rpc.channel import NodeChannel
 from cluster.rpc.cluster_clock import ClusterClock
 from cluster.rpc.error_status import NotConnected
 from cluster.rpc.heartbeat_connection import HeartbeatServer
-from cluster.rpc.join_client import split_addr
 from cluster.rpc.join_server import JoinServer
 from cluster.rpc.messages import Empty, ForwardPart, ForwardRequest
 from cluster.rpc.methods import Method
@@ -132,7 +132,7 @@ class ManagerRole:
         self.raft = self.store.driver
         self.autolock = Autolock(context.lock, self.raft, save_credentials)
         self._peers.attach(self.raft)
-        self._listen = split_addr(membership.listen_addr)
+        self._listen = listening_place(membership)
         self.issuer = CertificateIssuer(self.store, clock=clock, new_id=new_id)
         self._join_server = JoinServer(
             credentials, self.issuer, clock=clock, leader_addr=self.leader_addr

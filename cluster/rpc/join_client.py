@@ -71,6 +71,7 @@ async def request_certificate(
     *,
     availability: Availability,
     manager_addr: str,
+    network_addr: str,
 ) -> Issued:
     """Join the cluster and return the new node's ID and certificate.
 
@@ -83,9 +84,11 @@ async def request_certificate(
         csr_pem: certificate signing request; the private key stays on this node.
         availability: whether the new node may get tasks at once.
         manager_addr: host:port on which other nodes reach it if it becomes a manager.
+        network_addr: IP address to which other nodes send what is for networks.
 
     Raises:
         InvalidArgument: "invalid join token": it is not one of this cluster.
+        FailedPrecondition: the cluster uses addresses of the other family.
         LeaderRedirect: the cluster has no leader.
         Unauthenticated: the manager's certificate is not valid in the cluster.
         Unavailable: it cannot be reached, or there were too many failed attempts.
@@ -95,6 +98,7 @@ async def request_certificate(
         csr_pem=csr_pem,
         availability=availability,
         manager_addr=manager_addr,
+        network_addr=network_addr,
     )
     context = client_context(root_ca_pem)
     target = addr
@@ -134,9 +138,10 @@ async def _exchange(addr: str, context: ssl.SSLContext, request: JoinRequest) ->
             f" {error.verify_message}; check the address and this machine's clock"
         ) from error
     except OSError as error:  # also TLS errors
+        hint = "; a manager listens on IPv6 only if it advertises IPv6" if ":" in host else ""
         raise Unavailable(
             f"the manager at {addr} cannot be reached: {error.strerror or error};"
-            " check the address, the port and firewalls between"
+            f" check the address, the port and firewalls between{hint}"
         ) from error
     try:
         if context.verify_mode is ssl.CERT_REQUIRED:

@@ -115,7 +115,11 @@ class JoinServer:
             )
         try:
             issued = await self._issuer.admit(
-                request.token, request.csr_pem, request.availability, request.manager_addr
+                request.token,
+                request.csr_pem,
+                request.availability,
+                request.manager_addr,
+                request.network_addr,
             )
         except InvalidArgument as error:
             self._limit.failed(address, now_s)

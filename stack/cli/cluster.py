@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 from pathlib import Path, PurePosixPath
 
 from stack.cli.cluster_backup import backup, restore
@@ -262,7 +263,8 @@ def doctor(client: EngineClient, *, listing: Listing) -> None:
 
 def _join_command(client: EngineClient, role: str) -> str:
     join_token = client.cluster()["JoinTokens"][role]
-    return f"stack cluster join --token {join_token} {_manager_address(client.info())}"
+    address = shlex.quote(_manager_address(client.info()))  # IPv6 has brackets
+    return f"stack cluster join --token {join_token} {address}"
 
 
 def _manager_address(info: Json) -> str:
@@ -270,7 +272,7 @@ def _manager_address(info: Json) -> str:
     managers = {one["NodeID"]: one["Addr"] for one in swarm.get("RemoteManagers") or []}
     address = managers.get(swarm.get("NodeID", "")) or next(iter(managers.values()), "")
     if not address and swarm.get("NodeAddr"):
-        address = f"{swarm['NodeAddr']}:2377"
+        address = _with_port(swarm["NodeAddr"])
     if not address:
         raise StackError("the node reports no address of a manager")
     return str(address)

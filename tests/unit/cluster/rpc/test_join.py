@@ -25,7 +25,7 @@ from cluster.rpc import methods
 from cluster.rpc.attempt_limit import FAILURES
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.error_status import LeaderRedirect
-from cluster.rpc.join_client import fetch_root_ca, request_certificate, split_addr
+from cluster.rpc.join_client import fetch_root_ca, request_certificate, split_addr, split_addr
 from cluster.rpc.join_messages import REQUESTS, RESPONSES, InvalidFrame, read_frame
 from cluster.rpc.join_server import JoinServer
 from cluster.rpc.messages import RenewCertificateRequest
@@ -68,7 +68,13 @@ async def manager(store: MemoryStore, who: NodeCredentials | None = None):
 
 async def ask(addr, token, root, csr_pem, availability="active", own_addr=OWN):
     return await request_certificate(
-        addr, token, root, csr_pem, availability=availability, manager_addr=own_addr
+        addr,
+        token,
+        root,
+        csr_pem,
+        availability=availability,
+        manager_addr=own_addr,
+        network_addr=split_addr(own_addr or OWN)[0],
     )
 
 
