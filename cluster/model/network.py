@@ -40,6 +40,7 @@ ENCRYPTION_OPTION: Final = "encrypted"
 """The driver option with which Docker Swarm encrypts a network's traffic between nodes."""
 
 MIN_MTU: Final = 68  # RFC 791: every host forwards packets of that size
+MIN_IPV6_MTU: Final = 1280  # RFC 8200
 MAX_MTU: Final = 65_535
 
 

@@ -14,8 +14,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final, Literal
 
+from msgspec.structs import replace
+
 from cluster.model.endpoint import Protocol
 from cluster.model.ids import NetworkId, NodeId, ServiceId, TaskId
+from cluster.model.ipv6 import Ipv6Subnet
 from cluster.model.spec_struct import Labels, ObjectStruct
 from cluster.model.units import Timestamp
 
@@ -30,6 +33,12 @@ NETWORK_OPTION: Final = "stackyard.network"
 
 ADDRESS_OPTION: Final = "stackyard.address"
 """Option of an endpoint: the task's address in the network, with prefix length."""
+
+ADDRESS6_OPTION: Final = "stackyard.address6"
+"""Option of an endpoint: the container's IPv6 address with prefix length, if it gets one."""
+
+NO_IPV4_OPTION: Final = "stackyard.no-ipv4"
+"""Option of an endpoint: ``1`` if the container does not get its IPv4 address."""
 
 ATTACHMENT_OPTION: Final = "stackyard.attachment"
 """Option of a plain container's endpoint: the ID of its attachment."""
@@ -70,7 +79,7 @@ class TaskEndpoint(ObjectStruct, frozen=True, kw_only=True, gc=False):
     `address` has no prefix length. `name` is the container's name (``web.1.<task id>``); `aliases`
     are further names of this container only. `hostnames` are the container's own host names, which
     resolve if no service or alias has the name. With `has_resolvers` the container has its own
-    resolvers for external names.
+    resolvers for external names. `address6` is set only if the user has named the IPv6 address.
     """
 
     task_id: TaskId
@@ -82,6 +91,7 @@ class TaskEndpoint(ObjectStruct, frozen=True, kw_only=True, gc=False):
     hostnames: tuple[str, ...] = ()
     state: EndpointState = "starting"
     has_resolvers: bool = False
+    address6: str = ""
 
 
 class ServiceEndpoint(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -118,6 +128,34 @@ class NetworkView(ObjectStruct, frozen=True, kw_only=True, gc=False):
     created_at: Timestamp = Timestamp(0)
     services: tuple[ServiceEndpoint, ...] = ()
     tasks: tuple[TaskEndpoint, ...] = ()
+    ipv6: Ipv6Subnet | None = None
+
+    @property
+    def has_ipv4(self) -> bool:
+        """Whether the network carries IPv4; its members have IPv4 addresses in any case."""
+        return self.ipv6 is None or not self.ipv6.is_alone
+
+
+def as_ipv6(network: NetworkView) -> NetworkView:
+    """Return a network that has IPv6, with IPv6 addresses in place of all IPv4 addresses."""
+    ipv6 = network.ipv6
+    assert ipv6 is not None
+    return replace(
+        network,
+        subnet=ipv6.subnet,
+        gateway=ipv6.gateway,
+        services=tuple(replace(s, vip=s.vip and ipv6.address_of(s.vip)) for s in network.services),
+        tasks=tuple(
+            replace(t, address=t.address6 or ipv6.address_of(t.address)) for t in network.tasks
+        ),
+    )
+
+
+def by_family(network: NetworkView) -> tuple[NetworkView, ...]:
+    """Return a network once for each IP version that it carries, with the addresses of that."""
+    if network.ipv6 is None:
+        return (network,)
+    return (network, as_ipv6(network)) if network.has_ipv4 else (as_ipv6(network),)
 
 
 class PublishedPort(ObjectStruct, frozen=True, kw_only=True, gc=False):

@@ -9,9 +9,10 @@ connections, and those to a removed task are deleted from conntrack.
 from __future__ import annotations
 
 import socket
+from collections import Counter
 from collections.abc import Collection
 
-from cluster.model.network_view import NetworkView
+from cluster.model.network_view import NetworkView, by_family
 from cluster.network import namespaces
 from cluster.network.balancer_rules import (
     SERVICE,
@@ -31,52 +32,85 @@ class Balancer:
     """The balancing of one network, for the network thread only."""
 
     def __init__(self, namespace: str) -> None:
+        self._namespace = namespace
+        self._tables: dict[str, _Table] = {}  # by family
+
+    def apply(self, network: NetworkView, own_index: int) -> None:
+        """Apply a network's view to the rules, then delete connections to removed tasks."""
+        for one in by_family(network):
+            family = "ip6" if ":" in one.gateway else "ip"
+            if family not in self._tables:
+                self._tables[family] = _Table(self._namespace, family)
+            self._tables[family].apply(one, own_index)
+
+    def poll_half_open(self) -> set[str]:
+        """Return the addresses of withdrawn tasks with half-open connections."""
+        return {address for table in self._tables.values() for address in table.half_open.poll()}
+
+    def verify(self) -> bool:
+        """Return whether the rules still exist; if not, the next `apply` loads them again."""
+        return False not in [table.verify() for table in self._tables.values()]
+
+    def connections(self) -> dict[str, int]:
+        """Return the number of connections to each service with tasks, by its ID."""
+        counted: Counter[str] = Counter()
+        for table in self._tables.values():
+            counted.update(table.connections())
+        return dict(counted)
+
+    def close(self) -> None:
+        """Close all sockets and leave the rules in place."""
+        for table in self._tables.values():
+            table.close()
+
+
+class _Table:
+    """The balancing of one IP version."""
+
+    def __init__(self, namespace: str, family: str) -> None:
+        self._family = family
         self._nftables = Nftables(namespace)
         with namespaces.inside(namespace):
-            self._conntrack = Conntrack()
+            self._conntrack = Conntrack(socket.AF_INET6 if family == "ip6" else socket.AF_INET)
         self.half_open = HalfOpenConnections(self._conntrack)
         self._applied: Balancing | None = None
         self._changes = 0
 
     def apply(self, network: NetworkView, own_index: int) -> None:
-        """Apply a network's view to the rules, then delete connections to removed tasks."""
         wanted = plan_balancing(network, own_index)
         added = vips_of(wanted) - vips_of(self._applied or Balancing())
         self._changes += 1
         turn = f"{own_index} {self._changes}"
         if self._applied is None:
             # without virtual addresses there is no table, which would cost connection tracking
-            if wanted.chains or self._nftables.has_table("ip", TABLE):
+            if wanted.chains or self._nftables.has_table(self._family, TABLE):
                 self._nftables.run(render_table(wanted, network.gateway, turn))
                 self._applied = wanted
                 vips = {service.vip for service in network.services}  # the counter starts anew
                 self._conntrack.delete_if(lambda flow: was_refused(flow, vips))
-        elif text := render_change(self._applied, wanted, turn):
+        elif text := render_change(self._applied, wanted, turn, self._family):
             self._applied = None  # until the change has succeeded
             self._nftables.run(text)
             self._applied = wanted
         # The counter saves a listing, for which the kernel walks through all namespaces' entries.
-        if added and self._nftables.counter("ip", TABLE, UNSERVED):
+        if added and self._nftables.counter(self._family, TABLE, UNSERVED):
             self._conntrack.delete_if(lambda flow: was_refused(flow, added))
         if self.half_open.follow(network.tasks):
             self._conntrack.delete_if(self._is_stale)
 
     def verify(self) -> bool:
-        """Return whether the rules still exist; if not, the next `apply` loads them again."""
         self._nftables.drop_cache()
-        if self._applied is None or self._nftables.has_table("ip", TABLE):
+        if self._applied is None or self._nftables.has_table(self._family, TABLE):
             return True
         self._applied = None
         return False
 
     def connections(self) -> dict[str, int]:
-        """Return the number of connections to each service with tasks, by its ID."""
-        counted = self._nftables.counters("ip", TABLE)
+        counted = self._nftables.counters(self._family, TABLE)
         chains = self._applied.chains if self._applied is not None else {}
         return {name.removeprefix(SERVICE): counted.get(name, 0) for name in chains}
 
     def close(self) -> None:
-        """Close all sockets and leave the rules in place."""
         self._nftables.close()
         self._conntrack.close()
 

@@ -79,32 +79,33 @@ def plan_balancing(network: NetworkView, own_index: int) -> Balancing:
 
 def render_table(wanted: Balancing, gateway: str, turn: str) -> str:
     """Return the commands that replace the whole table in one transaction."""
+    ip, address = ("ip6", "ipv6_addr") if ":" in gateway else ("ip", "ipv4_addr")
     table = new_table(
-        "ip",
-        "  map vips { type ipv4_addr : verdict; }",
-        "  set own { type ipv4_addr . ipv4_addr; }",
+        ip,
+        f"  map vips {{ type {address} : verdict; }}",
+        f"  set own {{ type {address} . {address}; }}",
         f"  counter {UNSERVED} {{ }}",
         "  chain input {",
         "    type filter hook input priority filter;",
-        f'    ip daddr != {gateway} meta l4proto udp counter name "{UNSERVED}"',
+        f'    {ip} daddr != {gateway} meta l4proto udp counter name "{UNSERVED}"',
         "  }",
         "  chain prerouting {",
         "    type nat hook prerouting priority dstnat;",
-        "    ip daddr vmap @vips",
+        f"    {ip} daddr vmap @vips",
         "  }",
         "  chain postrouting {",
         "    type nat hook postrouting priority srcnat;",
-        "    ct status dnat ip saddr . ip daddr @own masquerade",
+        f"    ct status dnat {ip} saddr . {ip} daddr @own masquerade",
         "  }",
     )
-    return table + render_change(Balancing(), wanted, turn)
+    return table + render_change(Balancing(), wanted, turn, ip)
 
 
-def render_change(have: Balancing, wanted: Balancing, turn: str) -> str:
+def render_change(have: Balancing, wanted: Balancing, turn: str, family: str = "ip") -> str:
     """Return the commands that change one state into another, "" if they are equal."""
-    lines = change_chains(have.chains, wanted.chains, turn)
+    lines = change_chains(have.chains, wanted.chains, turn, family)
     for verb, addresses in (("add", wanted.own - have.own), ("delete", have.own - wanted.own)):
-        lines += [element(verb, "own", f"{a} . {a}") for a in sorted(addresses, key=_order)]
+        lines += [element(verb, "own", f"{a} . {a}", family) for a in sorted(addresses, key=_order)]
     return "".join(f"{line}\n" for line in lines)
 
 
@@ -119,7 +120,7 @@ def without_table(family: str) -> str:
     return f"add table {family} {TABLE}\ndelete table {family} {TABLE}\n"
 
 
-def change_chains(have: Chains, wanted: Chains, turn: str) -> list[str]:
+def change_chains(have: Chains, wanted: Chains, turn: str, family: str = "ip") -> list[str]:
     """Return the commands that change some chains into others.
 
     Chains without a change are not touched and continue their round-robin. `turn` must be another
@@ -130,21 +131,21 @@ def change_chains(have: Chains, wanted: Chains, turn: str) -> list[str]:
     for name in changed:  # first, as another chain may get the same entry
         before, after = have.get(name), wanted.get(name)
         if before and (after is None or after.entries != before.entries):
-            lines += [element("delete", into, key) for into, key in before.entries]
+            lines += [element("delete", into, key, family) for into, key in before.entries]
         if after is None:
-            lines += [f"{verb} ip {TABLE} {name}" for verb in ("flush chain", "delete chain")]
-            lines.append(f"delete counter ip {TABLE} {name}")
+            lines += [f"{verb} {family} {TABLE} {name}" for verb in ("flush chain", "delete chain")]
+            lines.append(f"delete counter {family} {TABLE} {name}")
     for name in changed:
         before, after = have.get(name), wanted.get(name)
         if after is None:
             continue
         if before is None:
-            lines += [f"add {kind} ip {TABLE} {name}" for kind in ("counter", "chain")]
-        lines += _fill(name, after, turn)
+            lines += [f"add {kind} {family} {TABLE} {name}" for kind in ("counter", "chain")]
+        lines += _fill(name, after, turn, family)
         if before is None or after.entries != before.entries:
             (into, key), *others = after.entries
-            lines.append(element("add", into, f"{key} : goto {name}"))
-            lines += [element("add", into, key) for into, key in others]
+            lines.append(element("add", into, f"{key} : goto {name}", family))
+            lines += [element("add", into, key, family) for into, key in others]
     return lines
 
 
@@ -163,22 +164,24 @@ def round_robin_map(addresses: Sequence[str], offset: int) -> str:
     return f"numgen inc mod {count} map {{ {', '.join(elements)} }}"
 
 
-def element(verb: str, into: str, text: str) -> str:
+def element(verb: str, into: str, text: str, family: str = "ip") -> str:
     """Return the command that adds an element to a set or map, or deletes it."""
-    return f"{verb} element ip {TABLE} {into} {{ {text} }}"
+    return f"{verb} element {family} {TABLE} {into} {{ {text} }}"
 
 
-def _fill(name: str, chain: Chain, turn: str) -> list[str]:
-    lines = [f"flush chain ip {TABLE} {name}"]
+def _fill(name: str, chain: Chain, turn: str, family: str) -> list[str]:
+    lines = [f"flush chain {family} {TABLE} {name}"]
     if chain.backends:
         choice = round_robin_map(chain.backends, round_robin_offset(name, turn))
         port = f" : {chain.port}" if chain.port else ""
+        first = f"[{chain.backends[0]}]" if family == "ip6" else chain.backends[0]
+        rule = f"add rule {family} {TABLE} {name}"
         lines += [
-            f'add rule ip {TABLE} {name} counter name "{name}" {chain.match}dnat to {choice}{port}',
-            f"add rule ip {TABLE} {name} {chain.match}dnat to {chain.backends[0]}{port}",
+            f'{rule} counter name "{name}" {chain.match}dnat to {choice}{port}',
+            f"{rule} {chain.match}dnat to {first}{port}",
         ]
     return lines
 
 
-def _order(address: str) -> tuple[int, ...]:
-    return tuple(int(part) for part in address.split("."))
+def _order(address: str) -> tuple[int, ...] | str:
+    return address if ":" in address else tuple(int(part) for part in address.split("."))

@@ -36,7 +36,7 @@ INFO_TCP, TCP_STATE = 1, 1
 SYN_SENT, SYN_RECEIVED = 1, 2
 STATISTICS_ENTRIES = 1
 TUPLE_IP, TUPLE_PROTO = 1, 2
-IP_V4_SRC, IP_V4_DST = 1, 2
+SOURCE_AND_DESTINATION = {socket.AF_INET: (1, 2), socket.AF_INET6: (3, 4)}
 PROTO_NUM, PROTO_SRC_PORT, PROTO_DST_PORT = 1, 2, 3
 
 
@@ -60,9 +60,11 @@ class Connection(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Conntrack:
-    """A conntrack socket in the namespace of the thread that creates it."""
+    """A conntrack socket for one address family, in the namespace of the thread that creates it."""
 
-    def __init__(self) -> None:
+    def __init__(self, family: socket.AddressFamily = socket.AF_INET) -> None:
+        self._family = family
+        self._header = netfilter_header(family)
         self._socket = NetlinkSocket(NETLINK_NETFILTER)
 
     def close(self) -> None:
@@ -70,7 +72,7 @@ class Conntrack:
         self._socket.close()
 
     def connections(self) -> list[Connection]:
-        """Return all IPv4 connections of this namespace."""
+        """Return the family's connections in this namespace."""
         return self._listing(b"")
 
     def half_open(self) -> list[Connection]:
@@ -80,11 +82,12 @@ class Conntrack:
         return [o for o in self._listing(unconfirmed) if o.state in {SYN_SENT, SYN_RECEIVED}]
 
     def _listing(self, filters: bytes) -> list[Connection]:
-        listed = map(_connection, self._socket.dump(GET, HEADER + filters))
+        dumped = self._socket.dump(GET, self._header + filters)
+        listed = (_connection(body, self._family) for body in dumped)
         return [connection for connection in listed if connection is not None]
 
     def count(self) -> int:
-        """Return how many connections this namespace has."""
+        """Return how many connections this namespace has, of all families."""
         (found,) = self._socket.request(GET_STATISTICS, HEADER)
         return int.from_bytes(attributes(found, len(HEADER)).get(STATISTICS_ENTRIES, b""), "big")
 
@@ -109,10 +112,10 @@ class Conntrack:
         if connection.zone:
             body += attribute(ZONE, connection.zone)
         with suppress(FileNotFoundError):
-            self._socket.request(DELETE, HEADER + body)
+            self._socket.request(DELETE, self._header + body)
 
 
-def _connection(body: bytes) -> Connection | None:
+def _connection(body: bytes, family: socket.AddressFamily) -> Connection | None:
     top = attributes(body, len(HEADER))
     original, reply = top.get(TUPLE_ORIG), top.get(TUPLE_REPLY)
     if original is None or reply is None:
@@ -120,15 +123,16 @@ def _connection(body: bytes) -> Connection | None:
     parts, back = attributes(original), attributes(reply)
     ips, reply_source = attributes(parts[TUPLE_IP]), attributes(back[TUPLE_IP])
     protocol = attributes(parts[TUPLE_PROTO])
-    if IP_V4_DST not in ips or IP_V4_SRC not in reply_source:
+    source, destination = SOURCE_AND_DESTINATION[family]
+    if destination not in ips or source not in reply_source:
         return None
     port = protocol.get(PROTO_DST_PORT, b"\0\0")
     return Connection(
         protocol=protocol[PROTO_NUM][0],
-        client=socket.inet_ntoa(ips[IP_V4_SRC]),
-        destination=socket.inet_ntoa(ips[IP_V4_DST]),
+        client=socket.inet_ntop(family, ips[source]),
+        destination=socket.inet_ntop(family, ips[destination]),
         destination_port=int.from_bytes(port, "big"),
-        reply_source=socket.inet_ntoa(reply_source[IP_V4_SRC]),
+        reply_source=socket.inet_ntop(family, reply_source[source]),
         state=_tcp_state(top.get(PROTOCOL_INFO, b"")),
         tuple_bytes=original,
         zone=top.get(ZONE, b""),

@@ -61,6 +61,12 @@ def tunnel_address(index: int) -> str:
     return f"198.18.{index >> 8}.{index & 255}"
 
 
+def tunnel_address6(index: int) -> str:
+    """Return the next hop of IPv6 routes to a node; only neighbour entries know it."""
+    _check(index)
+    return f"fe80::4e:{index:x}"
+
+
 def task_mac(address: str) -> str:
     """Return the hardware address of a container with an IPv4 address."""
     return "02:42:" + ":".join(f"{int(part):02x}" for part in address.split("."))

@@ -24,7 +24,13 @@ import msgspec
 from cluster.engine.errors import response_message, unreachable
 from cluster.engine.single_request import single_request
 from cluster.errors import NotFound, Unavailable
-from cluster.model.network_view import ADDRESS_OPTION, DRIVER_NAME, GATEWAY_OPTION, NETWORK_OPTION
+from cluster.model.network_view import (
+    ADDRESS6_OPTION,
+    ADDRESS_OPTION,
+    DRIVER_NAME,
+    GATEWAY_OPTION,
+    NETWORK_OPTION,
+)
 from cluster.network.device_names import INTERFACE_OPTION
 from cluster.network.stored_state import EngineEndpoint, EnginePort, StoredState
 
@@ -144,6 +150,7 @@ def _endpoints(container: _Container, networks: dict[str, str]) -> dict[str, Eng
             network_id=networks[endpoint.NetworkID],
             address=str(interface.ip),
             prefix=interface.network.prefixlen,
+            address6=options.get(ADDRESS6_OPTION, ""),
             is_gateway=is_gateway,
             mac=endpoint.MacAddress,
             interface=options.get(INTERFACE_OPTION, ""),

@@ -17,7 +17,7 @@ from typing import Final
 
 from cluster.model.network_counters import NetworkCounters, Traffic
 from cluster.model.network_view import NetworkView
-from cluster.network import namespaces
+from cluster.network import namespaces, source_guard
 from cluster.network.balancer import Balancer
 from cluster.network.device_names import TUNNEL
 from cluster.network.orphans import ROUTER_LINK_PREFIX
@@ -34,6 +34,7 @@ def network_counters(
         links = parse_links((_NET / "dev").read_text())
         netstat = (_NET / "netstat").read_text()
     counted = balancer.connections() if balancer is not None else {}
+    forged6 = source_guard.dropped(overlay.name) if network.ipv6 is not None else 0
     return NetworkCounters(
         id=network.id,
         name=network.name,
@@ -48,7 +49,7 @@ def network_counters(
             for service in network.services
             if service.service_id in counted
         },
-        forged_packets=parse_netstat(netstat, "IPReversePathFilter"),
+        forged_packets=parse_netstat(netstat, "IPReversePathFilter") + forged6,
     )
 
 

@@ -13,7 +13,6 @@ import struct
 import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, nullcontext
-from itertools import chain
 from socket import AF_BRIDGE, AF_INET, AF_INET6
 from typing import Final
 
@@ -50,7 +49,7 @@ NEW, DEL, GET, SET = range(4)  # added to one of these
 IFLA_ADDRESS, IFLA_IFNAME, IFLA_MTU, IFLA_LINKINFO, IFLA_NET_NS_FD = 1, 3, 4, 18, 28
 IFLA_CARRIER, IFLA_INFO_KIND, IFLA_INFO_DATA, VETH_INFO_PEER, IFF_UP = 33, 1, 2, 1, 1
 VXLAN_ID, VXLAN_LOCAL, VXLAN_LEARNING, VXLAN_PORT, VXLAN_LOCAL6 = 1, 4, 7, 15, 17
-IFA_ADDRESS, IFA_LOCAL = 1, 2
+IFA_ADDRESS, IFA_LOCAL, IFA_FLAGS, IFA_F_NODAD, IFA_F_NOPREFIXROUTE = 1, 2, 8, 0x2, 0x200
 RTA_DST, RTA_OIF, RTA_GATEWAY, RTA_PREFSRC, RTA_TABLE = 1, 4, 5, 7, 15
 RTN_UNICAST, RTN_UNREACHABLE, RT_SCOPE_LINK, RTNH_F_ONLINK = 1, 7, 253, 4
 NDA_DST, NDA_LLADDR, NUD_NOARP, NUD_PERMANENT, NTF_SELF = 1, 2, 0x40, 0x80, 2
@@ -62,10 +61,10 @@ RTMSG: Final = struct.Struct("=BB3xBBBI")  # family, prefix, protocol, scope, ty
 NDMSG: Final = struct.Struct("=B3xiHBx")  # family, index, state, flags
 
 _LINK, _NEIGHBOUR, _IPV4_ADDRESS, _IPV4_ROUTE, _IPV4_RULE, _IPV4_SETTING = 1, 3, 5, 7, 8, 24
-_GROUPS: Final = sum(
-    1 << (group - 1)
-    for group in (_LINK, _NEIGHBOUR, _IPV4_ADDRESS, _IPV4_ROUTE, _IPV4_RULE, _IPV4_SETTING)
-)
+_IPV4_GROUPS: Final = (_IPV4_ADDRESS, _IPV4_ROUTE, _IPV4_RULE, _IPV4_SETTING)
+_IPV6_GROUPS: Final = (9, 11, 19, 25)  # the same four
+_GROUPS: Final = sum(1 << (n - 1) for n in (_LINK, _NEIGHBOUR, *_IPV4_GROUPS, *_IPV6_GROUPS))
+_ANY_ADDRESS: Final[dict[int, str]] = {AF_INET: "0.0.0.0", AF_INET6: "::"}  # noqa: S104 - in routes
 _BUFFER_BYTES: Final = 4096  # an overflow is reported as an error, which is enough
 
 
@@ -190,15 +189,17 @@ class Netlink:
             return ""
         return _address(attributes(found, RTMSG.size), RTA_PREFSRC)
 
-    def addresses(self) -> frozenset[str]:
-        """Return all IPv4 addresses of all devices."""
-        listed = self._dump(RTM_ADDR, IFADDRMSG, AF_INET)
-        return frozenset(_address(has, IFA_LOCAL) for _, has in listed)
+    def addresses(self, family: int = AF_INET) -> frozenset[str]:
+        """Return the addresses of a family that the devices have."""
+        listed = self._dump(RTM_ADDR, IFADDRMSG, family)
+        return frozenset(_local(has) for (found, _, _), has in listed if found == family)
 
     def add_container_route(self, address: str, device: str, mac: str) -> None:
         """Add the route to a local container."""
         index = self._known(device)
-        route = RTMSG.pack(AF_INET, 32, PROTOCOL, RT_SCOPE_LINK, RTN_UNICAST, 0)
+        route = RTMSG.pack(
+            _family(address), _bits(address), PROTOCOL, RT_SCOPE_LINK, RTN_UNICAST, 0
+        )
         route += _ip(RTA_DST, address) + _u32(RTA_OIF, index)
         self._socket.request(RTM_ROUTE + NEW, route, CREATE | REPLACE)
         self._socket.request(RTM_NEIGH + NEW, _neighbour(index, address, mac), CREATE | REPLACE)
@@ -219,41 +220,45 @@ class Netlink:
             with _ignoring(errno.ENOENT, errno.ESRCH, errno.EADDRNOTAVAIL):
                 self._socket.request(kind + DEL, body)
 
-    def read(self) -> OverlayPlan:
+    def read(self, *, with_ipv6: bool = False) -> OverlayPlan:
         """Return the current settings of the namespace as a plan."""
         names = {link.index: name for name, link in self.links().items()}
-        return OverlayPlan(
-            chain(self._read_devices(names), self._read_routes(names), self._read_rules())
-        )
+        found: set[Setting] = set(self._read_tunnel_entries(names))
+        for family in (AF_INET, AF_INET6) if with_ipv6 else (AF_INET,):
+            found.update(self._read_devices(names, family))
+            found.update(self._read_routes(names, family), self._read_rules(family))
+        return OverlayPlan(found)
 
-    def _read_devices(self, names: dict[int, str]) -> Iterator[Setting]:
-        for (_, _, index), has in self._dump(RTM_ADDR, IFADDRMSG, AF_INET):
-            name, address = names.get(index), _address(has, IFA_LOCAL)
-            if name in {"lo", TUNNEL} and address != "127.0.0.1":
+    def _read_devices(self, names: dict[int, str], family: int) -> Iterator[Setting]:
+        for (_, _, index), has in self._dump(RTM_ADDR, IFADDRMSG, family):
+            name, address = names.get(index), _local(has)
+            if name in {"lo", TUNNEL} and address not in {"127.0.0.1", "::1"}:
                 yield Address(name, address)
-        for (_, index, state, _), has in self._dump(RTM_NEIGH, NDMSG, AF_INET):
+        for (_, index, state, _), has in self._dump(RTM_NEIGH, NDMSG, family):
             if names.get(index) == TUNNEL and state & NUD_PERMANENT:
                 yield Neighbour(_address(has, NDA_DST), has[NDA_LLADDR].hex(":"))
+
+    def _read_tunnel_entries(self, names: dict[int, str]) -> Iterator[TunnelEntry]:
         for (_, index, _, _), has in self._dump(RTM_NEIGH, NDMSG, AF_BRIDGE):
             if names.get(index) == TUNNEL and NDA_DST in has:
                 yield TunnelEntry(has[NDA_LLADDR].hex(":"), _address(has, NDA_DST))
 
-    def _read_routes(self, names: dict[int, str]) -> Iterator[Route]:
-        for (_, prefix, protocol, _, kind, _), has in self._dump(RTM_ROUTE, RTMSG, AF_INET):
+    def _read_routes(self, names: dict[int, str], family: int) -> Iterator[Route]:
+        for (_, prefix, protocol, _, kind, _), has in self._dump(RTM_ROUTE, RTMSG, family):
             if protocol != PROTOCOL:
                 continue
-            destination = f"{_address(has, RTA_DST) or '0.0.0.0'}/{prefix}"  # noqa: S104 - a route
+            destination = f"{_address(has, RTA_DST) or _ANY_ADDRESS[family]}/{prefix}"
             table = _number(has, RTA_TABLE)
             if kind == RTN_UNREACHABLE:
                 yield Route(destination, table=table)
             elif gateway := _address(has, RTA_GATEWAY):
                 yield Route(destination, gateway, names.get(_number(has, RTA_OIF), ""), table)
 
-    def _read_rules(self) -> Iterator[ReturnRule]:
-        for _, has in self._dump(RTM_RULE, RTMSG, AF_INET):
+    def _read_rules(self, family: int) -> Iterator[ReturnRule]:
+        for _, has in self._dump(RTM_RULE, RTMSG, family):
             mark, table = _number(has, FRA_FWMARK), _number(has, FRA_TABLE)
             if mark and table >= RETURN_TABLE_BASE:
-                yield ReturnRule(mark, table)
+                yield ReturnRule(mark, table, is_ipv6=family == AF_INET6)
 
     def _dump(
         self, kind: int, header: struct.Struct, family: int
@@ -315,7 +320,7 @@ def _encoded(setting: Setting, index_of: Callable[[str], int]) -> tuple[int, byt
     """Return the kind and the content of the messages that add and delete a setting."""
     match setting:
         case Address(device, address):
-            return RTM_ADDR, _own_address(index_of(device), address, 32)
+            return RTM_ADDR, _own_address(index_of(device), address, _bits(address))
         case Neighbour(address, mac):
             return RTM_NEIGH, _neighbour(index_of(TUNNEL), address, mac)
         case TunnelEntry(mac, node_address):
@@ -324,11 +329,12 @@ def _encoded(setting: Setting, index_of: Callable[[str], int]) -> tuple[int, byt
         case Route(destination, gateway, device, table):
             address, _, prefix = destination.partition("/")
             kind, flags = (RTN_UNICAST, RTNH_F_ONLINK) if gateway else (RTN_UNREACHABLE, 0)
-            route = RTMSG.pack(AF_INET, int(prefix), PROTOCOL, 0, kind, flags)
+            route = RTMSG.pack(_family(address), int(prefix), PROTOCOL, 0, kind, flags)
             way = _ip(RTA_GATEWAY, gateway) + _u32(RTA_OIF, index_of(device)) if gateway else b""
             return RTM_ROUTE, route + _ip(RTA_DST, address) + _u32(RTA_TABLE, table) + way
-        case ReturnRule(mark, table):
-            rule = RTMSG.pack(AF_INET, 0, 0, 0, FR_ACT_TO_TBL, 0) + _u32(FRA_FWMARK, mark)
+        case ReturnRule(mark, table, is_ipv6):
+            family = AF_INET6 if is_ipv6 else AF_INET
+            rule = RTMSG.pack(family, 0, 0, 0, FR_ACT_TO_TBL, 0) + _u32(FRA_FWMARK, mark)
             return RTM_RULE, rule + _u32(FRA_TABLE, table) + _u32(FRA_PRIORITY, RULE_PRIORITY)
 
 
@@ -341,12 +347,14 @@ def _link(name: str, index: int = 0, flags: int = 0) -> bytes:
 
 
 def _own_address(index: int, address: str, prefix: int) -> bytes:
-    header = IFADDRMSG.pack(AF_INET, prefix, index)
+    header = IFADDRMSG.pack(_family(address), prefix, index)
+    if ":" in address:  # usable at once
+        header += _u32(IFA_FLAGS, IFA_F_NODAD | (IFA_F_NOPREFIXROUTE if prefix == 128 else 0))
     return header + _ip(IFA_LOCAL, address) + _ip(IFA_ADDRESS, address)
 
 
 def _neighbour(index: int, address: str, mac: str) -> bytes:
-    header = NDMSG.pack(AF_INET, index, NUD_PERMANENT, 0)
+    header = NDMSG.pack(_family(address), index, NUD_PERMANENT, 0)
     return header + _ip(NDA_DST, address) + _mac(NDA_LLADDR, mac)
 
 
@@ -364,6 +372,14 @@ def _mac(kind: int, mac: str) -> bytes:
 
 def _family(address: str) -> int:
     return AF_INET6 if ":" in address else AF_INET
+
+
+def _bits(address: str) -> int:
+    return 128 if ":" in address else 32
+
+
+def _local(has: dict[int, bytes]) -> str:
+    return _address(has, IFA_LOCAL) or _address(has, IFA_ADDRESS)
 
 
 def _number(has: dict[int, bytes], kind: int) -> int:

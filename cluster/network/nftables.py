@@ -23,7 +23,7 @@ from cluster.network.netlink_socket import (
 
 # of linux/netfilter/nf_tables.h
 _GET_TABLE, _TABLE_NAME = 10 << 8 | 1, 1
-_FAMILIES: Final = {"inet": 1, "ip": 2}
+_FAMILIES: Final = {"inet": 1, "ip": 2, "ip6": 10}
 
 
 class RulesError(Exception):

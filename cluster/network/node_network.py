@@ -41,6 +41,7 @@ import msgspec
 from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
 from cluster.log import log
 from cluster.model.diagnosis import DiagnosisOrder
+from cluster.model.ipv6 import Ipv6Subnet
 from cluster.model.network_counters import NodeCounters
 from cluster.model.network_view import IngressView, NetworkView, NodeView
 from cluster.network import namespaces, stored_state
@@ -111,10 +112,10 @@ class NodeNetwork:
 
     def poll_half_open(self) -> frozenset[tuple[str, str]]:
         """Return network and address of withdrawn tasks with half-open connections."""
-        half_open = {key: balancer.half_open for key, balancer in self._balancers.items()}
+        half_open = {key: balancer.poll_half_open() for key, balancer in self._balancers.items()}
         if self._ingress is not None:
-            half_open[self._ingress.network_id] = self._ingress.half_open
-        return frozenset((key, a) for key, tracker in half_open.items() for a in tracker.poll())
+            half_open[self._ingress.network_id] = set(self._ingress.half_open.poll())
+        return frozenset((key, a) for key, addresses in half_open.items() for a in addresses)
 
     def reconcile(self) -> dict[str, str]:
         """Apply the stored view and return the problems as `set_view` does."""
@@ -295,7 +296,7 @@ class NodeNetwork:
         """
         endpoint = self._endpoint(endpoint_id)
         name = self._overlay(endpoint.network_id).attach(
-            endpoint_id, endpoint.address, endpoint.mac
+            endpoint_id, endpoint.address, endpoint.mac, endpoint.address6.partition("/")[0]
         )
         joined = msgspec.structs.replace(endpoint, sandbox=sandbox)
         self._save(endpoints={**self._state.endpoints, endpoint_id: joined})
@@ -304,6 +305,11 @@ class NodeNetwork:
         if gateway and self._ingress is not None:
             self._attempt(HOST, self._ingress.firewall.accept_ports)
         return name, endpoint.interface, gateway
+
+    def ipv6_of(self, endpoint_id: str) -> Ipv6Subnet | None:
+        """Return the IPv6 subnet of an endpoint that has an address in it."""
+        endpoint = self._endpoint(endpoint_id)
+        return self._network(endpoint.network_id).ipv6 if endpoint.address6 else None
 
     def publish(self) -> None:
         """Publish host-mode ports, once the engine's bridge does not reserve them any more."""
@@ -335,8 +341,9 @@ class NodeNetwork:
         found: dict[str, set[tuple[str, str]]] = {}
         for endpoint in self._state.endpoints.values():
             if endpoint.is_joined:
-                place = (endpoint.network_id, endpoint.address)
-                found.setdefault(endpoint.sandbox, set()).add(place)
+                addresses = filter(None, (endpoint.address, endpoint.address6.partition("/")[0]))
+                places = found.setdefault(endpoint.sandbox, set())
+                places.update((endpoint.network_id, address) for address in addresses)
         return {sandbox: frozenset(places) for sandbox, places in found.items()}
 
     # ---- diagnosis
@@ -387,7 +394,12 @@ class NodeNetwork:
     def _apply_network(self, network: NetworkView, view: NodeView, mtu: int) -> None:
         self._settled.pop(network.id, None)
         overlay = self._ensure_overlay(network)
-        overlay.apply(plan_overlay(network, view), plan_tunnel(network, view, mtu), strict=True)
+        overlay.apply(
+            plan_overlay(network, view),
+            plan_tunnel(network, view, mtu),
+            strict=True,
+            ipv6=network.ipv6,
+        )
         if network.id not in self._balancers:
             self._balancers[network.id] = Balancer(overlay.name)
         self._balancers[network.id].apply(network, view.own_index)
@@ -412,7 +424,10 @@ class NodeNetwork:
             self._ingress.ensure_uplink()
             self._ingress.verify()
         overlay.apply(
-            plan_ingress(ingress, view), plan_tunnel(ingress.network, view, mtu), strict=False
+            plan_ingress(ingress, view),
+            plan_tunnel(ingress.network, view, mtu),
+            strict=False,
+            ipv6=ingress.network.ipv6,
         )
         self._ingress.apply(ingress, view, host_mode)
 

@@ -11,8 +11,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from cluster.errors import Unavailable
-from cluster.network import namespaces
+from cluster.errors import FailedPrecondition, Unavailable
+from cluster.model.ipv6 import Ipv6Subnet
+from cluster.model.network import MIN_IPV6_MTU
+from cluster.network import namespaces, source_guard
 from cluster.network.device_names import (
     ROUTER_MAC,
     TUNNEL,
@@ -28,8 +30,7 @@ from cluster.network.overlay_plan import OverlayPlan, Tunnel, difference
 
 DEFAULT_MTU_BYTES: Final = 1500
 
-ROUTER_SYSCTLS = {
-    ("net", "ipv4", "ip_forward"): 1,
+ROUTER_SYSCTLS: dict[tuple[str, ...], int] = {
     ("net", "ipv4", "conf", "all", "rp_filter"): 0,
     ("net", "ipv4", "conf", "default", "rp_filter"): 0,
     ("net", "ipv4", "conf", "all", "send_redirects"): 0,
@@ -50,6 +51,14 @@ def tunnel_end(host: Netlink, address: str) -> tuple[str, int]:
     return source, min(size or DEFAULT_MTU_BYTES, 65535) - overhead
 
 
+def with_ipv6(device: str) -> dict[tuple[str, ...], int]:
+    """Return the kernel parameters that turn IPv6 on for a device, without a link-local address."""
+    return {
+        ("net", "ipv6", "conf", device, "addr_gen_mode"): 1,
+        ("net", "ipv6", "conf", device, "disable_ipv6"): 0,
+    }
+
+
 class Overlay:
     """The namespace of one network, for the network thread only."""
 
@@ -65,18 +74,23 @@ class Overlay:
         self.netlink = Netlink(self.name)
         self._applied: OverlayPlan | None = None
         self._tunnel: Tunnel | None = None
+        self._ipv6: Ipv6Subnet | None = None
         self.mtu = 0
         namespaces.write_sysctls(self.name, ROUTER_SYSCTLS)
         self.netlink.set_up("lo")
 
-    def apply(self, plan: OverlayPlan, tunnel: Tunnel, *, strict: bool) -> None:
-        """Apply a plan.
+    def apply(
+        self, plan: OverlayPlan, tunnel: Tunnel, *, strict: bool, ipv6: Ipv6Subnet | None = None
+    ) -> None:
+        """Apply a plan; `ipv6` is that of its network.
 
         With `strict`, packets from the tunnel are dropped if their source is not routed through it.
         """
         self._ensure_tunnel(tunnel, strict=strict)
-        if self._applied is None:
-            self._applied = self.netlink.read()
+        if self._applied is None or ipv6 != self._ipv6:
+            self._forward(ipv6, strict=strict)
+            self._applied = self.netlink.read(with_ipv6=bool(ipv6 or self._ipv6))
+            self._ipv6 = ipv6
         if plan != self._applied:
             add, remove = difference(self._applied, plan)
             self._applied = None  # until the change has succeeded
@@ -90,7 +104,7 @@ class Overlay:
 
     def verify(self) -> bool:
         """Return whether the namespace is unchanged; if not, invalidate the last plan."""
-        if not self._changes.poll():
+        if not self._changes.poll() and (self._ipv6 is None or source_guard.exists(self.name)):
             return True
         self.invalidate()
         return False
@@ -110,18 +124,35 @@ class Overlay:
         self._tunnel = wanted
         self.mtu = wanted.mtu
 
+    def _forward(self, ipv6: Ipv6Subnet | None, *, strict: bool) -> None:
+        """Let the namespace forward the IP versions of the network, and no other."""
+        values: dict[tuple[str, ...], int] = {
+            ("net", "ipv4", "ip_forward"): int(ipv6 is None or not ipv6.is_alone)
+        }
+        if ipv6 is not None:
+            if self.mtu < MIN_IPV6_MTU:
+                raise FailedPrecondition(
+                    f"IPv6 needs an MTU of {MIN_IPV6_MTU} bytes, and the tunnels of this node "
+                    f"carry {self.mtu}: raise the MTU of the host's link, or leave enable_ipv6 out"
+                )
+            if not source_guard.exists(self.name):
+                source_guard.load(self.name, strict=strict)
+            values |= with_ipv6("lo") | with_ipv6(TUNNEL)
+            values |= {("net", "ipv6", "conf", "all", "forwarding"): 1}
+        namespaces.write_sysctls(self.name, values)
+
     # ---- containers
 
-    def attach(self, endpoint_id: str, address: str, mac: str = "") -> str:
+    def attach(self, endpoint_id: str, address: str, mac: str = "", address6: str = "") -> str:
         """Create a container's link and return the name of its end in the host's namespace.
 
         The engine moves that end into the container. Without `mac` the hardware address is computed
-        from the address.
+        from the address. The link carries IPv6 only with `address6`.
 
         Raises:
             Unavailable: the network could not be created on this node yet.
         """
-        if not self.mtu:
+        if not self.mtu or (address6 and self._ipv6 is None):
             raise Unavailable(f"network {self.name} could not be created on this node yet")
         name, peer = container_link(endpoint_id), router_link(endpoint_id)
         self._host.delete_link(name)
@@ -137,6 +168,11 @@ class Overlay:
         )
         self.netlink.set_up(peer)
         self.netlink.add_container_route(address, peer, mac or task_mac(address))
+        if address6 and self._ipv6 is not None:
+            namespaces.write_sysctls(self.name, with_ipv6(peer))
+            # IPv6 has no proxy for a whole subnet, so the container sends all to the gateway.
+            self.netlink.add_address(peer, self._ipv6.gateway, 128)
+            self.netlink.add_container_route(address6, peer, mac or task_mac(address))
         return name
 
     def detach(self, endpoint_id: str) -> None:

@@ -10,12 +10,13 @@ from collections.abc import Mapping
 
 import msgspec
 
-from cluster.model.network_view import IngressView, NetworkView, NodeView
+from cluster.model.network_view import IngressView, NetworkView, NodeView, by_family
 from cluster.network.device_names import (
     TUNNEL,
     UPLINK_HOST_ADDRESS,
     UPLINK_INSIDE,
     tunnel_address,
+    tunnel_address6,
     tunnel_mac,
 )
 
@@ -26,7 +27,7 @@ MAIN_TABLE = 254
 
 
 class Address(msgspec.Struct, frozen=True, order=True):
-    """An address of the router itself (/32)."""
+    """An address of the router itself, without a subnet."""
 
     device: str
     address: str
@@ -60,6 +61,7 @@ class ReturnRule(msgspec.Struct, frozen=True, order=True):
 
     mark: int
     table: int
+    is_ipv6: bool = False
 
 
 Setting = Address | Neighbour | TunnelEntry | Route | ReturnRule
@@ -94,29 +96,24 @@ def plan_tunnel(network: NetworkView, view: NodeView, mtu: int) -> Tunnel:
 def plan_overlay(network: NetworkView, view: NodeView) -> OverlayPlan:
     """Return the plan of a network on the view's own node."""
     peers = {node.index: node.address for node in view.nodes if node.index != view.own_index}
-    return OverlayPlan(
-        {
-            Address("lo", network.gateway),
-            *(Address("lo", service.vip) for service in network.services if service.vip),
-            *tunnel_ends(view.own_index, peers),
-            Route(network.subnet),
-            *(
-                Route(f"{task.address}/32", tunnel_address(task.node_index), TUNNEL)
-                for task in network.tasks
-                if task.node_index in peers
-            ),
-        }
-    )
+    plan: set[Setting] = {Address("lo", network.gateway), *tunnel_ends(view.own_index, peers)}
+    if network.ipv6 is not None:
+        plan.update(Neighbour(tunnel_address6(index), tunnel_mac(index)) for index in peers)
+    for one in by_family(network):
+        plan.update((Address("lo", one.gateway), Route(one.subnet)))
+        plan.update(Address("lo", service.vip) for service in one.services if service.vip)
+        plan.update(_to_node(t.address, t.node_index) for t in one.tasks if t.node_index in peers)
+    return OverlayPlan(plan)
 
 
 def plan_ingress(ingress: IngressView, view: NodeView) -> OverlayPlan:
     """Return the plan of the ingress network, with routes to other nodes and out of this one."""
     peers = {node.index for node in view.nodes if node.index != view.own_index}
-    return plan_overlay(ingress.network, view) | {
+    plan: OverlayPlan = plan_overlay(ingress.network, view) | {
         Address("lo", ingress.own_address),
         Route("0.0.0.0/0", UPLINK_HOST_ADDRESS, UPLINK_INSIDE),
         *(
-            Route(f"{address}/32", tunnel_address(index), TUNNEL)
+            _to_node(address, index)
             for index, address in ingress.node_addresses.items()
             if index in peers
         ),
@@ -126,6 +123,19 @@ def plan_ingress(ingress: IngressView, view: NodeView) -> OverlayPlan:
         ),
         *(ReturnRule(index, RETURN_TABLE_BASE + index) for index in peers),
     }
+    if (ipv6 := ingress.network.ipv6) is None:
+        return plan
+    more: set[Setting] = {
+        Address("lo", ipv6.address_of(ingress.own_address)),
+        *(
+            _to_node(ipv6.address_of(address), index)
+            for index, address in ingress.node_addresses.items()
+            if index in peers
+        ),
+        *(Route("::/0", tunnel_address6(i), TUNNEL, RETURN_TABLE_BASE + i) for i in peers),
+        *(ReturnRule(index, RETURN_TABLE_BASE + index, is_ipv6=True) for index in peers),
+    }
+    return plan | more
 
 
 def tunnel_ends(own_index: int, peers: Mapping[int, str]) -> OverlayPlan:
@@ -147,6 +157,12 @@ def difference(have: OverlayPlan, want: OverlayPlan) -> tuple[list[Setting], lis
     replaced = set(map(_place, want))
     outdated = (setting for setting in have - want if _place(setting) not in replaced)
     return sorted(want - have, key=_order), sorted(outdated, key=_order, reverse=True)
+
+
+def _to_node(address: str, index: int) -> Route:
+    if ":" in address:
+        return Route(f"{address}/128", tunnel_address6(index), TUNNEL)
+    return Route(f"{address}/32", tunnel_address(index), TUNNEL)
 
 
 def _place(setting: Setting) -> tuple[object, ...]:

@@ -17,7 +17,15 @@ import msgspec
 
 from cluster.errors import InvalidArgument
 from cluster.log import log
-from cluster.model.network_view import ADDRESS_OPTION, DRIVER_NAME, GATEWAY_OPTION, NETWORK_OPTION
+from cluster.model.ipv6 import Ipv6Subnet
+from cluster.model.network_view import (
+    ADDRESS6_OPTION,
+    ADDRESS_OPTION,
+    DRIVER_NAME,
+    GATEWAY_OPTION,
+    NETWORK_OPTION,
+    NO_IPV4_OPTION,
+)
 from cluster.network.device_names import INTERFACE_OPTION, task_mac
 from cluster.network.http_socket import Request, Response
 from cluster.network.node_network import NodeNetwork
@@ -26,6 +34,7 @@ from cluster.network.stored_state import EngineEndpoint, EnginePort
 CONTENT_TYPE: Final = "application/vnd.docker.plugins.v1.2+json"
 GENERIC: Final = "com.docker.network.generic"
 PORT_MAP: Final = "com.docker.network.portmap"
+NEXT_HOP, CONNECTED = 0, 1
 PROTOCOL_NAMES: Final = {6: "tcp", 17: "udp", 132: "sctp"}
 
 
@@ -105,13 +114,14 @@ class Plugin:
             raise InvalidArgument(
                 f"{ADDRESS_OPTION}: {error}; want an address like 10.0.1.5/24"
             ) from None
-        address = str(interface.ip)
+        address, address6 = str(interface.ip), _address6(options)
         self._networks.add_endpoint(
             call["EndpointID"],
             EngineEndpoint(
                 engine_network=call["NetworkID"],
                 network_id=self._networks.engine_network(call["NetworkID"]),
                 address=address,
+                address6=address6,
                 prefix=interface.network.prefixlen,
                 mac=given.get("MacAddress") or "",
                 interface=str(options.get(INTERFACE_OPTION) or ""),
@@ -121,8 +131,10 @@ class Plugin:
         )
         # The response must not repeat what the engine has chosen.
         response = {}
-        if not given.get("Address"):
+        if not given.get("Address") and str(options.get(NO_IPV4_OPTION, "")) != "1":
             response["Address"] = str(interface)
+        if address6:
+            response["AddressIPv6"] = address6
         if not given.get("MacAddress"):
             response["MacAddress"] = task_mac(address)
         return {"Interface": response}
@@ -135,7 +147,30 @@ class Plugin:
             response["InterfaceName"]["DstName"] = inside
         if gateway:
             response["Gateway"] = gateway
+        if (ipv6 := self._networks.ipv6_of(call["EndpointID"])) is not None:
+            response["StaticRoutes"] = _routes(ipv6)
+            if gateway:
+                response["GatewayIPv6"] = ipv6.gateway
         return response
+
+
+def _address6(options: dict[str, Any]) -> str:
+    text = options.get(ADDRESS6_OPTION)
+    try:
+        return str(ipaddress.IPv6Interface(text)) if text else ""
+    except ValueError as error:
+        raise InvalidArgument(
+            f"{ADDRESS6_OPTION}: {error}; want an address like fd00::5/64"
+        ) from None
+
+
+def _routes(ipv6: Ipv6Subnet) -> list[dict[str, Any]]:
+    """Return routes that lead the subnet to the gateway; its halves outrank the link's route."""
+    halves = ipaddress.IPv6Network(ipv6.subnet).subnets()
+    return [
+        {"Destination": f"{ipv6.gateway}/128", "RouteType": CONNECTED},
+        *({"Destination": str(h), "RouteType": NEXT_HOP, "NextHop": ipv6.gateway} for h in halves),
+    ]
 
 
 def _port(entry: dict[str, Any]) -> EnginePort:

@@ -47,6 +47,7 @@ class EngineEndpoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
     mac: str = ""
     interface: str = ""
     ports: tuple[EnginePort, ...] = ()
+    address6: str = ""  # with prefix length
 
     @property
     def is_joined(self) -> bool:

@@ -4,6 +4,7 @@ serve NAME PORT            TCP and UDP: first line "NAME CLIENT", then echo; end
                            after SIGTERM with the last connection, and takes no new ones soon
 ask tcp|udp HOST PORT N    N times connect, print who responded, or "error ..."
 large HOST PORT SIZE       the same with one datagram of that size, which is answered by an equal one
+serve NAME PORT both       the same on IPv4 and IPv6, instead of IPv4 only
 tally HOST PORT N          N times connect over TCP, print at the end how often who answered
 load PORT HOST...          connect to each in turn, ask and be answered, until standard input ends;
                            print how often that went well and badly, and the first few errors
@@ -29,9 +30,17 @@ LAST_ANSWERS_S = 0.5  # after SIGTERM: what was on its way comes in
 LAST_CONNECTIONS_S = 8.0  # after that: less than the ten seconds that a task has to stop
 
 
+def greeting(client: tuple) -> str:
+    return f"{sys.argv[2]} {client[0].removeprefix('::ffff:')}"
+
+
+def family_of(host: str) -> socket.AddressFamily:
+    return socket.AF_INET6 if ":" in host else socket.AF_INET
+
+
 class Tcp(socketserver.StreamRequestHandler):
     def handle(self) -> None:
-        self.wfile.write(f"{sys.argv[2]} {self.client_address[0]}\n".encode())
+        self.wfile.write(f"{greeting(self.client_address)}\n".encode())
         for line in self.rfile:
             if line == b"sink\n":
                 while self.connection.recv(1 << 20):
@@ -43,7 +52,7 @@ class Tcp(socketserver.StreamRequestHandler):
 class Udp(socketserver.BaseRequestHandler):
     def handle(self) -> None:
         question, server = self.request
-        answer = f"{sys.argv[2]} {self.client_address[0]}".encode()
+        answer = greeting(self.client_address).encode()
         server.sendto(answer.ljust(len(question)), self.client_address)
 
 
@@ -84,6 +93,8 @@ class TcpServer(socketserver.ThreadingTCPServer):
 
 def serve() -> None:
     port = int(sys.argv[3])
+    if "both" in sys.argv[4:]:
+        socketserver.TCPServer.address_family = socket.AF_INET6  # UDPServer inherits it
     tcp, udp = TcpServer(("", port), Tcp), socketserver.UDPServer(("", port), Udp)
     threading.Thread(target=udp.serve_forever, daemon=True).start()
     print("ready", flush=True)
@@ -104,7 +115,7 @@ def ask() -> None:
                 with socket.create_connection((host, port), LIMIT_S) as connection:
                     print(connection.makefile().readline().strip())
             else:
-                with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as datagrams:
+                with socket.socket(family_of(host), socket.SOCK_DGRAM) as datagrams:
                     datagrams.settimeout(LIMIT_S)
                     datagrams.connect((host, port))
                     datagrams.send(b"x")
@@ -115,7 +126,7 @@ def ask() -> None:
 
 def large() -> None:
     host, port, size = sys.argv[2], int(sys.argv[3]), int(sys.argv[4])
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as datagrams:
+    with socket.socket(family_of(host), socket.SOCK_DGRAM) as datagrams:
         datagrams.settimeout(LIMIT_S)
         datagrams.connect((host, port))
         datagrams.send(bytes(size))
@@ -184,7 +195,7 @@ def dns() -> None:
     server, name, kind, *more = sys.argv[2:]
     question = DNSRecord.question(name, kind)
     try:
-        data = question.send(server, 53, tcp="tcp" in more, timeout=LIMIT_S)
+        data = question.send(server, 53, ipv6=":" in server, tcp="tcp" in more, timeout=LIMIT_S)
     except OSError as error:
         print("error", type(error).__name__)
         return

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from cluster.errors import NotFound
+from cluster.model.ipv6 import Ipv6Subnet
 from cluster.network.http_socket import Request, Response, serving
 from cluster.network.plugin import Plugin
 from cluster.network.stored_state import EngineEndpoint, EnginePort
@@ -41,6 +42,10 @@ class Recorder:
     def join(self, endpoint_id: str, sandbox: str) -> tuple[str, str, str]:
         place = self.places[endpoint_id]
         return f"sk{endpoint_id}", place.interface, "10.255.255.254" if place.is_gateway else ""
+
+    def ipv6_of(self, endpoint_id: str) -> Ipv6Subnet | None:
+        subnet = Ipv6Subnet(subnet="fd00::/64", gateway="fd00::1", ip_range="fd00::/64")
+        return subnet if self.places[endpoint_id].address6 else None
 
     def publish(self) -> None:
         self.published += 1
@@ -91,6 +96,24 @@ async def test_a_container_gets_the_address_from_the_cluster(engine: Engine) -> 
         200,
         {"InterfaceName": {"SrcName": "ske", "DstPrefix": "eth"}},
     )
+
+
+async def test_a_container_with_ipv6_sends_its_subnet_to_the_gateway(engine: Engine) -> None:
+    options = {
+        "stackyard.address": "10.0.1.9/24",
+        "stackyard.address6": "fd00::9/64",
+        "stackyard.no-ipv4": "1",
+    }
+    assert await engine.call(
+        "NetworkDriver.CreateEndpoint", NetworkID="n", EndpointID="e", Options=options
+    ) == (200, {"Interface": {"AddressIPv6": "fd00::9/64", "MacAddress": "02:42:0a:00:01:09"}})
+    _, joined = await engine.call("NetworkDriver.Join", NetworkID="n", EndpointID="e")
+    assert "GatewayIPv6" not in joined
+    assert [(one["Destination"], one.get("NextHop")) for one in joined["StaticRoutes"]] == [
+        ("fd00::1/128", None),
+        ("fd00::/65", "fd00::1"),
+        ("fd00::8000:0:0:0/65", "fd00::1"),
+    ]
 
 
 async def test_addresses_from_the_engine_are_not_returned(engine: Engine) -> None:
