@@ -9,14 +9,21 @@ from __future__ import annotations
 import functools
 import hashlib
 import ipaddress
-import socket
 from typing import Final
 
 from cluster.model.ids import NetworkId
+from cluster.model.network import IpamConfig, Network, NetworkSpec
 from cluster.model.spec_struct import ObjectStruct
 
 FEATURE: Final = "ipv6"
 """Marks a node that gives containers IPv6 addresses; see `NodeDescription.features`."""
+
+VNIS: Final = range(0x80000, 0x100000)
+"""The numbers of networks with IPv6. The first release accepted ``EnableIPv6`` without effect, and
+gave none of these: such a network stays without IPv6, as its containers have no address."""
+
+NAMED: Final = "/ipv6"
+"""Follows a network's name in `TaskExtensions.addresses`, for the task's IPv6 address."""
 
 
 class Ipv6Subnet(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -33,9 +40,7 @@ class Ipv6Subnet(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     def address_of(self, ipv4: str) -> str:
         """Return the IPv6 address of the member with an IPv4 address; neither has a length."""
-        first, mask = _first_and_mask(self.ip_range)
-        number = first | int.from_bytes(socket.inet_aton(ipv4), "big") & mask
-        return socket.inet_ntop(socket.AF_INET6, number.to_bytes(16, "big"))
+        return _computed(self.ip_range, ipv4)
 
     def ipv4_of(self, address: str, ipv4_subnet: str) -> str:
         """Return the address in the IPv4 subnet from which an IPv6 address is computed, or ""."""
@@ -48,6 +53,33 @@ class Ipv6Subnet(ObjectStruct, frozen=True, kw_only=True, gc=False):
         return f"{address}/{self.subnet.partition('/')[2]}"
 
 
+def has_ipv6(network: Network) -> bool:
+    """Whether the members of a network get IPv6 addresses."""
+    given = network.allocation
+    return network.spec.enable_ipv6 and given is not None and given.vni & 0xFFFFFF in VNIS
+
+
+def ipv6_subnet(network: Network) -> Ipv6Subnet | None:
+    """Return the IPv6 part of a network, None if it has none."""
+    if not has_ipv6(network):
+        return None
+    config = ipv6_config(network.spec)
+    text = config.subnet or unique_local(network.id).subnet
+    subnet = ipaddress.IPv6Network(text, strict=False)
+    return Ipv6Subnet(
+        subnet=str(subnet),
+        gateway=canonical(config.gateway or str(subnet[1])),
+        ip_range=str(ipaddress.IPv6Network(config.ip_range or text, strict=False)),
+        is_alone=network.spec.enable_ipv4 is False,
+    )
+
+
+def ipv6_config(spec: NetworkSpec) -> IpamConfig:
+    """Return the IPv6 range that the user has named, or an empty one."""
+    configs = spec.ipam.config if spec.ipam else ()
+    return next((config for config in configs if ":" in config.subnet), IpamConfig())
+
+
 def unique_local(network_id: NetworkId) -> Ipv6Subnet:
     """Return a /64 whose global ID (RFC 4193) is computed from the ID of a network."""
     prefix = b"\xfd" + hashlib.sha256(network_id.encode()).digest()[:5]
@@ -57,7 +89,13 @@ def unique_local(network_id: NetworkId) -> Ipv6Subnet:
 
 def canonical(address: str) -> str:
     """Return an IPv6 address as sockets and the kernel's listings spell it."""
-    return socket.inet_ntop(socket.AF_INET6, ipaddress.IPv6Address(address).packed)
+    return str(ipaddress.IPv6Address(int(ipaddress.IPv6Address(address))))
+
+
+@functools.lru_cache(maxsize=16384)  # each view has mostly the addresses of the last one
+def _computed(ip_range: str, ipv4: str) -> str:
+    first, mask = _first_and_mask(ip_range)
+    return str(ipaddress.IPv6Address(first | int(ipaddress.IPv4Address(ipv4)) & mask))
 
 
 @functools.lru_cache(maxsize=4096)
