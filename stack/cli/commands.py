@@ -22,6 +22,7 @@ To begin, as root:
   stack cluster join --token TOKEN ADDRESS  add another host; 'init' prints this line
   stack deploy -c docker-compose.yml shop   run a compose file as the stack 'shop'
   stack status shop                         see whether it is running
+  stack dashboard                           see the cluster in a browser
 """
 
 EXIT_CODES = """\b
@@ -82,7 +83,7 @@ SECTIONS = {
         "configs": ("secrets_and_configs:configs", "Manage configs of services."),
         "token": ("token:token", "Manage deploy tokens."),
         "audit": ("audit:audit", "Show the audit log of the cluster."),
-        "ui": ("ui:ui", "Open the cluster's page in a browser."),
+        "dashboard": ("ui:ui", "Open the dashboard in a browser; also 'stack ui'."),
     },
     "Tools": {
         "completion": ("completion:completion", "Print a shell completion script."),
@@ -92,7 +93,7 @@ SECTIONS = {
 }
 """The commands as ``stack --help`` groups them: where each is in `stack.cli`, and its summary."""
 
-_ALIASES = {"secrets": "secret"}
+_ALIASES = {"ui": "dashboard", "secrets": "secret"}
 _OF_CONFIGS = ("ls", "create", "inspect", "rm")
 _DETACHING = ("deploy", "rollback")
 _VALUES = {

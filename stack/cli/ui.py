@@ -1,4 +1,4 @@
-"""``stack ui``: opens the cluster's web page in a browser."""
+"""``stack dashboard``, also ``stack ui``: opens the cluster's web page in a browser."""
 
 from __future__ import annotations
 
@@ -13,22 +13,22 @@ from stack.engine.client import EngineClient
 from stack.errors import NotFound, StackError
 
 
-@click.command("ui")
+@click.command("dashboard")
 @click.option(
     "--port",
     type=click.IntRange(0, 65535),
     default=0,
     metavar="PORT",
-    help="Port on 127.0.0.1 to serve the page on. Default: a free one.",
+    help="Port on 127.0.0.1 to serve the dashboard on. Default: a free one.",
 )
 @click.option("--no-browser", is_flag=True, help="Print the address, but open no browser.")
 @pass_client
 def ui(client: EngineClient, *, port: int, no_browser: bool) -> None:
-    """Open the cluster's page in a browser.
+    """Open the dashboard in a browser; also 'stack ui'.
 
-    The page has the rights of this command: those of the socket, SSH login, client certificate or
-    token that it connects with. The printed address works once, in one browser. Root has to open it
-    by hand. End with Ctrl-C.
+    It has the rights of this command: those of the socket, SSH login, client certificate or token
+    that it connects with. The printed address works once, in one browser. Root has to open it by
+    hand. End with Ctrl-C.
     """
     from stack.engine.page_relay import PageRelay  # imports an HTTP server
 

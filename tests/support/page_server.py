@@ -1,4 +1,4 @@
-"""Serves the page of a manager to a browser with `stack ui`."""
+"""Serves the page of a manager to a browser with `stack dashboard`."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ STOP_LIMIT_S = 20
 
 @contextlib.contextmanager
 def page_address(socket: Path, place: Sequence[str] = ()) -> Iterator[str]:
-    """Run `stack ui` for the API at `socket`, and give the address that it prints.
+    """Run `stack dashboard` for the API at `socket`, and give the address that it prints.
 
     The address lets one browser in. `place` is a command that runs another one elsewhere.
     """
@@ -23,14 +23,14 @@ def page_address(socket: Path, place: Sequence[str] = ()) -> Iterator[str]:
         str(ROOT / ".venv/bin/stack"),
         "-H",
         f"unix://{socket}",
-        "ui",
+        "dashboard",
         "--no-browser",
     ]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         try:
             assert process.stdout is not None
             address = process.stdout.readline().strip()
-            assert address, f"'stack ui' ended with exit code {process.wait(STOP_LIMIT_S)}"
+            assert address, f"'stack dashboard' ended with exit code {process.wait(STOP_LIMIT_S)}"
             yield address
         finally:
             process.terminate()

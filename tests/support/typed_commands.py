@@ -35,7 +35,7 @@ NOT_TYPED: Final = {
     "/opt/stackyard/bin/stackd install": _SERVICES,
     "stackd install --log-level debug": _SERVICES,
     "stackd uninstall": _SERVICES,
-    "stack ui": _PAGE,
+    "stack dashboard": "tests/e2e/managers/test_page.py does, with a browser",
     "stack token create wallboard --read-only --expires 90d": _PAGE,
     "systemctl stop stackd": _SYSTEMD,
     "systemctl start stackd": _SYSTEMD,
