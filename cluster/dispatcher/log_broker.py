@@ -17,6 +17,7 @@ import msgspec
 
 from cluster.ca.identity import NodeIdentity
 from cluster.clock import Clock
+from cluster.commands.stack_revisions import has_services, services_of_stack
 from cluster.model.ids import NewId, NodeId, TaskId
 from cluster.model.logs import ALL_LINES, LogLine, LogOptions, LogSelection
 from cluster.model.node import Node
@@ -288,6 +289,9 @@ def _tasks(selection: LogSelection, state: ClusterState) -> list[Task]:
     if selection.task_id:
         task = state.task(selection.task_id)
         found = [] if task is None else [task]
+    elif selection.stack:
+        services = services_of_stack(state, selection.stack)
+        found = [task for one in services for task in state.tasks_of_service(one.id)]
     else:
         found = state.tasks_of_service(selection.service_id)
     return [t for t in found if t.status.container is not None and t.node_id]
@@ -306,4 +310,6 @@ def _may_grow(selection: LogSelection, state: ClusterState) -> bool:
     if selection.task_id:
         task = state.task(selection.task_id)
         return task is not None and not task.status.state.is_terminal
+    if selection.stack:
+        return has_services(state, selection.stack)
     return state.service(selection.service_id) is not None

@@ -41,7 +41,8 @@ class LogLine(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
 
 class LogSelection(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """The source of a log: all tasks of a service, or one task."""
+    """The source of a log: all tasks of a stack or a service, or one task."""
 
     service_id: ServiceId = ServiceId("")
     task_id: TaskId = TaskId("")
+    stack: str = ""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import pwd
 from typing import Self
 
 from stack.deploy.poller import Poller
@@ -21,8 +22,16 @@ _POLL_S = 0.5
 
 def author() -> str:
     """Return user and host name for the lease and the history."""
-    user = os.environ.get("USER") or os.environ.get("LOGNAME") or f"uid {os.getuid()}"
+    user = os.environ.get("USER") or os.environ.get("LOGNAME") or _account()
     return f"{user}@{os.uname().nodename}"
+
+
+def _account() -> str:
+    """Return the user's name as the audit log has it, where no variable says it."""
+    try:
+        return pwd.getpwuid(os.getuid()).pw_name
+    except KeyError:
+        return f"uid {os.getuid()}"
 
 
 class StackLease:

@@ -249,6 +249,7 @@ OWN_OPERATIONS: dict[str, str] = {
     "POST /volumes/prune": "compat/test_older_engine.py::test_named_volumes_are_pruned_only_with_all",
     "GET /stacks": "unit/cluster/api/test_token_access.py::test_lists_show_only_the_stacks_of_the_token",
     "GET /stacks/{name}": "e2e/test_stacks.py::test_two_deployments_do_not_interleave",
+    "GET /stacks/{name}/logs": "unit/cluster/api/test_log_stream.py::test_a_stack_has_one_log",
     "GET /stacks/{name}/revisions": _REVISIONS,
     "GET /stacks/{name}/revisions/{number}": _REVISIONS,
     "POST /stacks/{name}/deploy": _REVISIONS,

@@ -16,10 +16,11 @@ from cluster.api.convert.services import service_json
 from cluster.model.container import ContainerSpec
 from cluster.model.manager_lag import ManagerLag
 from cluster.model.node import Node
-from cluster.model.service import Service
+from cluster.model.service import Service, numbers_of
 from cluster.model.stack import stack_of
 from cluster.model.task import Task
 from cluster.store.state import ClusterState
+from stack.engine_api.extensions import port_settings_of
 from stack.engine_api.redaction import redacted
 from stack.engine_api.well_known import NAMESPACE_LABEL
 
@@ -39,11 +40,15 @@ def node_overview_json(
 def service_overview_json(service: Service, state: ClusterState) -> dict[str, Any]:
     """Return a service without the settings of its containers.
 
-    `HasPreviousSpec` says whether it can be rolled back.
+    `HasPreviousSpec` says whether it can be rolled back. A port that is published on some addresses
+    only has them in `HostIPs`.
     """
     whole = service_json(service, state)
     shown: dict[str, Any] = {name: whole[name] for name in _SERVICE_MEMBERS if name in whole}
     shown["Endpoint"].pop("Spec", None)
+    for port in shown["Endpoint"].get("Ports", ()):
+        if addresses := _host_ips(service, port):
+            port["HostIPs"] = addresses
     stack, template = stack_of(service.spec.labels), service.spec.task_template
     container = template.container_spec or ContainerSpec()
     shown["Spec"] = {
@@ -61,6 +66,15 @@ def service_overview_json(service: Service, state: ClusterState) -> dict[str, An
     }
     shown["HasPreviousSpec"] = service.previous_spec is not None
     return shown
+
+
+def _host_ips(service: Service, port: dict[str, Any]) -> tuple[str, ...]:
+    settings = port_settings_of(service.spec.labels)
+    for published in (port.get("PublishedPort", 0), 0):  # 0: the cluster has chosen the number
+        for one in settings:
+            if numbers_of(one) == (port.get("TargetPort"), published, port.get("Protocol", "tcp")):
+                return one.host_ips
+    return ()
 
 
 def task_overview_json(task: Task) -> dict[str, Any]:

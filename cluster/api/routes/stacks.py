@@ -16,6 +16,7 @@ from cluster.api.convert.stacks import (
     stack_json,
 )
 from cluster.api.error_response import empty_response, json_response
+from cluster.api.log_stream import stream_logs
 from cluster.api.payloads.decoding import decode_body
 from cluster.api.payloads.stacks import LeaseRequest, RollbackRequest, decode_deployment
 from cluster.api.query import read_number, strict_flag
@@ -38,7 +39,9 @@ from cluster.commands.stacks import (
 )
 from cluster.errors import AlreadyExists, NotFound, PermissionDenied
 from cluster.model.ids import ServiceId
+from cluster.model.logs import LogSelection
 from cluster.model.network import NetworkSpec
+from cluster.model.service import TaskSpec
 from cluster.model.stack import stack_of
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
@@ -72,6 +75,15 @@ async def inspect_stack(api: RequestContext, request: ApiRequest) -> web.StreamR
     if not services and state.stack_by_name(name) is None:
         raise NotFound(f"stack {name} not found")
     return json_response(stack_json(state, name, services, api.clock.now()))
+
+
+@ROUTES.add("GET", "/stacks/{name}/logs", tokens="stack", page="look", is_plain=True)
+async def stack_logs(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Stream the logs of all services of a stack, in frames also where they have a terminal."""
+    name = request.parameter("name")
+    if not has_services(api.state, name):
+        raise NotFound(f"stack {name} not found")
+    return await stream_logs(api, request, LogSelection(stack=name), TaskSpec())
 
 
 @ROUTES.add("GET", "/stacks/{name}/revisions", tokens="stack", page="look")

@@ -12,7 +12,7 @@ from cluster.api.viewers import NOTHING_SEEN, Viewers
 from cluster.model.task import TaskStatus
 from cluster.model.task_state import TaskState
 from cluster.store.transaction import Transaction
-from stack.engine_api.well_known import NAMESPACE_LABEL
+from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
 from tests.compat.memory_node import MANAGER_ID, WORKER_ID, MemoryNode
 from tests.support.builders import make_node, make_task
 from tests.support.manual_clock import ManualClock
@@ -123,3 +123,12 @@ async def test_a_deploy_token_sees_its_stacks_only(tmp_path: Path) -> None:
         assert limited["IsWhole"] is True  # the tag is another caller's
         assert [one["Spec"]["Name"] for one in limited["Services"]] == ["shop_web"]
         assert set(limited["Nodes"][0]["Description"]) == {"Hostname"}
+
+
+async def test_a_port_has_the_addresses_to_which_it_is_limited(manager: Client) -> None:
+    ports = [{"TargetPort": 80, "PublishedPort": 8080}, {"TargetPort": 81, "PublishedPort": 8081}]
+    label = '{"ports":[{"target":80,"published":8080,"host_ips":["127.0.0.1"]}]}'
+    spec = {**SERVICE, "EndpointSpec": {"Ports": ports}, "Labels": {EXTENSION_LABEL: label}}
+    assert (await manager("POST", "/services/create", spec))[0] == 201
+    [service] = (await seen(manager))["Services"]
+    assert [one.get("HostIPs") for one in service["Endpoint"]["Ports"]] == [["127.0.0.1"], None]

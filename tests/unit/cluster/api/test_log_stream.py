@@ -17,7 +17,7 @@ from cluster.model.ids import NodeId, ServiceId, TaskId
 from cluster.model.logs import LogLine, LogOptions, LogSelection
 from cluster.model.task import Task
 from cluster.model.units import Timestamp
-from stack.engine_api.well_known import PAGE_HEADER
+from stack.engine_api.well_known import NAMESPACE_LABEL, PAGE_HEADER
 from tests.compat.memory_node import MemoryNode, counting_ids
 from tests.support.builders import make_service, make_task
 from tests.support.manual_clock import ManualClock
@@ -67,6 +67,17 @@ async def test_lines_are_framed(node: MemoryNode, session: aiohttp.ClientSession
         LogSelection(service_id=ServiceId("web")),
         LogSelection(task_id=TaskId("t1")),
     ]
+
+
+async def test_a_stack_has_one_log(node: MemoryNode, session: aiohttp.ClientSession) -> None:
+    assert node.memory is not None
+    node.memory.put(make_service("shop_db", labels={NAMESPACE_LABEL: "shop"}))
+    node.printed.lines = [(_task(), _line("out\n"))]
+    async with session.get("/stacks/shop/logs?stdout=1") as answer:
+        assert await answer.read() == b"\1\0\0\0\0\0\0\4out\n"
+    async with session.get("/stacks/blog/logs?stdout=1") as answer:
+        assert answer.status == 404
+    assert [selection for selection, _ in node.printed.asked] == [LogSelection(stack="shop")]
 
 
 @pytest.mark.parametrize("number", [0, 1])

@@ -130,6 +130,7 @@ async def test_objects_of_other_stacks_are_refused(api: Client) -> None:
         ("GET", "/secrets/nobody"),
         ("GET", "/networks/bridge2"),
         ("GET", "/stacks/other"),
+        ("GET", "/stacks/other/logs?stdout=1"),
         ("POST", "/stacks/other/lease"),
         ("GET", "/stacks/other/revisions"),
         ("POST", "/stackyard/services/other_web/restart"),

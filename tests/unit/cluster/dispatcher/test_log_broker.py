@@ -18,6 +18,7 @@ from cluster.model.task import ContainerStatus, Task, TaskStatus
 from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.rpc.messages import Empty, LogOrder, PublishLogsRequest
+from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.support.builders import counting_ids, make_node, make_service, make_task
 from tests.support.manual_clock import ManualClock
 from tests.support.memory_store import MemoryStore
@@ -122,6 +123,19 @@ async def test_a_reader_gets_the_lines_of_all_nodes(world: World) -> None:
                 assert (await node.publish(order, text)).is_wanted
                 await node.publish(order, is_end=True)
             assert await _rest(reader) == [("t1", b"a\n"), ("t2", b"b\n")]
+
+
+async def test_the_log_of_a_stack_has_its_services_and_no_others(world: World) -> None:
+    for name, stack in (("shop_a", "shop"), ("shop_b", "shop"), ("shop_c", "shop_2")):
+        service = make_service(name, labels={NAMESPACE_LABEL: stack})
+        world.store.put(service, msgspec.structs.replace(_task(name, "n1"), service_id=service.id))
+    async with world.node("n1") as one:
+        with world.broker.open(LogSelection(stack="shop"), LogOptions()) as reader:
+            for _ in range(2):
+                await one.publish(await one.order(), "a\n", is_end=True)
+            assert sorted(await _rest(reader)) == [("shop_a", b"a\n"), ("shop_b", b"a\n")]
+        with world.broker.open(LogSelection(stack="shop"), FOLLOW) as reader:
+            assert reader.may_grow
 
 
 async def test_an_absent_node_is_named_and_not_awaited(world: World) -> None:
