@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from cluster.dispatcher import node_status
 from cluster.dispatcher.node_queries import Response
 from cluster.dispatcher.service_findings import mount_findings, service_findings, volume_findings
+from cluster.model.address_family import ONE_FAMILY, family_of
 from cluster.model.diagnosis import (
     FIREWALL_CLOSED,
     FIREWALL_MISSING,
@@ -32,6 +33,7 @@ from cluster.model.diagnosis import (
 from cluster.model.engine_version import keeps_internal_names
 from cluster.model.ids import NodeId
 from cluster.model.manager_lag import ManagerLag
+from cluster.model.network import MTU_OPTION
 from cluster.model.network_view import DEFAULT_DATA_PORT, PeerNode
 from cluster.model.node import Node
 from cluster.model.units import SECOND_NS, Timestamp
@@ -64,6 +66,7 @@ CHECKS: Final = (
 
 SKEW_WARNING_S: Final = 1.0
 SKEW_ERROR_S: Final = 30.0
+_SMALLEST_MTU: Final = 576
 RENEWAL_OVERDUE: Final = 0.1
 """A certificate is overdue when less than this part of its lifetime is left."""
 
@@ -335,22 +338,39 @@ def _between(
         reach = _reach(own, other.network_index)
         back = _reach(others, node.network_index)
         name = other.shown_name
-        if not (reach.has_small or back.has_small):
+        family, other_family = family_of(node.status.addr), family_of(other.status.addr)
+        if family != other_family:
+            text = f"uses {family} and {name} {other_family}: their networks are apart"
+            remedy = f"{ONE_FAMILY}: start stackd on one of them with another --advertise-addr"
+            yield _finding("error", "data port", node, text, remedy)
+        elif not (reach.has_small or back.has_small):
             text = f"and {name} do not reach each other's networks"
             remedy = f"open UDP {port} between the nodes, in both directions"
             yield _finding("error", "data port", node, text, remedy)
         elif any(one.has_small and not one.has_large for one in (reach, back)):
-            size = min(own.mtu, others.mtu)
+            ways = ((own.mtu, reach), (others.mtu, back))
+            size, passing = max((mtu, way.largest) for mtu, way in ways if not way.has_large)
             text = f"and {name} lose packets of {size} bytes, which tasks may send"
-            remedy = (
-                "set the same MTU on all nodes and the devices between them, or a smaller one on"
-                " networks: -o com.docker.network.driver.mtu=BYTES"
-            )
+            remedy = _smaller_mtu(passing, family)
             yield _finding("error", "mtu", node, text, remedy)
         elif own.mtu != others.mtu:
             text = f"has networks with an MTU of {own.mtu}, {name} of {others.mtu}"
             remedy = "set the same MTU on all nodes, or a fixed one on networks"
             yield _finding("warning", "mtu", node, text, remedy)
+
+
+def _smaller_mtu(passing: int, family: str) -> str:
+    """Return what to do about a path on which tunnels carry `passing` bytes, if that is known."""
+    if passing < _SMALLEST_MTU:
+        return (
+            "set the same MTU on all nodes and the devices between them, or a smaller one on"
+            f" networks: -o {MTU_OPTION}=BYTES"
+        )
+    link = passing + (70 if family == "IPv6" else 50)  # the headers of vxlan
+    return (
+        f"the path carries {link} bytes: raise its MTU, or run 'ip link set DEVICE mtu {link}' on"
+        f" all nodes and restart the tasks; no network's {MTU_OPTION} may be above {passing}"
+    )
 
 
 def _reach(diagnosis: NetworkDiagnosis, index: int) -> PeerReach:

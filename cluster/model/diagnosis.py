@@ -26,10 +26,35 @@ FIREWALL_STRICT: Final = "strict"
 """firewalld drops ports that it has not opened itself."""
 
 
+class OpenPort(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """A port that a service publishes to everybody, on `addresses` if any are given.
+
+    With `is_routed` `stack-netd` publishes it, otherwise the engine.
+    """
+
+    protocol: str
+    port: int
+    addresses: tuple[str, ...] = ()
+    is_routed: bool = True
+
+
+class BypassedFirewall(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """A published port that strangers reach by a family, though the host's firewall closes it.
+
+    `firewall` is "ufw", "firewalld", "iptables" or "nftables", `family` "IPv4" or "IPv6".
+    """
+
+    protocol: str
+    port: int
+    family: str
+    firewall: str
+
+
 class DiagnosisOrder(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """A request to a node to run its checks; all nodes run them at the same time.
 
-    `managers` are host:port, `own_index` is 0 for a node without an index.
+    `managers` are host:port, `own_index` is 0 for a node without an index. `mtu` is the largest
+    that a network's options ask for, and `ports` are to be compared with the host's firewall.
     """
 
     id: str
@@ -38,14 +63,20 @@ class DiagnosisOrder(ObjectStruct, frozen=True, kw_only=True, gc=False):
     peers: tuple[PeerNode, ...] = ()
     managers: tuple[str, ...] = ()
     data_port: int = DEFAULT_DATA_PORT
+    mtu: int = 0
+    ports: tuple[OpenPort, ...] = ()
 
 
 class PeerReach(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """Whether a peer returned small packets, and the largest ones that tasks may send."""
+    """Whether a peer returned small packets, and the largest ones that tasks may send.
+
+    `largest` is the size in bytes of the largest that it returned; earlier releases report 0.
+    """
 
     index: int
     has_small: bool = False
     has_large: bool = False
+    largest: int = 0
 
 
 class NetworkDiagnosis(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -61,6 +92,7 @@ class NetworkDiagnosis(ObjectStruct, frozen=True, kw_only=True, gc=False):
     problems: Mapping[str, str] = {}
     ports: tuple[str, ...] = ()
     firewall: tuple[str, ...] = ()
+    bypassed: tuple[BypassedFirewall, ...] = ()
 
 
 class NodeDiagnosis(ObjectStruct, frozen=True, kw_only=True, gc=False):

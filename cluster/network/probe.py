@@ -1,4 +1,4 @@
-"""Probes whether other nodes can be reached, with packets of two sizes through a tunnel.
+"""Probes whether other nodes can be reached, with small and large packets through a tunnel.
 
 `cluster.network.netd_process` runs a probe for `stack cluster doctor`. Every node creates a
 temporary network, sends to all others through it, and echoes what it receives. So the probe tests
@@ -28,6 +28,9 @@ DURATION_S: Final = 5.0
 SEND_INTERVAL_S: Final = 0.25
 HEADERS_BYTES: Final = 28
 """IPv4 and UDP."""
+
+SMALLER_BYTES: Final = range(1450, 1100, -10)
+"""Sizes that are tried with a peer that loses large packets, to tell what the path carries."""
 
 MTU_DISCOVER: Final = 10
 DO_NOT_FRAGMENT: Final = 2
@@ -85,34 +88,40 @@ class ProbeNetwork:
 async def try_peers(network: ProbeNetwork, order: DiagnosisOrder) -> tuple[PeerReach, ...]:
     """Exchange packets with all peers for 5 s; return which sizes reached each of them."""
     loop = asyncio.get_running_loop()
-    small: set[str] = set()
-    large: set[str] = set()
-    size = network.mtu - HEADERS_BYTES
-    transport, _ = await loop.create_datagram_endpoint(
-        lambda: _Echo(size, small, large), sock=network.socket
-    )
+    largest: dict[str, int] = {}
+    transport, _ = await loop.create_datagram_endpoint(lambda: _Echo(largest), sock=network.socket)
     peers = {p.index: probe_address(p.index) for p in order.peers if p.index != order.own_index}
     try:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(DURATION_S):
                 while True:
                     for address in peers.values():
-                        transport.sendto(REQUEST, (address, PORT))
-                        transport.sendto(REQUEST.ljust(size, b"."), (address, PORT))
+                        for size in sizes_to_try(network.mtu, largest.get(address, 0)):
+                            request = REQUEST.ljust(size - HEADERS_BYTES, b".")
+                            transport.sendto(request, (address, PORT))
                     await asyncio.sleep(SEND_INTERVAL_S)
     finally:
         transport.close()
     return tuple(
-        PeerReach(index=index, has_small=address in small, has_large=address in large)
+        PeerReach(
+            index=index,
+            has_small=address in largest,
+            has_large=largest.get(address, 0) >= network.mtu,
+            largest=largest.get(address, 0),
+        )
         for index, address in sorted(peers.items())
     )
 
 
+def sizes_to_try(mtu: int, returned: int) -> list[int]:
+    """Return the sizes of the next packets to a peer that has returned one of `returned` bytes."""
+    sizes = (mtu, *SMALLER_BYTES) if returned else (mtu, HEADERS_BYTES + len(REQUEST))
+    return [size for size in sizes if returned < size <= mtu]
+
+
 class _Echo(asyncio.DatagramProtocol):
-    def __init__(self, size: int, small: set[str], large: set[str]) -> None:
-        self._size = size
-        self._small = small
-        self._large = large
+    def __init__(self, largest: dict[str, int]) -> None:
+        self._largest = largest
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.DatagramTransport", transport)
@@ -121,7 +130,7 @@ class _Echo(asyncio.DatagramProtocol):
         if data[:1] == REQUEST:
             self._transport.sendto(REPLY + data[1:], addr)
         elif data[:1] == REPLY:
-            (self._large if len(data) == self._size else self._small).add(addr[0])
+            self._largest[addr[0]] = max(self._largest.get(addr[0], 0), len(data) + HEADERS_BYTES)
 
     def error_received(self, exc: Exception) -> None:
         """Ignore errors: a packet that is too large, or a peer without this network."""

@@ -99,6 +99,25 @@ def test_closed_ports_and_small_mtus_are_found_between_nodes() -> None:
     assert found(response(), response()) == [("error", "data port", "a")]
 
 
+def test_a_pair_that_loses_large_packets_is_told_what_its_path_carries() -> None:
+    def remedy(largest: int) -> str:
+        lossy = PeerReach(index=2, has_small=True, largest=largest)
+        responses = {A.id: response(lossy), B.id: response(reach(1))}
+        [finding] = findings(make_state(cluster_object(), A, B), responses, NOW)
+        assert finding.text == "and b lose packets of 1450 bytes, which tasks may send"
+        return finding.remedy
+
+    assert "ip link set DEVICE mtu 1400" in remedy(1350)
+    assert "set the same MTU" in remedy(0)  # an earlier release does not measure
+
+
+def test_nodes_of_different_address_families_are_named() -> None:
+    moved = replace(A, status=replace(A.status, addr="2001:db8::1"))
+    responses = {A.id: response(), B.id: response()}
+    [finding] = findings(make_state(cluster_object(), moved, B), responses, NOW)
+    assert finding.text == "uses IPv6 and b IPv4: their networks are apart"
+
+
 def test_nodes_that_are_down_or_do_not_respond_are_errors() -> None:
     assert found(response(), None) == [("error", "nodes", "b")]
     away = node("a", 1, state="down")

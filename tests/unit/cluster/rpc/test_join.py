@@ -25,7 +25,7 @@ from cluster.rpc import methods
 from cluster.rpc.attempt_limit import FAILURES
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.error_status import LeaderRedirect
-from cluster.rpc.join_client import fetch_root_ca, request_certificate, split_addr, split_addr
+from cluster.rpc.join_client import fetch_root_ca, request_certificate, split_addr
 from cluster.rpc.join_messages import REQUESTS, RESPONSES, InvalidFrame, read_frame
 from cluster.rpc.join_server import JoinServer
 from cluster.rpc.messages import RenewCertificateRequest
