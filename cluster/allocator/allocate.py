@@ -21,7 +21,7 @@ from cluster.allocator.address_allocator import (
     NoFreeAddress,
     with_prefix_length,
 )
-from cluster.allocator.ports import with_ports
+from cluster.allocator.ports import waiting_services, with_ports
 from cluster.allocator.service_networks import (
     ingress_network,
     networks_to_join,
@@ -33,6 +33,7 @@ from cluster.model.ids import NetworkId, NewId, ServiceId
 from cluster.model.network import Network
 from cluster.model.node import Node
 from cluster.model.service import Service
+from cluster.model.stack import stack_of
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState, Writer, may_move
 from cluster.model.units import Timestamp
@@ -83,6 +84,8 @@ class Allocator:
                 )
             case Service() as service:
                 keys = [] if is_gone else [_SERVICE + service.id]
+                waiting = waiting_services(state, stack_of(service.spec.labels))
+                keys += [_SERVICE + one.id for one in waiting]
                 return [*keys, *_waiting_tasks(state)]
             case Task() as task:
                 return self._keys_of_task(task, state, is_gone=is_gone)

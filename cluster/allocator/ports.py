@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Final
 
 from msgspec.structs import replace
@@ -16,19 +16,28 @@ from cluster.errors import FailedPrecondition, InvalidArgument
 from cluster.model.endpoint import PortConfig
 from cluster.model.ids import ServiceId
 from cluster.model.service import Service, ServiceSpec
+from cluster.model.stack import stack_of
 from cluster.store.change import Updated
-from cluster.store.state import ClusterState, port_key
+from cluster.store.state import ClusterState, awaited_ports, port_key
 
 FIRST_DYNAMIC_PORT: Final = 30000
 LAST_DYNAMIC_PORT: Final = 32767
 """The dynamic port range, for ports without a published port in the spec, as in Docker Swarm."""
 
 
-def with_ports(state: ClusterState, service: Service, released: Iterable[Service] = ()) -> Service:
+def with_ports(
+    state: ClusterState,
+    service: Service,
+    released: Iterable[Service] = (),
+    outgoing: Collection[str] = (),
+) -> Service:
     """Return the service with its published ports, allocated where the spec names none.
 
     An allocated port stays the same whatever else of the spec changes. `released` are the services
     that `release_ports` has returned for the same transaction.
+
+    An ingress port of a service in `outgoing`, by name, stays with that one: this service waits for
+    it, and goes on waiting in later changes. So a renamed service starts beside the old one.
 
     Raises:
         InvalidArgument: another service has the port, on all nodes or on its tasks' nodes.
@@ -46,7 +55,10 @@ def with_ports(state: ClusterState, service: Service, released: Iterable[Service
     untried: Mapping[str | None, Iterator[int]] = defaultdict(lambda: iter(numbers))
     ports = _known_ports(service, service.spec)
     named = {port_key(port) for port in ports if port.publish_mode != "host"}
+    awaited = _held_ports(state, service, outgoing)
     for place, port in enumerate(spec.ports if spec else ()):
+        if port in awaited:
+            continue
         if port.published_port or port.publish_mode == "host":
             _check_free(state, service.id, place, port, "port")
             if port.publish_mode != "host":
@@ -54,7 +66,13 @@ def with_ports(state: ClusterState, service: Service, released: Iterable[Service
         elif not ports[place].published_port:
             ports[place] = _choose(state, service.id, port, named, untried[port.protocol])
             named.add(port_key(ports[place]))
-    return replace(service, endpoint=replace(service.endpoint, ports=tuple(ports)))
+    given = tuple(port for port in ports if port not in awaited)
+    return replace(service, endpoint=replace(service.endpoint, ports=given))
+
+
+def waiting_services(state: ClusterState, stack: str) -> list[Service]:
+    """Return the services of a stack that wait for a published port."""
+    return state.services.find("awaits port", stack) if stack else []
 
 
 def release_ports(changes: Iterable[tuple[Service, ServiceSpec]]) -> dict[ServiceId, Service]:
@@ -70,6 +88,25 @@ def release_ports(changes: Iterable[tuple[Service, ServiceSpec]]) -> dict[Servic
         if _reserved(service) - _reserved(after):
             released[service.id] = after
     return released
+
+
+def _held_ports(
+    state: ClusterState, service: Service, outgoing: Collection[str]
+) -> set[PortConfig]:
+    """Return the ports of a service's spec that another one of its stack may keep for now."""
+    stored, spec = state.service(service.id), service.spec.endpoint_spec
+    before = awaited_ports(stored) if stored is not None else ()
+    stack = stack_of(service.spec.labels)
+    if not stack or spec is None or not (before or outgoing):
+        return set()
+    return {
+        port
+        for port in spec.ports
+        if port.publish_mode != "host"
+        for other in state.services.find("port", port_key(port))
+        if other.id != service.id and stack_of(other.spec.labels) == stack
+        if other.spec.name in outgoing or port_key(port) in before
+    }
 
 
 def _known_ports(service: Service, spec: ServiceSpec) -> list[PortConfig]:

@@ -6,19 +6,20 @@ transaction. The orchestrator makes the tasks afterwards.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import contextlib
+from collections.abc import Collection, Iterable
 
 import msgspec
 from msgspec.structs import replace
 
-from cluster.allocator.ports import with_ports
+from cluster.allocator.ports import waiting_services, with_ports
 from cluster.commands.files import with_references
 from cluster.commands.lookup import find_service
 from cluster.commands.service_names import name_from_id
 from cluster.commands.service_validation import check_references, validate_service_spec
 from cluster.commands.service_warnings import failure_warnings, service_warnings
 from cluster.commands.stack_revisions import archive_if_empty
-from cluster.errors import FailedPrecondition, Unimplemented
+from cluster.errors import ClusterError, FailedPrecondition, Unimplemented
 from cluster.model.ids import NewId, ServiceId
 from cluster.model.meta import Meta
 from cluster.model.registry_login import RegistryAuth
@@ -34,6 +35,7 @@ from cluster.orchestrator.update_failures import (
 from cluster.store.mount_conflicts import asked_by, other_options
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.rollout_rules import REQUESTED_ROLLBACK
 from stack.engine_api.volume_options import way_out
 
 
@@ -66,11 +68,12 @@ def create_service(
     auth: RegistryAuth | None = None,
     released: Iterable[Service] = (),
     *,
+    outgoing: Collection[str] = (),
     must_start: bool = False,
 ) -> Accepted:
     """Create a service, with a new name if the spec has none.
 
-    `released` are services that release ports in the same transaction, as in `with_ports`.
+    `released` and `outgoing` are services that release ports now or later, as in `with_ports`.
     A setting with which no task can start is refused if `must_start`, and else a warning.
 
     Raises:
@@ -94,7 +97,7 @@ def create_service(
     )
     if spec.is_job:
         service = replace(service, job_began_at=tx.now)
-    tx.create(with_ports(tx.state, service, released))
+    tx.create(with_ports(tx.state, service, released, outgoing))
     failing = () if must_start else failure_warnings(spec)
     return Accepted(service_id=service_id, warnings=failing + service_warnings(tx.state, spec))
 
@@ -107,12 +110,13 @@ def update_service(
     credentials: Credentials = KEEP_CREDENTIALS,
     released: Iterable[Service] = (),
     *,
+    outgoing: Collection[str] = (),
     must_start: bool = False,
 ) -> Accepted:
     """Replace a service's spec and keep the old one for a rollback.
 
     A paused update continues, also if the spec is unchanged. `version` is the one that the user has
-    read, and the last two are as for `create_service`.
+    read, and the last three are as for `create_service`.
 
     Raises:
         InvalidArgument: an invalid member.
@@ -132,7 +136,7 @@ def update_service(
     auth = _auth_for(service, credentials)
     # An unchanged spec changes only the version: deploying a file twice keeps the previous spec.
     if spec != service.spec:
-        service = with_ports(tx.state, with_next_spec(tx, service, spec), released)
+        service = with_ports(tx.state, with_next_spec(tx, service, spec), released, outgoing)
     elif not is_in_progress(service.update_status):
         # `docker service update NAME` resumes a paused update. The client waits for the tasks only
         # if it does not read the status of a finished update.
@@ -163,7 +167,7 @@ def roll_back_service(tx: Transaction, service_text: str, version: int) -> Accep
         state="rollback_started",
         started_at=tx.now,
         since=tx.now,
-        message="manually requested rollback",
+        message=REQUESTED_ROLLBACK,
     )
     auth = service.previous_registry_auth
     service = with_ports(tx.state, with_spec(tx, service, service.previous_spec))
@@ -184,6 +188,7 @@ def remove_service(tx: Transaction, service_text: str) -> ServiceId:
     """
     service = find_service(tx.state, service_text)
     drop_service(tx, service)
+    hand_over_ports(tx, stack_of(service.spec.labels))
     archive_if_empty(tx, stack_of(service.spec.labels))
     return service.id
 
@@ -193,6 +198,14 @@ def drop_service(tx: Transaction, service: Service) -> None:
     for task in tx.state.tasks_of_service(service.id):
         tx.update(replace(task, desired_state=TaskState.REMOVE))
     tx.delete(service)
+
+
+def hand_over_ports(tx: Transaction, stack: str) -> None:
+    """Give services the ports that they have waited for and that are free now, without a gap."""
+    for service in waiting_services(tx.state, stack):
+        with contextlib.suppress(ClusterError):  # a service of another stack has one
+            if (changed := with_ports(tx.state, service)) != service:
+                tx.update(changed)
 
 
 def with_spec(tx: Transaction, service: Service, spec: ServiceSpec) -> Service:

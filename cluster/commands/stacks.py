@@ -6,7 +6,7 @@ the result, and `rollouts` watches an atomic deployment until its end.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
 
 from msgspec.structs import replace
@@ -50,8 +50,10 @@ from cluster.model.service import Service, ServiceSpec
 from cluster.model.spec_struct import ObjectStruct, SpecStruct
 from cluster.model.stack import KEPT_REVISIONS, Rollout, StackRevision, archived_name, stack_of
 from cluster.model.units import DurationNs, Timestamp
-from cluster.store.state import ClusterState
+from cluster.orchestrator.rollout_outcome import has_failed
+from cluster.store.state import ClusterState, port_key
 from cluster.store.transaction import Transaction
+from stack.engine_api.rollout_rules import AFTER_FAILURE, ROLLBACK_TO
 
 
 class WantedService(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -80,7 +82,8 @@ class Deployment(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The objects of a stack to create and update; services may name secrets without their IDs.
 
     Services that are `giving_way`, by ID or name, are removed in the same transaction, before
-    anything else. With `ends_lease` it releases the lease too.
+    anything else. Those that are `outgoing` are removed later, and keep their ingress ports until
+    then, although others name them. With `ends_lease` it releases the lease too.
     """
 
     networks: tuple[NetworkSpec, ...] = ()
@@ -88,6 +91,7 @@ class Deployment(ObjectStruct, frozen=True, kw_only=True, gc=False):
     configs: tuple[ConfigSpec, ...] = ()
     services: tuple[WantedService, ...] = ()
     giving_way: tuple[str, ...] = ()
+    outgoing: tuple[str, ...] = ()
     message: str = ""
     author: str = ""
     lease: str = ""
@@ -153,6 +157,8 @@ def deploy_stack(
     former = 0
     surplus = _surplus(tx.state, name, wanted)
     giving_way = _services_to_remove(tx.state, name, wanted, wanted.giving_way, "Remove")
+    later = _services_to_remove(tx.state, name, wanted, wanted.outgoing, "Outgoing")
+    outgoing, message = {service.spec.name for service in later}, wanted.message
     is_change = bool(
         wanted.services
         or wanted.networks
@@ -165,6 +171,8 @@ def deploy_stack(
     if is_change and has_services(tx.state, name):
         # other clients may have changed the stack: a rollback returns to its present state
         former = record_revision(tx, name, new_id, message="as it was found", author="")
+        if not message and any(has_failed(tx.state, s) for s in services_of_stack(tx.state, name)):
+            message = AFTER_FAILURE.format(former)
     for service in giving_way:
         drop_service(tx, service)
     made = _create_objects(tx, name, wanted, new_id, attempt)
@@ -174,10 +182,10 @@ def deploy_stack(
     for one in wanted.services:
         with attempt("service", one.spec.name):
             _check_stack(name, f"service {one.spec.name}", stack_of(one.spec.labels))
-            accepted = _deploy_service(tx, one, new_id, released)
+            accepted = _deploy_service(tx, one, new_id, released, outgoing)
             ids.append(accepted.service_id)
             warnings += accepted.warnings
-    number = record_revision(tx, name, new_id, message=wanted.message, author=wanted.author)
+    number = record_revision(tx, name, new_id, message=message, author=wanted.author)
     watched = _rollout(tx, name, wanted, former, made, surplus) if is_change else None
     if is_change:
         tx.update(replace(stack_object(tx, name, new_id), rollout=watched))
@@ -197,16 +205,21 @@ def _deploy_service(
     wanted: WantedService,
     new_id: NewId,
     released: dict[ServiceId, Service],
+    outgoing: Collection[str],
 ) -> Accepted:
     """Create or update a service; it may take ports that services in `released` give up."""
     spec = _with_file_ids(tx.state, wanted.spec)
     if not wanted.service_id:
-        return create_service(tx, spec, new_id, wanted.auth, released.values(), must_start=True)
+        return create_service(
+            tx, spec, new_id, wanted.auth, released.values(), outgoing=outgoing, must_start=True
+        )
     auth = Credentials(given=wanted.auth, is_given=wanted.is_auth_given)
     found = find_service(tx.state, wanted.service_id)
     released.pop(found.id, None)
     others = released.values()
-    return update_service(tx, found.id, wanted.version, spec, auth, others, must_start=True)
+    return update_service(
+        tx, found.id, wanted.version, spec, auth, others, outgoing=outgoing, must_start=True
+    )
 
 
 def _surplus(state: ClusterState, name: str, wanted: Deployment) -> _Surplus:
@@ -332,7 +345,7 @@ def roll_back_stack(
     would_go = len(revisions) >= KEPT_REVISIONS and revision.number == revisions[0].number
     if not would_go and has_services(tx.state, name):
         record_revision(tx, name, new_id, message="as it was found", author="")
-    message = f"rollback to {revision.number}"
+    message = ROLLBACK_TO.format(revision.number)
     return restore_revision(tx, name, revision, new_id, author=author, message=message)
 
 
@@ -365,7 +378,7 @@ def restore_revision(
         if before is not None:
             released.pop(before.id, None)
         login = revision.login_of(spec.name)
-        ids.append(_restore_service(tx, before, spec, login, new_id, released.values()))
+        ids.append(_restore_service(tx, before, spec, login, new_id, released.values(), wanted))
         warnings += service_warnings(tx.state, spec)
     archive_if_empty(tx, name)
     reached = record_revision(tx, name, new_id, message=message, author=author)
@@ -394,12 +407,27 @@ def find_revision(state: ClusterState, name: str, number: int) -> StackRevision:
     if number == 0:
         if len(revisions) < 2:
             raise NotFound(f"stack {name} has no revision before {revisions[-1].number}")
-        return revisions[-2]
+        return next((one for one in revisions[-2::-1] if not _is_mid_rename(one)), revisions[-2])
     for revision in revisions:
         if revision.number == number:
             return revision
     kept = ", ".join(str(one.number) for one in revisions)
     raise NotFound(f"revision {number} of stack {name} is not kept; available are {kept}")
+
+
+def _is_mid_rename(revision: StackRevision) -> bool:
+    """Whether two of its services name the same ingress port: the old one was still there."""
+    keys = [
+        key
+        for spec in revision.services
+        if spec.endpoint_spec is not None
+        for key in {
+            port_key(port)
+            for port in spec.endpoint_spec.ports
+            if port.published_port and port.publish_mode != "host"
+        }
+    ]
+    return len(set(keys)) < len(keys)
 
 
 def known_revisions(state: ClusterState, name: str) -> list[StackRevision]:
@@ -468,7 +496,9 @@ def _restore_service(
     login: RegistryAuth | None,
     new_id: NewId,
     released: Iterable[Service],
+    others: Collection[str],
 ) -> ServiceId:
+    """Restore a service; in a revision from the middle of a rename `others` name its ports too."""
     try:
         check_references(tx.state, spec)
     except NotFound as error:  # a network of others: the stack's own were restored before
@@ -482,11 +512,11 @@ def _restore_service(
             job_began_at=tx.now if spec.is_job else Timestamp(0),
             registry_auth=login,
         )
-        tx.create(with_ports(tx.state, made, released))
+        tx.create(with_ports(tx.state, made, released, others))
         return made.id
     if service.spec != spec:
         changed = replace(with_spec(tx, service, spec), registry_auth=login)
-        tx.update(with_ports(tx.state, changed, released))
+        tx.update(with_ports(tx.state, changed, released, others))
     return service.id
 
 

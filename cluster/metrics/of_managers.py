@@ -31,11 +31,17 @@ VOLUME_AVAILABLE: Final = gauge(
 )
 REPLICAS_WANTED: Final = gauge(
     "stackyard_service_replicas_wanted",
-    "Tasks that a service is to run; for global services, one for each suitable node.",
+    "Tasks that a service is to run, without those that have completed; for global services, one "
+    "for each suitable node.",
     *_SERVICE,
 )
 REPLICAS_RUNNING: Final = gauge(
     "stackyard_service_replicas_running", "Tasks of a service that run.", *_SERVICE
+)
+REPLICAS_COMPLETED: Final = gauge(
+    "stackyard_service_replicas_completed",
+    "Tasks of a one-shot that have exited with 0, and are not started again.",
+    *_SERVICE,
 )
 JOB_WANTED: Final = gauge(
     "stackyard_job_completions_wanted", "Tasks of a job that are to complete.", *_SERVICE

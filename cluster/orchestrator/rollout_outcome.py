@@ -15,13 +15,14 @@ from cluster.model.units import SECOND_NS, Timestamp, after
 from cluster.orchestrator.dependencies import unmet_dependencies
 from cluster.orchestrator.outdated_tasks import present_tasks
 from cluster.orchestrator.restart_policy import policy_of
-from cluster.orchestrator.update_failures import is_in_progress
+from cluster.orchestrator.update_failures import is_in_progress, is_paused
 from cluster.store.state import ClusterState
 from stack.engine_api.rollout_rules import (
     UNPLACED_S,
     Failure,
     ServiceFacts,
     TaskFacts,
+    ended_places,
     find_failure,
     required_steady_s,
     time_out,
@@ -77,6 +78,14 @@ def evaluate_rollout(state: ClusterState, stack: str, rollout: Rollout, now: Tim
     return Undecided(steady_since=Timestamp(0), wake_at=wake_at)
 
 
+def has_failed(state: ClusterState, service: Service) -> bool:
+    """Whether a service does not run as requested because its tasks fail or find no node."""
+    ever = Rollout(revision=0, former=0, began_at=Timestamp(0), timeout_ns=0, stable_ns=0)
+    facts = service_facts(state, service, ever, Timestamp(0))._replace(update="")
+    has_culprits = bool(facts.failed or facts.hopeless or facts.unplaced)
+    return is_paused(service.update_status) or (has_culprits and not facts.is_done)
+
+
 def service_facts(
     state: ClusterState, service: Service, rollout: Rollout, now: Timestamp
 ) -> ServiceFacts:
@@ -109,6 +118,8 @@ def service_facts(
         update_message=message,
         waits=bool(unmet_dependencies(state, service)),
     )
+    if service.spec.mode_name == "global" and (ended := ended_places(facts.tasks, facts.restart)):
+        facts = facts._replace(wanted=len(ended | {t.place for t in known if t.is_wanted}))
     if not facts.is_unplaced:
         return facts
     since = _unplaced_since(state, facts, rollout)

@@ -83,6 +83,15 @@ def port_key(port: PortConfig) -> str:
     return f"{port.published_port}/{port.protocol or 'tcp'}"
 
 
+def awaited_ports(service: Service) -> set[str]:
+    """Return the keys of the ingress ports that a service names, and has not got."""
+    spec = service.spec.endpoint_spec
+    named = (
+        p for p in (spec.ports if spec else ()) if p.published_port and p.publish_mode != "host"
+    )
+    return {port_key(port) for port in named} - {port_key(port) for port in service.endpoint.ports}
+
+
 def _name_keys(item: Service | Network | Secret | Config) -> tuple[str, ...]:
     return (item.spec.name.lower(),)
 
@@ -117,6 +126,9 @@ class ClusterState(ObjectStruct, frozen=True, kw_only=True, gc=False, eq=False):
             ),
             "port": lambda service: tuple(
                 port_key(port) for port in service.endpoint.ports if port.publish_mode != "host"
+            ),
+            "awaits port": lambda service: (
+                (stack_of(service.spec.labels),) if awaited_ports(service) else ()
             ),
             "host port": _service_keys_by_host_port,
             "secret": lambda service: _distinct(r.secret_id for r in _container(service).secrets),

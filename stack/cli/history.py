@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Collection
 
 from stack.cli.command_context import pass_client
 from stack.cli.output.deploy_output import Output, output_option
@@ -13,8 +14,11 @@ from stack.deploy.converge import converge, list_ended
 from stack.deploy.events import WarningEvent
 from stack.deploy.lease import StackLease, author
 from stack.deploy.options import WaitOptions
+from stack.deploy.poller import Poller
+from stack.deploy.progress import past_rollback
 from stack.deploy.rollout import follow_rollout
 from stack.deploy.rollout_status import last_rollout
+from stack.deploy.way_back import add_way_back
 from stack.engine.client import EngineClient
 from stack.errors import NotFound, StackError
 from stack.translate.object_names import stack_label
@@ -108,17 +112,33 @@ def rollback(
         for warning in response["Warnings"]:
             output.show(WarningEvent(message=warning))
         if not waiting.is_detached:
-            converge(
-                client,
-                stack,
-                response["Services"],
-                seen,
-                timeout_s=waiting.timeout_s,
-                stable_s=waiting.stable_s,
-                notify=output.show,
-                poller=lease.poller,
-            )
+            _converge(client, stack, response["Services"], seen, waiting, output, lease.poller)
     output.end(is_detached=waiting.is_detached)
+
+
+def _converge(
+    client: EngineClient,
+    stack: str,
+    service_ids: Collection[str],
+    seen: Collection[str],
+    waiting: WaitOptions,
+    output: Output,
+    poller: Poller,
+) -> None:
+    try:
+        converge(
+            client,
+            stack,
+            service_ids,
+            seen,
+            timeout_s=waiting.timeout_s,
+            stable_s=waiting.stable_s,
+            notify=output.show,
+            poller=poller,
+        )
+    except StackError as error:
+        add_way_back(error, client, stack)
+        raise
 
 
 def _no_stacks(error: NotFound) -> NotFound:
@@ -135,8 +155,9 @@ def _no_stacks(error: NotFound) -> NotFound:
 def wait(client: EngineClient, stack: str, *, waiting: WaitOptions, output: Output) -> None:
     """Wait until all services of a stack are running, like stack deploy.
 
-    Failures from before the command was started count as well. If the last deployment was --atomic,
-    reports its result, even if it has ended already. Exit codes are those of stack deploy.
+    Failures from before the command was started count as well, but a service that was rolled back
+    before and runs is running. If the last deployment was --atomic, reports its result, even if it
+    has ended already. Exit codes are those of stack deploy.
     """
     with output.showing_errors(client):
         rollout = last_rollout(client, stack)
@@ -149,14 +170,11 @@ def wait(client: EngineClient, stack: str, *, waiting: WaitOptions, output: Outp
             services = client.services({"label": stack_label(stack)})
             if not services:
                 raise StackError(f"nothing found in stack: {stack}")
-            converge(
-                client,
-                stack,
-                [service["ID"] for service in services],
-                (),
-                timeout_s=waiting.timeout_s,
-                stable_s=waiting.stable_s,
-                notify=output.show,
-                poller=output.poller(),
-            )
+            seen: set[str] = set()
+            for service in filter(past_rollback, services):
+                seen |= past_rollback(service)
+                name = service["Spec"]["Name"]
+                output.show(WarningEvent(message=f"{name}: its last update was rolled back"))
+            ids = [service["ID"] for service in services]
+            _converge(client, stack, ids, seen, waiting, output, output.poller())
     output.end()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import defaultdict
 
 from stack.cli.command_context import pass_client
 from stack.cli.output.tables import Listing, list_options
@@ -10,14 +10,59 @@ from stack.cli.parser import lazy_click as click
 from stack.engine.client import EngineClient
 from stack.engine_api.well_known import NAMESPACE_LABEL
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from stack.engine.payloads import Service
+
+_MOST_NAMES = 3
+_UPDATES = {
+    "paused": "update paused",
+    "rollback_paused": "rollback paused",
+    "rollback_started": "rolling back",
+    "updating": "updating",
+}
+
 
 @click.command()
 @list_options
 @pass_client
 def ls(client: EngineClient, *, listing: Listing) -> None:
-    """List stacks and their number of services."""
-    services = client.services({"label": NAMESPACE_LABEL})
-    counts = Counter(str(service["Spec"]["Labels"][NAMESPACE_LABEL]) for service in services)
-    rows = [{"Name": name, "Services": str(counts[name])} for name in sorted(counts)]
-    columns = {"Name": "NAME", "Services": "SERVICES"}
-    listing.show(rows, columns, "Name")
+    """List stacks, their number of services, and those that do not run as requested."""
+    stacks: defaultdict[str, list[Service]] = defaultdict(list)
+    for service in client.services({"label": NAMESPACE_LABEL}, status=True):
+        stacks[str(service["Spec"]["Labels"][NAMESPACE_LABEL])].append(service)
+    rows = [
+        {"Name": name, "Services": str(len(stacks[name])), "Health": _health(name, stacks[name])}
+        for name in sorted(stacks)
+    ]
+    listing.show(rows, {"Name": "NAME", "Services": "SERVICES", "Health": "HEALTH"}, "Name")
+
+
+def _health(stack: str, services: list[Service]) -> str:
+    troubles = sorted(
+        f"{str(service['Spec']['Name']).removeprefix(f'{stack}_')}: {trouble}"
+        for service in services
+        if (trouble := _trouble(service))
+    )
+    if len(troubles) > _MOST_NAMES:
+        troubles[_MOST_NAMES:] = [f"and {len(troubles) - _MOST_NAMES} more"]
+    return ", ".join(troubles) or "ok"
+
+
+def _trouble(service: Service) -> str:
+    """Return how a service differs from what is requested; "" if it runs or has completed."""
+    if update := _UPDATES.get((service.get("UpdateStatus") or {}).get("State", "")):
+        return update
+    status, mode = service.get("ServiceStatus"), service["Spec"].get("Mode") or {}
+    if not status:
+        return "unknown"
+    running, wanted = status["RunningTasks"], status["DesiredTasks"]
+    completed = status.get("CompletedTasks", 0)
+    if "ReplicatedJob" in mode:
+        total = (mode["ReplicatedJob"] or {}).get("TotalCompletions", 1)
+        return "" if running or completed >= total else f"{completed}/{total} completed"
+    if "Global" in mode or "GlobalJob" in mode:  # those that have completed are not desired
+        wanted = wanted + completed
+        if not wanted:
+            return "no tasks"
+    return "" if running + completed >= wanted else f"{running}/{wanted - completed} running"

@@ -24,10 +24,13 @@ from stack.compose.env_file import read_raw_env_text
 from stack.deploy.converge import converge, list_ended
 from stack.deploy.events import AnyEvent, ObjectEvent, ServiceEvent
 from stack.deploy.image_digests import ResolveImage
-from stack.deploy.progress import update_id
+from stack.deploy.progress import past_rollback
+from stack.deploy.way_back import add_way_back, service_rollback, update_state
 from stack.engine.client import EngineClient
 from stack.engine.payloads import FileKind, Json, Service
-from stack.errors import NotFound, OutOfSequence, StackError, UsageError
+from stack.engine_api.rollout_rules import PAUSED
+from stack.engine_api.well_known import NAMESPACE_LABEL
+from stack.errors import NotConverged, NotFound, OutOfSequence, RolledBack, StackError, UsageError
 from stack.translate.service_options import (
     LISTS,
     SETTINGS,
@@ -319,18 +322,24 @@ def _apply(
     print_warnings(warnings)
     say(name)
     if new_spec is None and not waiting.detach:
-        seen |= _requested_rollback(client, found["ID"])
-    waiting.wait(client, found["ID"], seen)
+        seen |= past_rollback(client.service(found["ID"]))
+    try:
+        waiting.wait(client, found["ID"], seen)
+    except NotConverged as error:
+        stack = (found["Spec"].get("Labels") or {}).get(NAMESPACE_LABEL)
+        if new_spec is not None and _has_run(client, found, error):
+            error.add_note(service_rollback(found["Spec"]["Name"]))
+        elif stack:
+            add_way_back(error, client, stack)
+        raise
 
 
-def _requested_rollback(client: EngineClient, service_id: str) -> frozenset[str]:
-    """The update states that are no failures, as the user requested the rollback."""
-    service = client.service(service_id)
-    update = service.get("UpdateStatus") or {}
-    states = ("rollback_started", "rollback_completed")
-    return frozenset(
-        update_id({**service, "UpdateStatus": {**update, "State": state}}) for state in states
-    )
+def _has_run(client: EngineClient, before: Service, error: NotConverged) -> bool:
+    """Whether a rollback would return to the spec before an update, and that had not failed."""
+    if isinstance(error, RolledBack) or update_state(before) in PAUSED:
+        return False
+    now = client.services({"id": [before["ID"]]})
+    return any(one.get("PreviousSpec") == before["Spec"] for one in now)
 
 
 def _send(

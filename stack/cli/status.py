@@ -7,6 +7,7 @@ from stack.cli.output.tables import Listing, format_options
 from stack.cli.parser import lazy_click as click
 from stack.deploy.converge import read_progress
 from stack.deploy.rollout_status import describe_holder, describe_rollout, stack_state
+from stack.deploy.way_back import way_back
 from stack.engine.client import EngineClient
 from stack.errors import StackError
 
@@ -30,7 +31,7 @@ def status(client: EngineClient, stack: str, *, listing: Listing) -> None:
     """
     state = stack_state(client, stack)
     note = describe_rollout(state)
-    found = [progress.members for progress in read_progress(client, stack, ())]
+    found = [one.after_rollback().members for one in read_progress(client, stack, ())]
     if not found:
         raise StackError(f"nothing found in stack: {stack}{note and f': {note}'}")
     rows = [{**row, "counts": _counts(row)} for row in found]
@@ -46,7 +47,9 @@ def status(client: EngineClient, stack: str, *, listing: Listing) -> None:
             del row["counts"]  # redundant
     listing.show(rows, _COLUMNS)
     if listing.form == "table":
-        for line in filter(None, (note, describe_holder(state))):
+        is_left = any(row["phase"] == "stopped" for row in found) and not state.get("Lease")
+        advice = way_back(client, stack) if is_left else []
+        for line in filter(None, (note, describe_holder(state), *advice)):
             click.echo(f"\n{line}")
 
 

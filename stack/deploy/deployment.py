@@ -15,9 +15,9 @@ With `atomic` the managers watch the deployment and roll all services back if on
 not this process lives to see it.  Without it the client judges by the same rules
 (`stack.engine_api.rollout_rules`) and leaves a failed deployment as it is.
 
-With `prune`, objects that the files no longer name are removed last, once all services run.  Only a
-service whose published port another one needs is removed earlier: a server with revisions does that
-in the same step as the changes.
+With `prune`, objects that the files no longer name are removed last, once all services run.  A
+service whose published port another one takes keeps it until then. Where the two cannot run side by
+side, or nobody waits, a server with revisions removes it in the same step as the changes.
 """
 
 from __future__ import annotations
@@ -32,7 +32,13 @@ from stack.deploy.apply import Applied, apply, apply_at_once
 from stack.deploy.events import AnyEvent, WarningEvent
 from stack.deploy.lease import StackLease, author
 from stack.deploy.options import StackOptions, WaitOptions
-from stack.deploy.plan import ObservedStack, Step, make_plan, services_to_remove_first
+from stack.deploy.plan import (
+    ObservedStack,
+    Step,
+    make_plan,
+    outgoing_services,
+    services_to_remove_first,
+)
 from stack.deploy.poller import Poller
 from stack.deploy.stack_reader import adopt, read_stack, superseded_files
 from stack.engine.client import EngineClient
@@ -262,7 +268,10 @@ class Deployment:
 
     def _apply_at_once(self, lease: StackLease, found: Comparison) -> Applied:
         ends_lease = self._waiting is None and (not found.removals or self._managers_prune)
-        first = services_to_remove_first(found.steps, found.removals)
+        outgoing: frozenset[str] = frozenset()
+        if lease.can_hand_over and (self._waiting is not None or self._managers_prune):
+            outgoing = outgoing_services(found.steps, found.removals)
+        first = services_to_remove_first(found.steps, found.removals) - outgoing
         later = [one for one in found.removals if one.object_id not in first]
         applied = apply_at_once(
             self._client,
@@ -276,6 +285,7 @@ class Deployment:
                 "EndLease": ends_lease,
                 "Atomic": self._watch_request(later),
                 "Remove": sorted(first),
+                **({"Outgoing": sorted(outgoing)} if outgoing else {}),
             },
         )
         if ends_lease:
@@ -335,6 +345,9 @@ class Deployment:
 
             for event in failure_events(self._client, error.failed):
                 self._notify(event)
+            from stack.deploy.way_back import add_way_back
+
+            add_way_back(error, self._client, name)
             raise
 
     def _remove_surplus(self, lease: StackLease, found: Comparison) -> None:

@@ -110,7 +110,7 @@ def line_of(event: ObjectEvent | ScaleEvent | ServiceEvent) -> str:
 def service_line(event: ServiceEvent) -> str:
     """Return a service's progress as one line of text."""
     wanted = "?" if event.wanted is None else event.wanted
-    verb = "completed" if event.is_job else "running"
+    verb = "completed" if event.is_job or event.phase == "completed" else "running"
     phase = ", rolling back" if event.phase == "rolling back" else ""
     if event.phase == "updating" or (event.former and event.running != event.wanted):
         verb = "updated"  # those of before run until it is their turn

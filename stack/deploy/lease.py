@@ -46,6 +46,7 @@ class StackLease:
         self.is_held = False  # false also once the server has released it with a deployment
         self.token = ""  # proves the lease to the server; "" if it keeps no stacks
         self.can_remove = False  # the server removes many objects with one request
+        self.can_hand_over = False  # a service can wait for the published port of another
         self.was_waited_for = False  # another client held the lease first
 
     @classmethod
@@ -71,6 +72,7 @@ class StackLease:
                 poller.sleep(_POLL_S)
             else:
                 lease.token, lease.can_remove = granted["Token"], granted.get("CanRemove", False)
+                lease.can_hand_over = granted.get("CanHandOver", False)
                 lease.is_held = True
                 client.use_lease(lease.token)
                 break

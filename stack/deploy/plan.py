@@ -6,6 +6,7 @@ Equal states give equal plans.  `stack_reader` reads the state, `apply` sends th
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
@@ -16,7 +17,7 @@ from stack.deploy.file_versions import base_of, is_version_of, rename_credential
 from stack.deploy.step_images import with_running_images
 from stack.engine.payloads import FileKind, Json, Named, Service, copied
 from stack.engine_api.extensions import dependencies_of
-from stack.engine_api.well_known import NAMESPACE_LABEL
+from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
 from stack.translate.object_names import full_image, pinned_image
 from stack.translate.stack_spec import StackSpec
 
@@ -115,12 +116,41 @@ def services_to_remove_first(steps: Iterable[Step], removals: Iterable[Step]) ->
     )
 
 
-def _published(spec: Json) -> set[tuple[int, str]]:
+def outgoing_services(steps: Iterable[Step], removals: Iterable[Step]) -> frozenset[str]:
+    """Return those of `services_to_remove_first` that can serve until their successors run.
+
+    One cannot if both need what only one can have: a port of a node, an address, or data.
+    """
+    specs = [step.request for step in steps if step.kind == "service"]
+    found = set()
+    for one in (one for one in removals if one.kind == "service"):
+        old = one.current["Spec"]
+        successors = [new for new in specs if _published(new) & _published(old)]
+        if successors and not any(_exclude_each_other(old, new) for new in successors):
+            found.add(one.object_id)
+    return frozenset(found)
+
+
+def _exclude_each_other(old: Json, new: Json) -> bool:
+    shared = _published(old) & _published(new)
+    on_nodes = _published(old, "host") | _published(new, "host")
+    return bool(shared & on_nodes or _exclusive(old) & _exclusive(new))
+
+
+def _exclusive(spec: Json) -> set[str]:
+    """Return the volumes and paths that a service writes to, and its fixed addresses."""
+    mounts = ((spec.get("TaskTemplate") or {}).get("ContainerSpec") or {}).get("Mounts") or ()
+    label = (spec.get("Labels") or {}).get(EXTENSION_LABEL, "")
+    written = {one["Source"] for one in mounts if one.get("Source") and not one.get("ReadOnly")}
+    return written | set(re.findall(r'"ipv[46]_address": ?"([^"]+)"', label))
+
+
+def _published(spec: Json, mode: str = "") -> set[tuple[int, str]]:
     ports = (spec.get("EndpointSpec") or {}).get("Ports") or ()
     return {
         (port["PublishedPort"], port.get("Protocol", "tcp"))
         for port in ports
-        if port.get("PublishedPort")
+        if port.get("PublishedPort") and mode in {"", port.get("PublishMode")}
     }
 
 

@@ -9,7 +9,13 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from stack.engine_api.rollout_rules import MOST_CRASHES, ServiceFacts, TaskFacts
+from stack.engine_api.rollout_rules import (
+    MOST_CRASHES,
+    REQUESTED_ROLLBACK,
+    ServiceFacts,
+    TaskFacts,
+    ended_places,
+)
 from stack.engine_api.timestamps import unix_time
 
 if TYPE_CHECKING:  # `stack status` does without msgspec, which events need
@@ -26,6 +32,8 @@ _SOON_S = 30.0
 """A task that fails so soon after that pause has failed at its start."""
 
 _STOP_GRACE_S, _RESTART_DELAY_S = 10.0, 5.0  # where the spec has none
+
+_UNSERVED = "nothing serves its published ports, as its restart policy starts no other task"
 
 _CONDITIONS = {
     "service_started": "to start",
@@ -55,6 +63,7 @@ class Progress(NamedTuple):
     waits_for: tuple[Wait, float] = ("", 0)  # what a ready task waits for, and the most seconds
     culprits: tuple[FailedTask, ...] = ()  # the tasks to blame, the newest last
     running_since: str = ""  # when the last of its present tasks began to run; "" if none runs
+    remark: str = ""  # what is worth knowing although it is done
 
     @property
     def name(self) -> str:
@@ -67,12 +76,22 @@ class Progress(NamedTuple):
         if self.facts.stopped:
             return "rolling back" if self.facts.update == "rollback_started" else "stopped"
         if self.facts.is_done:
-            return "completed" if self.facts.is_job else "running"
+            return "completed" if self.facts.has_completed else "running"
         if self.facts.hopeless:
             return "failed"
         if self.waiting:
             return "waiting"
         return "updating" if self.facts.update == "updating" else "starting"
+
+    def after_rollback(self) -> Progress:
+        """Return the progress by its tasks alone if a rollback has ended, or was requested."""
+        facts = self.facts
+        if not _is_past_failure(facts.update, facts.update_message):
+            return self
+        return self._replace(
+            facts=facts._replace(update="", update_message=""),
+            remark="its last update was rolled back",
+        )
 
     @property
     def event(self) -> ServiceEvent:
@@ -86,7 +105,7 @@ class Progress(NamedTuple):
         """The members of the event, with a reason while the service is not done."""
         facts = self.facts
         errors = [task.error for task in facts.hopeless or facts.failed if task.error]
-        reasons = () if facts.is_done else errors or self.waiting
+        reasons = (self.remark,) if facts.is_done else errors or self.waiting
         return {
             "name": self.name,
             "phase": self.phase,
@@ -142,6 +161,7 @@ def progress_of(
             (task["Status"].get("Timestamp", "") for task in current if _state(task) == "running"),
             default="",
         ),
+        remark=_UNSERVED if facts.has_completed and _has_ports(service) else "",
     )
 
 
@@ -156,7 +176,7 @@ def _facts(
     present = {task["ID"] for task in current}
     update = {} if update_id(service) in seen else service.get("UpdateStatus") or {}
     policy = (service["Spec"].get("TaskTemplate") or {}).get("RestartPolicy") or {}
-    return ServiceFacts(
+    facts = ServiceFacts(
         name=service["Spec"]["Name"],
         tasks=tuple(
             TaskFacts(
@@ -181,6 +201,10 @@ def _facts(
         waits=waits,
         is_judged_by_cluster=_is_judged_by_cluster(service),
     )
+    is_global = "Global" in (service["Spec"].get("Mode") or {})
+    if is_global and (ended := ended_places(facts.tasks, facts.restart)):
+        return facts._replace(wanted=len(ended | {t.place for t in facts.tasks if t.is_wanted}))
+    return facts
 
 
 def is_given_up(service: Service, current: Collection[Task]) -> bool:
@@ -210,6 +234,25 @@ def update_id(service: Service) -> str:
     """Identify a service's update in its present state: the ID changes with the state."""
     update = service.get("UpdateStatus") or {}
     return f"{service['ID']} {update.get('State', '')} {update.get('StartedAt', '')}"
+
+
+def past_rollback(service: Service) -> frozenset[str]:
+    """Return the `update_id`s of a rollback that has ended or was requested: it is no failure."""
+    update = service.get("UpdateStatus") or {}
+    if not _is_past_failure(update.get("State", ""), update.get("Message", "")):
+        return frozenset()
+    return frozenset(
+        update_id({**service, "UpdateStatus": {**update, "State": state}})
+        for state in ("rollback_started", "rollback_completed")
+    )
+
+
+def _is_past_failure(state: str, message: str) -> bool:
+    return state == "rollback_completed" or message == REQUESTED_ROLLBACK
+
+
+def _has_ports(service: Service) -> bool:
+    return bool((service["Spec"].get("EndpointSpec") or {}).get("Ports"))
 
 
 def failed_task(service: str, task: Task) -> FailedTask:

@@ -41,6 +41,16 @@ MOST_CRASHES: Final = 3
 UPDATING: Final = ("updating", "rollback_started")
 """States of an update that has not ended."""
 
+PAUSED: Final = ("paused", "rollback_paused")
+"""States of an update that has failed, and was left as it is."""
+
+REQUESTED_ROLLBACK: Final = "manually requested rollback"
+"""Message of a rollback that no failure has caused, while it is under way."""
+
+AFTER_FAILURE: Final = "after {} failed"
+ROLLBACK_TO: Final = "rollback to {}"
+"""Messages of revisions, with the number of an earlier one."""
+
 REJECTED_BY_ENFORCER: Final = "task rejected by constraint enforcer"
 """Message of a task that its node no longer fits; another node may run its replacement."""
 
@@ -116,6 +126,11 @@ class ServiceFacts(NamedTuple):
         """Whether all that is wanted runs or has completed, and no update is under way."""
         has_enough = self.wanted is not None and self.filled >= self.wanted
         return has_enough and not self.stopped and self.update not in UPDATING
+
+    @property
+    def has_completed(self) -> bool:
+        """Whether it is done, and all its tasks have ended well: a job, or another one-shot."""
+        return self.is_done and (self.is_job or 0 < (self.wanted or 0) <= len(self._completed))
 
     @property
     def failed(self) -> list[TaskFacts]:
@@ -227,6 +242,12 @@ class ServiceFacts(NamedTuple):
         """Whether an update paused only because its tasks completed soon."""
         is_enough = self.wanted is not None and len(self._completed) >= self.wanted
         return self.update == "paused" and is_enough
+
+
+def ended_places(tasks: Iterable[TaskFacts], restart: str) -> set[object]:
+    """Return the nodes on which a global one-shot has ended for good; they count as wanted."""
+    ends = {"none": ("complete", "failed"), "on-failure": ("complete",)}.get(restart, ())
+    return {task.place for task in tasks if task.is_present and task.state in ends}
 
 
 def find_failure(service: ServiceFacts) -> Failure | None:

@@ -31,7 +31,7 @@ def test_hello_runs_on_every_host_and_a_repeated_deployment_changes_nothing(
 
 def test_a_stack_is_listed_as_tables_and_json(cluster: Cluster) -> None:
     cluster.stack("deploy", "-c", HELLO, "hello")
-    assert cluster.rows("ls") == [{"Name": "hello", "Services": "1"}]
+    assert cluster.rows("ls") == [{"Name": "hello", "Services": "1", "Health": "ok"}]
     [service] = cluster.rows("services", "hello")
     assert (
         service.items()

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Any, Final, get_args
 
-from cluster.api.convert.services import down_nodes, service_status
+from cluster.api.convert.services import down_nodes, is_one_shot, service_status
 from cluster.metrics import of_managers, of_nodes
 from cluster.metrics.page import MetricsPage
 from cluster.model.node import NodeState
@@ -92,8 +92,8 @@ def _add_services(page: MetricsPage, state: ClusterState) -> None:
     for service in state.services:
         labels = service_labels(service)
         counts = service_status(service, state.tasks_of_service(service.id), down)
+        completed = counts["CompletedTasks"]
         if service.spec.is_job:
-            completed = counts["CompletedTasks"]
             wanted = (
                 completed + counts["DesiredTasks"]
                 if service.spec.is_global
@@ -102,7 +102,10 @@ def _add_services(page: MetricsPage, state: ClusterState) -> None:
             page.add(of_managers.JOB_WANTED, wanted, *labels)
             page.add(of_managers.JOB_COMPLETED, completed, *labels)
         else:
-            page.add(of_managers.REPLICAS_WANTED, counts["DesiredTasks"], *labels)
+            wanted = counts["DesiredTasks"] - (0 if service.spec.is_global else completed)
+            page.add(of_managers.REPLICAS_WANTED, max(wanted, 0), *labels)
+            if is_one_shot(service.spec):
+                page.add(of_managers.REPLICAS_COMPLETED, completed, *labels)
             page.add(of_managers.REPLICAS_RUNNING, counts["RunningTasks"], *labels)
         if service.update_status is not None:
             page.add(of_managers.UPDATE_STATE, 1, *labels, service.update_status.state)

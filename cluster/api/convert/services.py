@@ -23,6 +23,8 @@ from cluster.model.service import (
 )
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
+from cluster.orchestrator.restart_policy import policy_of
+from cluster.orchestrator.update_failures import ended_for_good
 from cluster.store.state import ClusterState
 
 
@@ -68,7 +70,10 @@ def service_status(
     Slots are counted instead of tasks, and only those with a wanted task. So a service never shows
     more than it wants while a task replaces another, when a lost node may still run some, or right
     after it was scaled down. Of a job only the present iteration counts.
+
+    A slot of another one-shot is completed if its last task has ended well, for good.
     """
+    tasks = tuple(tasks)
     running = set()
     wanted = set()
     completed = set()
@@ -80,6 +85,11 @@ def service_status(
             running.add(task.place)
         if task.is_of_job and task.status.state == TaskState.COMPLETE:
             completed.add(task.place)
+    for task in _last_tasks(tasks) if is_one_shot(service.spec) else ():
+        if ended_for_good(task) and task.place not in running:
+            completed.add(task.place)
+        elif task.status.state == TaskState.FAILED and policy_of(task).condition == "none":
+            wanted.add(task.place)
     # clients show the completed ones of a global job out of both numbers together
     desired = _desired_tasks(service.spec, len(wanted - completed))
     return {
@@ -88,6 +98,23 @@ def service_status(
         "DesiredTasks": desired,
         "CompletedTasks": len(completed),
     }
+
+
+def is_one_shot(spec: ServiceSpec) -> bool:
+    """Whether a service that is no job has done its work when its tasks exit with 0.
+
+    One with a published port has not: it is a server that is down.
+    """
+    policy = spec.task_template.restart_policy
+    may_end = policy is not None and policy.condition in {"none", "on-failure"}
+    return may_end and not spec.is_job and not (spec.endpoint_spec and spec.endpoint_spec.ports)
+
+
+def _last_tasks(tasks: Iterable[Task]) -> Iterable[Task]:
+    """Return the newest task of each slot that the service still has."""
+    kept = (task for task in tasks if task.desired_state < TaskState.REMOVE)
+    by_age = sorted(kept, key=lambda task: (task.meta.created_at, task.is_active))
+    return {task.place: task for task in by_age}.values()
 
 
 def _desired_tasks(spec: ServiceSpec, wanted: int) -> int:

@@ -35,6 +35,7 @@ class _Deployment(SpecStruct, frozen=True, kw_only=True, gc=False):
     configs: tuple[Any, ...] = ()
     services: tuple[_Service, ...] = ()
     remove: tuple[str, ...] = ()
+    outgoing: tuple[str, ...] = ()
     message: str = ""
     author: str = ""
     lease: str = ""
@@ -92,6 +93,7 @@ def decode_deployment(body: bytes, version: ApiVersion) -> Deployment:
         configs=tuple(file_spec_of(tree, ConfigSpec) for tree in wanted.configs),
         services=tuple(services),
         giving_way=wanted.remove,
+        outgoing=wanted.outgoing,
         message=wanted.message,
         author=wanted.author,
         lease=wanted.lease,

@@ -178,7 +178,11 @@ def _check_named(api: RequestContext, wanted: Deployment) -> None:
     networks: tuple[str, ...] = ()
     if wanted.atomic is not None:
         services, networks = wanted.atomic.prune_services, wanted.atomic.prune_networks
-    for place, texts in (("Remove", wanted.giving_way), ("Atomic.PruneServices", services)):
+    for place, texts in (
+        ("Remove", wanted.giving_way),
+        ("Outgoing", wanted.outgoing),
+        ("Atomic.PruneServices", services),
+    ):
         for found in find_each(find_service, api.state, texts, place):
             api.check_own("service", found.spec.name, found.spec.labels)
     for network in find_each(find_network, api.state, networks, "Atomic.PruneNetworks"):
@@ -221,7 +225,8 @@ async def reserve_stack(api: RequestContext, request: ApiRequest) -> web.StreamR
     """Acquire a stack's lease, or renew it.
 
     ``CanRemove`` tells that this leader has `remove_objects`. A client cannot just try: an older
-    leader would write into the audit log that it has refused a deploy token.
+    leader would write into the audit log that it has refused a deploy token. ``CanHandOver`` tells
+    that it knows the member ``Outgoing`` of a deployment.
     """
     store, name = api.store, request.parameter("name")
     wanted = decode_body(await request.body(), LeaseRequest)
@@ -235,7 +240,8 @@ async def reserve_stack(api: RequestContext, request: ApiRequest) -> web.StreamR
             new_id=api.new_id,
         )
     )
-    return json_response({"Token": lease.token, "Until": rfc3339(lease.until), "CanRemove": True})
+    abilities = {"CanRemove": True, "CanHandOver": True}
+    return json_response({"Token": lease.token, "Until": rfc3339(lease.until), **abilities})
 
 
 @ROUTES.add("DELETE", "/stacks/{name}/lease", audit="stack unlock", tokens="stack")

@@ -60,7 +60,7 @@ _MODES = {"Global": "global", "ReplicatedJob": "replicated job", "GlobalJob": "g
 
 
 def _counts(mode: Json, status: ServiceStatus | None) -> str:
-    """Running and desired tasks; for a job, also the completed ones."""
+    """Running and desired tasks; for a job or another one-shot, also the completed ones."""
     if not status:
         return ""
     counts = f"{status['RunningTasks']}/{status['DesiredTasks']}"
@@ -69,6 +69,8 @@ def _counts(mode: Json, status: ServiceStatus | None) -> str:
         total = (mode["ReplicatedJob"] or {}).get("TotalCompletions", 1)
     elif "GlobalJob" in mode:
         total = status["DesiredTasks"] + completed
+    elif completed:  # a one-shot that is no job
+        total = status["DesiredTasks"] + (completed if "Global" in mode else 0)
     else:
         return counts
     return f"{counts} ({completed}/{total} completed)"

@@ -184,8 +184,10 @@ def test_a_missing_external_network_is_reported_before_any_change(cli: Cli) -> N
 
 def test_objects_are_listed(cli: Cli) -> None:
     cli(*DEPLOY)
-    assert cli("ls").split() == ["NAME", "SERVICES", "shop", "2"]
-    assert json.loads(cli("ls", "--format", "json")) == [{"Name": "shop", "Services": "2"}]
+    assert cli("ls").split() == ["NAME", "SERVICES", "HEALTH", "shop", "2", "ok"]
+    assert json.loads(cli("ls", "--format", "json")) == [
+        {"Name": "shop", "Services": "2", "Health": "ok"}
+    ]
     assert cli("services", "shop").splitlines()[2].split() == [
         "s3",
         "shop_web",

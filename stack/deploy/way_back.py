@@ -1,0 +1,82 @@
+"""Finds the command that brings services back after a failed update.
+
+The revision before may have failed too. The managers note that in the next one
+(`cluster.commands.stacks`), and such revisions are passed over.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from typing import TYPE_CHECKING
+
+from stack.engine_api.rollout_rules import AFTER_FAILURE, PAUSED, ROLLBACK_TO
+from stack.errors import NotConverged, NotFound, RolledBack, StackError
+from stack.translate.object_names import stack_label
+
+if TYPE_CHECKING:
+    from stack.engine.client import EngineClient
+    from stack.engine.payloads import Json, Service
+
+
+def add_way_back(error: StackError, client: EngineClient, stack: str) -> None:
+    """Add the command to the error of a deployment or rollback that was left as it failed."""
+    if isinstance(error, NotConverged) and not isinstance(error, RolledBack):
+        for line in way_back(client, stack, {task.service for task in error.failed}):
+            error.add_note(line)
+
+
+def way_back(client: EngineClient, stack: str, failed: Collection[str] = ()) -> list[str]:
+    """Return lines with the commands for `failed` services and those whose update is paused.
+
+    There are none if no earlier state is known that could run, or if the server does not say.
+    """
+    try:
+        services = [
+            service
+            for service in client.services({"label": stack_label(stack)})
+            if service["Spec"]["Name"] in failed or update_state(service) in PAUSED
+        ]
+        return _commands(client, stack, services) if services else []
+    except StackError:
+        return []
+
+
+def update_state(service: Service) -> str:
+    """Return the state of a service's last update; "" if it has had none."""
+    return str((service.get("UpdateStatus") or {}).get("State", ""))
+
+
+def service_rollback(name: str) -> str:
+    """Return the line that names the rollback of a single service."""
+    return f"`stack service rollback {name}` brings back its previous version"
+
+
+def _commands(client: EngineClient, stack: str, services: Sequence[Service]) -> list[str]:
+    try:
+        history = client.stack_history(stack)
+    except NotFound:  # also: a server that keeps no stacks
+        history = []
+    if not history:
+        paused = (one for one in services if update_state(one) == "paused")
+        return [service_rollback(one["Spec"]["Name"]) for one in paused if "PreviousSpec" in one]
+    number = history[0]["Number"]
+    specs = client.stack_revision(stack, number)["Specs"]
+    deployed = {spec["Name"]: spec["TaskTemplate"] for spec in specs}
+    if any(deployed.get(one["Spec"]["Name"]) == one["Spec"]["TaskTemplate"] for one in services):
+        number = _before_failures(history)  # else the update came after the newest revision
+    return [f"`stack rollback {stack} {number}` brings back revision {number}"] if number else []
+
+
+def _before_failures(history: Sequence[Json]) -> int:
+    """Return the newest revision not known to fail, given that the first has failed; or 0."""
+    failed = {history[0]["Number"]}
+    for revision in history:
+        number, note = revision["Number"], revision["Message"]
+        if number not in failed:
+            return int(number)
+        if note == AFTER_FAILURE.format(number - 1):
+            failed.add(number - 1)
+        for earlier in history:
+            if note == ROLLBACK_TO.format(earlier["Number"]):  # the later ones were given up
+                failed.update(range(earlier["Number"], number))
+    return 0
