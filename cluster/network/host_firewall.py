@@ -162,6 +162,15 @@ def forward_chain() -> ForwardChain | None:
     return None if listing is None else parse_forward_chain(listing)
 
 
+def saved_rules(family: str) -> str:
+    """Return all iptables rules for "IPv4" or "IPv6", "" without iptables."""
+    program = "ip6tables-save" if family == "IPv6" else "iptables-save"
+    try:
+        return _run(program).stdout
+    except (OSError, ValueError, subprocess.TimeoutExpired):  # ValueError: a comment is no UTF-8
+        return ""
+
+
 def _user_rules() -> frozenset[str] | None:
     """Return the rules in DOCKER-USER, None if the chain does not exist."""
     listing = _iptables("-S", USER_CHAIN)

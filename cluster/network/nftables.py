@@ -7,6 +7,7 @@ A context belongs to the namespace in which it was created and works from any th
 from __future__ import annotations
 
 import ctypes
+import json
 import re
 from contextlib import AbstractContextManager, closing, nullcontext
 from ctypes.util import find_library
@@ -23,6 +24,7 @@ from cluster.network.netlink_socket import (
 
 # of linux/netfilter/nf_tables.h
 _GET_TABLE, _TABLE_NAME = 10 << 8 | 1, 1
+_JSON, _TERSE = 1 << 4, 1 << 11  # output flags of nftables/libnftables.h
 _FAMILIES: Final = {"inet": 1, "ip": 2, "ip6": 10}
 
 
@@ -76,6 +78,19 @@ class Nftables:
             self._open()
             raise RulesError(text)
         return output.decode(errors="replace")
+
+    def ruleset(self) -> list[dict[str, Any]]:
+        """Return all tables as in libnftables-json(5), without the elements of named sets.
+
+        It is empty if the library cannot list them, as when it was built without JSON.
+        """
+        self._library.nft_ctx_output_set_flags(self._context, _JSON | _TERSE)
+        try:
+            return list(json.loads(self.run("list ruleset"))["nftables"])
+        except (RulesError, ValueError):
+            return []
+        finally:
+            self._library.nft_ctx_output_set_flags(self._context, 0)
 
     def has_table(self, family: str, name: str) -> bool:
         """Return whether a table exists; another program may have flushed the ruleset.
@@ -138,6 +153,7 @@ def _load() -> Any:
     for name in ("nft_ctx_buffer_error", "nft_ctx_buffer_output", "nft_ctx_free"):
         getattr(library, name).argtypes = [pointer]
     library.nft_ctx_free.restype = None
+    library.nft_ctx_output_set_flags.argtypes = [pointer, ctypes.c_uint]
     library.nft_run_cmd_from_buffer.argtypes = [pointer, text]
     for name in ("nft_ctx_get_error_buffer", "nft_ctx_get_output_buffer"):
         getattr(library, name).argtypes = [pointer]
