@@ -115,10 +115,20 @@ def _value(field: str, text: str) -> Value:
 
 _WORD: Final = re.compile(r'"(?:[^"\\]|\\.)*"|\S+')
 _OPTIONS: Final = {
-    "-s": "saddr", "-d": "daddr", "-i": "iif", "-o": "oif", "-p": "protocol",
-    "--dport": "dport", "--dports": "dport", "--sport": "sport", "--sports": "sport",
-    "--ctstate": "state", "--state": "state", "--ctorigdstport": "original port",
-    "--dst-type": "type", "--tcp-flags": "flags",
+    "-s": "saddr",
+    "-d": "daddr",
+    "-i": "iif",
+    "-o": "oif",
+    "-p": "protocol",
+    "--dport": "dport",
+    "--dports": "dport",
+    "--sport": "sport",
+    "--sports": "sport",
+    "--ctstate": "state",
+    "--state": "state",
+    "--ctorigdstport": "original port",
+    "--dst-type": "type",
+    "--tcp-flags": "flags",
 }
 _TARGETS: Final = {"ACCEPT": ACCEPT, "NFQUEUE": ACCEPT, "DROP": DROP, "REJECT": DROP}
 

@@ -231,7 +231,7 @@ def _network_names(project: Project) -> Found:
     "static-address",
     Severity.WARNING,
     "Static address",
-    "A task can only have a static IPv4 address if its service has one task at a time, and "
+    "A task can only have a static address if its service has one task at a time, and "
     "updates stop the old task first. Then every update interrupts the service.",
     "use the service's name",
 )
@@ -239,16 +239,13 @@ def _static_address(service: ServicePart) -> FoundInService:
     policies = (service.deploy.below(key) for key in ("update_config", "rollback_config"))
     is_start_first = any(policy.text("order") == "start-first" for policy in policies)
     for _, network in service.below("networks").children():
-        if network.has("ipv6_address"):
-            address = network.text("ipv6_address")
-            yield network.at("ipv6_address"), f"{address} is stored, but not assigned"
-        address = network.text("ipv4_address")
-        if address and service.is_many:
-            text = f"{address} is not assigned: there are {service.tasks}"
-            yield network.at("ipv4_address"), text
-        elif address and is_start_first:
-            text = f"{address} is not assigned: with start-first, two tasks would need it"
-            yield network.at("ipv4_address"), text
+        for key in ("ipv4_address", "ipv6_address"):
+            address = network.text(key)
+            if address and service.is_many:
+                yield network.at(key), f"{address} is not assigned: there are {service.tasks}"
+            elif address and is_start_first:
+                text = f"{address} is not assigned: with start-first, two tasks would need it"
+                yield network.at(key), text
 
 
 @RULES.add_for_services(

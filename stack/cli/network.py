@@ -59,6 +59,7 @@ def ls(client: EngineClient, *, wanted: Wanted, listing: Listing) -> None:
 @click.option("--gateway", default="", metavar="ADDRESS", help="Gateway; needs one --subnet.")
 @click.option("--attachable", is_flag=True, help="Let containers outside of services join.")
 @click.option("--internal", is_flag=True, help="Restrict external access to the network.")
+@click.option("--ipv6", is_flag=True, help="Give containers IPv6 addresses too.")
 @click.option(
     "-l", "--label", "labels", multiple=True, metavar="KEY=VALUE", help="Label. Repeatable."
 )
@@ -75,6 +76,7 @@ def create(  # noqa: PLR0913 - one for each option
     gateway: str,
     attachable: bool,
     internal: bool,
+    ipv6: bool,
     labels: tuple[str, ...],
     options: tuple[str, ...],
 ) -> None:
@@ -94,6 +96,8 @@ def create(  # noqa: PLR0913 - one for each option
         "Labels": pairs("--label", labels),
         "Options": pairs("--opt", options),
     }
+    if ipv6:
+        request["EnableIPv6"] = True
     if ranges:
         request["IPAM"] = {"Driver": "default", "Config": ranges}
     network_id, warnings = client.create_network(request)

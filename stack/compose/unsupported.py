@@ -37,18 +37,19 @@ def check_keys(root: Mapping) -> list[Notice]:
     _check(root, ROOT, "", found)
     for name, entry in entries_at(root, "networks").items():
         if isinstance(entry.value, Mapping) and text_at(entry.value, "external") != "true":
-            found += _without_ipv4(entry.value, f"networks.{name}")
+            found += _without_ipv6(entry.value, f"networks.{name}")
     return found
 
 
-def _without_ipv4(network: Mapping, path: str) -> Iterator[Notice]:
-    problem = "not applied: containers get IPv4 addresses, and no others"
+def _without_ipv6(network: Mapping, path: str) -> Iterator[Notice]:
+    if text_at(network, "enable_ipv6") == "true":
+        return
+    problem = "not applied: containers get IPv4 addresses, and no others; add enable_ipv6: true"
     if text_at(network, "enable_ipv4") == "false":
         yield Notice(network.entries["enable_ipv4"].key_mark, f"{path}.enable_ipv4: {problem}")
     ranges = items_at(network.get("ipam"), "config")
     if ranges and all(":" in text_at(one, "subnet") for one in ranges):
-        remedy = "add an IPv4 subnet, or the cluster chooses one"
-        yield Notice(ranges[0].mark, f"{path}.ipam.config[0].subnet: {problem}; {remedy}")
+        yield Notice(ranges[0].mark, f"{path}.ipam.config[0].subnet: {problem}")
 
 
 def _check(node: Node, key: Key, path: str, found: list[Notice]) -> None:

@@ -33,6 +33,9 @@ def _network_differences(has: Json, asks: Json) -> Iterator[str]:
     for member, word in _FLAGS.items():
         if bool(has.get(member)) != bool(asks.get(member)):
             yield f"stays {'' if has.get(member) else 'not '}{word}"
+    is_alone = asks.get("EnableIPv4") is False
+    if has.get("EnableIPv6") and asks.get("EnableIPv6") and has.get("EnableIPv4") is is_alone:
+        yield f"stays {'' if is_alone else 'not '}for IPv4"
     for word, settings in (("option", _options), ("label", _labels)):
         if text := changed_values(settings(has), settings(asks)):
             yield f"keeps {word} {text}"

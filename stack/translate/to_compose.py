@@ -127,6 +127,7 @@ class _Writer:
                 },
                 "attachable": plain.get("Attachable") or None,
                 "internal": plain.get("Internal") or None,
+                "enable_ipv4": False if plain.get("EnableIPv4") is False else None,
                 "enable_ipv6": plain.get("EnableIPv6") or None,
                 "labels": _own(labels),
             }

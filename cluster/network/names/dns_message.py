@@ -33,6 +33,11 @@ RESPONSE, TRUNCATED, RECURSION_DESIRED, RECURSION_AVAILABLE, CHECKING_DISABLED =
 OPCODE_MASK: Final = 0x7800
 POINTER_TO_QUESTION: Final = b"\xc0\x0c"
 OWNER: Final = b"\x09stackyard\x00"
+ADDRESS_BYTES: Final = {A: 4, AAAA: 16}
+_RECORD_STARTS: Final = {
+    size: POINTER_TO_QUESTION + struct.pack("!HHIH", kind, IN, TTL_S, size)
+    for kind, size in ADDRESS_BYTES.items()
+}
 
 
 class Query(msgspec.Struct, frozen=True, gc=False):
@@ -84,13 +89,19 @@ def encode_query(identifier: int, name: bytes, kind: int) -> bytes:
     return header + name + struct.pack("!HH", kind, IN)
 
 
+def asked_for(query: Query, addresses: tuple[bytes, ...] | None) -> tuple[bytes, ...]:
+    """Return those of a name's packed addresses that answer a query."""
+    if query.kind == ANY:
+        return addresses or ()
+    size = ADDRESS_BYTES.get(query.kind)
+    return tuple([address for address in addresses or () if len(address) == size])
+
+
 def address_response(query: Query, addresses: Sequence[bytes], limit: int) -> bytes:
     """Return a response with the addresses in this order, truncated (TC) if they do not all fit."""
     room = limit - HEADER_BYTES - len(query.question) - (11 if query.has_edns else 0)
-    fitting = addresses[: room // 16]
-    records = b"".join(
-        POINTER_TO_QUESTION + struct.pack("!HHIH", A, IN, TTL_S, 4) + address for address in fitting
-    )
+    fitting = addresses[: room // (12 + max(map(len, addresses), default=0))]
+    records = b"".join(_RECORD_STARTS[len(address)] + address for address in fitting)
     flags = TRUNCATED if len(fitting) < len(addresses) else 0
     return _message(query, NOERROR, len(fitting), records, 0, b"", flags)
 

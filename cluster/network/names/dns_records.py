@@ -12,6 +12,7 @@ from __future__ import annotations
 import ipaddress
 import socket
 from collections.abc import Mapping
+from itertools import chain
 from typing import Final
 
 import msgspec
@@ -22,15 +23,17 @@ from cluster.model.network_view import (
     NodeView,
     ServiceEndpoint,
     TaskEndpoint,
+    by_family,
 )
 from cluster.network.names.dns_message import can_be_encoded
 
 REVERSE_SUFFIX: Final = b".in-addr.arpa"
+REVERSE6_SUFFIX: Final = b".ip6.arpa"
 SEARCH_SUFFIX: Final = b"." + SEARCH_DOMAIN.encode()
 
 
 class Zone(msgspec.Struct, frozen=True, kw_only=True):
-    """The names of one network, in lower case, with packed IPv4 addresses.
+    """The names of one network, in lower case, with packed addresses of both IP versions.
 
     `stacks` has the stacks of services with tasks on this node, by service ID, and `by_stack` the
     names of all services of these stacks.
@@ -48,7 +51,8 @@ class Client(msgspec.Struct, frozen=True):
     """A local container: its networks, that of the query first, and what it finds there.
 
     `names` are tables in the order in which they count, each with the suffix of its network. With
-    `has_resolvers` it has resolvers of its own for external names.
+    `has_resolvers` it has resolvers of its own for external names. With `is_mixed` its networks
+    differ in their IP versions.
     """
 
     zones: tuple[Zone, ...]
@@ -57,6 +61,7 @@ class Client(msgspec.Struct, frozen=True):
     may_forward: bool
     is_task: bool = False
     has_resolvers: bool = False
+    is_mixed: bool = False
 
 
 class Directory(msgspec.Struct, frozen=True, kw_only=True):
@@ -97,7 +102,7 @@ def build_directory(view: NodeView, before: Directory | None = None) -> Director
             if task.node_index == view.own_index:
                 local.setdefault(task.task_id, []).append((network.id, task))
     clients = {
-        (network_id, task.address): _client(
+        (network_id, address): _client(
             zones,
             (network_id, *sorted({other for other, _ in members} - {network_id})),
             zones[network_id].stacks.get(task.service_id, ""),
@@ -106,6 +111,7 @@ def build_directory(view: NodeView, before: Directory | None = None) -> Director
         )
         for members in local.values()
         for network_id, task in members
+        for address in _addresses_of(task, zones[network_id].view)
     }
     return Directory(zones=zones, clients=clients, own_index=view.own_index, serial=view.revision)
 
@@ -133,7 +139,7 @@ def look_up(directory: Directory, network_id: str, client: str, name: bytes) -> 
     is_searched = name.endswith(SEARCH_SUFFIX)
     if is_searched:
         name = name.removesuffix(SEARCH_SUFFIX)
-    elif name.endswith(REVERSE_SUFFIX):
+    elif name.endswith((REVERSE_SUFFIX, REVERSE6_SUFFIX)):
         return _reverse(asking.zones, name, may_forward=asking.may_forward)
     has_suffix = name.endswith(asking.suffixes)
     for names, suffix in asking.names:
@@ -141,12 +147,34 @@ def look_up(directory: Directory, network_id: str, client: str, name: bytes) -> 
         if addresses is None and has_suffix and name.endswith(suffix):
             addresses = names.get(name.removesuffix(suffix))
         if addresses is not None:
+            if asking.is_mixed:
+                addresses = _with_other_version(asking, name, addresses)
             return Lookup(addresses, exists=True)
     # Names without a dot belong to the cluster and must not be looked up elsewhere.
     is_internal_name = is_searched or has_suffix or b"." not in name or name.startswith(b"tasks.")
     if is_internal_name or not asking.may_forward:
         return Lookup()
     return Lookup(may_forward=True, has_own_resolvers=asking.has_resolvers)
+
+
+def _addresses_of(task: TaskEndpoint, network: NetworkView) -> tuple[str, ...]:
+    if network.ipv6 is None:
+        return (task.address,)
+    return task.address, task.address6 or network.ipv6.address_of(task.address)
+
+
+def _with_other_version(asking: Client, name: bytes, found: tuple[bytes, ...]) -> tuple[bytes, ...]:
+    """Add the IP version that a network lacks from the next one, for the same services or tasks."""
+
+    def owner(address: bytes) -> bytes:
+        zone = next(zone for zone in asking.zones if address in zone.reverse)
+        return zone.reverse[address].removesuffix(zone.suffix)
+
+    owners = set(map(owner, found))
+    for names, _ in asking.names:
+        sizes = set(map(len, found))
+        found += tuple(a for a in names.get(name, ()) if len(a) not in sizes and owner(a) in owners)
+    return found
 
 
 def _client(
@@ -166,6 +194,7 @@ def _client(
         may_forward=any(not zone.view.is_internal for zone in known),
         is_task=is_task,
         has_resolvers=has_resolvers,
+        is_mixed=len({(zone.view.has_ipv4, zone.view.ipv6 is None) for zone in known}) > 1,
     )
 
 
@@ -175,8 +204,9 @@ def _zone(network: NetworkView, own_index: int) -> Zone:
     reverse: dict[bytes, bytes] = {}
     suffix = b"." + network.name.lower().encode()
     hostnames: dict[bytes, tuple[bytes, ...]] = {}
-    for task in network.tasks:
-        address = socket.inet_aton(task.address)
+    families = by_family(network)
+    for task in chain.from_iterable(one.tasks for one in families):
+        address = _packed(task.address)
         reverse[address] = task.name.encode() + suffix
         is_serving = task.state == "serving"
         if is_serving:
@@ -192,9 +222,9 @@ def _zone(network: NetworkView, own_index: int) -> Zone:
         s.service_id: stack_of(s) for s in network.services if s.service_id in local
     }
     by_stack: dict[str, dict[bytes, tuple[bytes, ...]]] = {s: {} for s in stacks.values() if s}
-    for service in network.services:
+    for service in chain.from_iterable(one.services for one in families):
         tasks = tuple(sorted(serving.get(service.service_id, ()))) if service.service_id else ()
-        addresses = (socket.inet_aton(service.vip),) if service.vip else tasks
+        addresses = (_packed(service.vip),) if service.vip else tasks
         own = by_stack.get(stack_of(service))
         for name in (service.name, *service.aliases):
             key = name.lower().encode()
@@ -202,7 +232,7 @@ def _zone(network: NetworkView, own_index: int) -> Zone:
                 _add(known, key, addresses)
                 _add(known, b"tasks." + key, tasks)
         if service.vip:
-            reverse.setdefault(socket.inet_aton(service.vip), service.name.encode() + suffix)
+            reverse.setdefault(_packed(service.vip), service.name.encode() + suffix)
     # A container's host name may be that of its service, whose virtual address then takes
     # precedence.
     return Zone(
@@ -215,21 +245,37 @@ def _zone(network: NetworkView, own_index: int) -> Zone:
     )
 
 
+def _packed(address: str) -> bytes:
+    return socket.inet_pton(socket.AF_INET6 if ":" in address else socket.AF_INET, address)
+
+
 def _add(names: dict[bytes, tuple[bytes, ...]], name: bytes, addresses: tuple[bytes, ...]) -> None:
     """Add addresses to a name: an alias that services share resolves to all of them."""
     names[name] = tuple(sorted({*names.get(name, ()), *addresses}))
 
 
 def _reverse(zones: tuple[Zone, ...], name: bytes, *, may_forward: bool) -> Lookup:
-    parts = name.removesuffix(REVERSE_SUFFIX).split(b".")
-    try:
-        address = ipaddress.IPv4Address(b".".join(reversed(parts)).decode())
-    except ValueError:
+    address = _reversed_address(name)
+    if address is None:
         return Lookup(may_forward=may_forward)
     for zone in zones:
         whole = zone.reverse.get(address.packed, b"")
         for pointer in (whole, whole.removesuffix(zone.suffix)):  # both lead back to the address
             if can_be_encoded(pointer):
                 return Lookup((), pointer=pointer, exists=True)
-    is_internal_name = any(address in ipaddress.IPv4Network(zone.view.subnet) for zone in zones)
+    subnets = [zone.view.subnet for zone in zones]
+    subnets += [zone.view.ipv6.subnet for zone in zones if zone.view.ipv6 is not None]
+    is_internal_name = any(address in ipaddress.ip_network(subnet) for subnet in subnets)
     return Lookup(may_forward=may_forward and not is_internal_name)
+
+
+def _reversed_address(name: bytes) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
+    parts = name.split(b".")[-3::-1]
+    try:
+        if name.endswith(REVERSE_SUFFIX):
+            return ipaddress.IPv4Address(b".".join(parts).decode())
+        if all(len(part) == 1 for part in parts):
+            return ipaddress.IPv6Address(bytes.fromhex(b"".join(parts).decode()))
+    except ValueError:
+        pass
+    return None

@@ -41,9 +41,9 @@ from cluster.network.names.dns_message import (
     PTR,
     SERVFAIL,
     TCP_LIMIT_BYTES,
-    A,
     Query,
     address_response,
+    asked_for,
     error_response,
     negative_response,
     parse_query,
@@ -72,7 +72,7 @@ class DnsServer:
     def __init__(self, tasks: TaskGroup, rng: random.Random) -> None:
         self._forwarder = Forwarder(rng)
         self._directory = Directory()
-        self._listeners: dict[str, _Listener] = {}
+        self._listeners: dict[Place, _Listener] = {}  # by network and gateway
         self._offset = rng.getrandbits(16)
         self._counters: dict[str, NameCounter] = {}  # by network ID
         self._containers = ContainerResolvers(self, self._forwarder, tasks, rng)
@@ -89,21 +89,22 @@ class DnsServer:
         """
         self._directory = build_directory(view, self._directory)
         problems: dict[str, str] = {}
-        wanted: dict[str, str] = {network.id: network.gateway for network in view.networks}
-        for network_id, listener in list(self._listeners.items()):
-            if listener.gateway != wanted.get(network_id) or not listener.is_current():
-                self._listeners.pop(network_id).close()
-                if network_id not in wanted:
-                    self._counters.pop(network_id, None)
-        for network_id in sorted(wanted.keys() - self._listeners.keys()):
-            listener = _Listener(network_id, wanted[network_id])
+        wanted: set[Place] = {(network.id, network.gateway) for network in view.networks}
+        wanted.update((n.id, n.ipv6.gateway) for n in view.networks if n.ipv6 is not None)
+        for place, listener in list(self._listeners.items()):
+            if place not in wanted or not listener.is_current():
+                self._listeners.pop(place).close()
+                if listener.network_id not in self._directory.zones:
+                    self._counters.pop(listener.network_id, None)
+        for network_id, gateway in sorted(wanted - self._listeners.keys()):
+            listener = _Listener(network_id, gateway)
             try:
                 await listener.open(self)
             except OSError as error:
                 problems[network_id] = f"no names: {listener.gateway}:{PORT}: {error}"
                 listener.close()
             else:
-                self._listeners[network_id] = listener
+                self._listeners[network_id, gateway] = listener
         self._containers.update(
             {
                 sandbox: frozenset(address for _, address in places)
@@ -180,8 +181,8 @@ class DnsServer:
         if found.exists:
             if found.pointer and query.kind in {PTR, ANY}:
                 return pointer_response(query, found.pointer)
-            if found.addresses and query.kind in {A, ANY}:
-                return address_response(query, self._rotated(found.addresses), limit)
+            if addresses := asked_for(query, found.addresses):
+                return address_response(query, self._rotated(addresses), limit)
             return negative_response(query, NOERROR, directory.serial)
         if found.has_own_resolvers:  # after SERVFAIL the engine tries the next resolver
             return error_response(query, SERVFAIL)
@@ -199,8 +200,8 @@ class DnsServer:
             return None
         if found.pointer and query.kind in {PTR, ANY}:
             return Decision((pointer_response(query, found.pointer)[2:],))
-        if found.addresses and query.kind in {A, ANY}:
-            return self._decide_turns(query, found.addresses)
+        if addresses := asked_for(query, found.addresses):
+            return self._decide_turns(query, addresses)
         if found.addresses:
             return Decision((negative_response(query, NOERROR, directory.serial)[2:],))
         if found.may_forward and not found.has_own_resolvers and query.kind != PTR:
@@ -269,7 +270,7 @@ class TcpConnections:
 
 
 class _Listener:
-    """The UDP and TCP sockets in one network."""
+    """The UDP and TCP sockets at one gateway address of a network."""
 
     def __init__(self, network_id: str, gateway: str) -> None:
         self.network_id = network_id
@@ -284,9 +285,10 @@ class _Listener:
         return self._identity == namespaces.identity(self._namespace)
 
     async def open(self, dns: DnsServer) -> None:
+        family = socket.AF_INET6 if ":" in self.gateway else socket.AF_INET
         with namespaces.inside(self._namespace):
-            datagrams = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-            streams = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
+            datagrams = socket.socket(family, socket.SOCK_DGRAM)
+            streams = socket.socket(family, socket.SOCK_STREAM)
         try:
             datagrams.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
             streams.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

@@ -86,7 +86,7 @@ FOUND = [  # rule, file, line
         ),
         6,
     ),
-    ("static-address", web("networks: {default: {ipv6_address: 'fd00::9'}}"), 4),
+    ("static-address", web("networks: {default: {ipv6_address: 'fd00::9'}}", "scale: 2"), 4),
     ("static-address", web(FIXED, MANY), 4),
     ("static-address", web(FIXED, "deploy: {update_config: {order: start-first}}"), 4),
     ("links", web("links: [db]"), 4),
@@ -120,7 +120,7 @@ FOUND = [  # rule, file, line
     ("not-loaded", web("imagee: x"), 4),
     ("specification", web("mem_limit: 0.5"), 4),
     ("not-applied", web("umask: 18"), 4),
-    ("not-applied", web(top="networks:\n  default:\n    enable_ipv6: true\n"), 6),
+    ("not-applied", web(top="networks:\n  default:\n    enable_ipv4: false\n"), 6),
     ("not-applied", web(top="networks:\n  default: {driver_opts: {encrypted: ''}}\n"), 5),
 ]  # fmt: skip
 

@@ -187,13 +187,13 @@ services:
     image: web:1
     build: .
     deploy: {update_config: {failure_action: %s}}
-networks: {default: {enable_ipv6: true}}
+networks: {default: {enable_ipv4: false}}
 """
     (folder / "compose.yaml").write_text(text % "pause")
     assert run(["config", "-q"]) == 0
     assert capsys.readouterr().err == (
         "warning: compose.yaml:4: services.web.build: not applied: deploy with --build\n"
-        "warning: compose.yaml:6: networks.default.enable_ipv6: stackd gives containers no IPv6 address\n"
+        "warning: compose.yaml:6: networks.default.enable_ipv4: not applied: containers get IPv4 addresses, and no others; add enable_ipv6: true\n"
     )
     (folder / "compose.yaml").write_text(text % "stop")
     assert run(["config", "-q"]) == 0

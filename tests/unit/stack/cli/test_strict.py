@@ -13,7 +13,7 @@ from tests.unit.stack.cli.command_line import Cli
 
 SERVICE = "services: {{web: {{image: i, {}}}, other: {{image: o}}}}\nnetworks: {{front: }}"
 IN_NETWORK = {
-    "link_local_ips": "[169.254.1.1]", "ipv6_address": "'fd00::1'",
+    "link_local_ips": "[169.254.1.1]",
     "mac_address": "'02:42:ac:11:00:02'", "interface_name": "eth7", "priority": "1", "gw_priority": "1",
     "use_service_name_alias": "false",
 }  # fmt: skip

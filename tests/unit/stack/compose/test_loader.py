@@ -257,7 +257,7 @@ def test_every_key_that_is_not_applied_gives_a_warning() -> None:
             depends_on: [db]
             expose: [80]
             x-mine: 1
-            networks: {default: {ipv6_address: "fd00::1"}}
+            networks: {default: {interface_name: "eth7"}}
             ports: [{target: 80, mode: host, app_protocol: http}]
             links: [db]
           db: {image: i, logging: {driver: none}, profiles: []}
@@ -266,7 +266,7 @@ def test_every_key_that_is_not_applied_gives_a_warning() -> None:
         "a.yml:1: version: obsolete, ignored",
         "a.yml:6: variable NO is not set, defaulting to an empty string",
         "a.yml:7: services.web.build: not applied: deploy with --build",
-        f"a.yml:12: services.web.networks.default.ipv6_address: {STORED}",
+        f"a.yml:12: services.web.networks.default.interface_name: {STORED}",
         "a.yml:13: services.web.ports[0].app_protocol: not applied",
     ]
 

@@ -222,6 +222,7 @@ def test_a_step_with_an_image_of_its_own_has_the_user_of_that() -> None:
         ("ipam: {config: [{subnet: 'fd00::/64'}]}", "ipam.config[0].subnet"),
         ("ipam: {config: [{subnet: 'fd00::/64'}, {subnet: 10.1.0.0/24}]}", ""),
         ("enable_ipv4: true", ""),
+        ("enable_ipv4: false, enable_ipv6: true, ipam: {config: [{subnet: 'fd00::/64'}]}", ""),
         ("enable_ipv4: false, external: true", ""),
     ],
 )

@@ -1,11 +1,13 @@
 """Which names a container can look up."""
 
+import ipaddress
 import socket
 
 import pytest
 from msgspec.structs import replace
 
 from cluster.model.ids import NetworkId, ServiceId
+from cluster.model.ipv6 import Ipv6Subnet
 from cluster.model.network_view import NetworkView, ServiceEndpoint
 from cluster.network.names.dns_records import Lookup, build_directory, look_up, stack_of
 from tests.unit.cluster.network.views import back, front, task, view
@@ -52,6 +54,41 @@ def test_names_may_end_with_the_search_domain(name: str) -> None:
 def test_unknown_names_in_the_search_domain_are_not_forwarded(name: str) -> None:
     asked = f"{name}.stackyard.internal".encode()
     assert look_up(build_directory(view()), "front000", "10.0.1.11", asked) == Lookup()
+
+
+IPV6 = Ipv6Subnet(subnet="fd00::/64", gateway="fd00::1", ip_range="fd00::/64")
+
+
+def texts(found: Lookup) -> list[str]:
+    return [str(ipaddress.ip_address(address)) for address in found.addresses or ()]
+
+
+def test_a_network_with_ipv6_has_both_addresses_of_a_name_and_their_pointers() -> None:
+    named = replace(task("web.1", "10.0.1.11", 1, "web"), address6="fd00::7")
+    directory = build_directory(view(replace(front(named), ipv6=IPV6)))
+
+    def ask(name: str) -> Lookup:
+        return look_up(directory, "front000", "fd00::7", name.encode())
+
+    assert texts(ask("web")) == ["10.0.1.2", "fd00::a00:102"]
+    assert texts(ask("tasks.web")) == ["10.0.1.11", "fd00::7"]
+    assert ask(ipaddress.ip_address("fd00::7").reverse_pointer).pointer == b"web.1.shop_front"
+    assert ask(ipaddress.ip_address("fd00::8").reverse_pointer) == Lookup(), "not forwarded"
+    for other in (ipaddress.ip_address("fd01::8").reverse_pointer, "1.ip6.arpa", "x.y.ip6.arpa"):
+        assert ask(other) == Lookup(may_forward=True)
+
+
+def test_the_other_ip_version_comes_from_another_network_for_the_same_service_only() -> None:
+    own = task("cli.1", "10.0.1.31", 1, "")
+    (web, *_), only6 = front().services, replace(IPV6, is_alone=True)
+    for service, expected in (
+        (replace(web, vip="10.0.2.2"), ["10.0.1.2", "fd00::a00:202"]),
+        (replace(web, name="blog_web", vip="10.0.2.2"), ["10.0.1.2"]),
+    ):
+        members = (replace(own, address="10.0.2.31"),)
+        other = replace(back(), services=(service,), tasks=members, ipv6=only6)
+        directory = build_directory(view(front(own), other))
+        assert texts(look_up(directory, "front000", "10.0.1.31", b"web")) == expected
 
 
 def test_a_host_name_resolves_unless_a_service_has_that_name() -> None:
