@@ -80,7 +80,8 @@ def test_a_network_with_ipv6_has_both_addresses_of_a_name_and_their_pointers() -
 
 def test_the_other_ip_version_comes_from_another_network_for_the_same_service_only() -> None:
     own = task("cli.1", "10.0.1.31", 1, "")
-    (web, *_), only6 = front().services, replace(IPV6, is_alone=True)
+    web = next(service for service in front().services if service.name == "shop_web")
+    only6 = replace(IPV6, is_alone=True)
     for service, expected in (
         (replace(web, vip="10.0.2.2"), ["10.0.1.2", "fd00::a00:202"]),
         (replace(web, name="blog_web", vip="10.0.2.2"), ["10.0.1.2"]),
