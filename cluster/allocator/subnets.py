@@ -17,8 +17,9 @@ from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition, InvalidArgument
 from cluster.model.cluster import DEFAULT_ADDRESS_POOL, DEFAULT_SUBNET_SIZE
+from cluster.model.encryption import ENCRYPTED_VNI, encrypts_all, vxlan_id
 from cluster.model.ids import NetworkId
-from cluster.model.network import IpamConfig, Network, NetworkAllocation
+from cluster.model.network import ENCRYPTION_OPTION, IpamConfig, Network, NetworkAllocation
 from cluster.model.network_view import DEFAULT_DATA_PORT
 from cluster.model.spec_struct import ObjectStruct
 from cluster.rules.networks import MAX_PREFIX_LENGTH
@@ -37,7 +38,7 @@ _MAX_DATA_PORT: Final = 49151
 
 
 def allocated(state: ClusterState, network: Network) -> Network:
-    """Return the network with VNI, subnet and gateway.
+    """Return the network with VNI, subnet and gateway; the VNI says whether it is encrypted.
 
     Raises:
         FailedPrecondition: the subnet of its spec overlaps another network, or no subnet is free.
@@ -55,8 +56,13 @@ def allocated(state: ClusterState, network: Network) -> Network:
             is_ingress=network.spec.ingress,
         )
     ip_range = ipaddress.IPv4Network(config.ip_range, strict=False) if config.ip_range else subnet
+    options = network.spec.options or {}
+    if state.cluster is not None and encrypts_all(state.cluster.spec.labels):
+        options = {ENCRYPTION_OPTION: "", **options}
+        network = replace(network, spec=replace(network.spec, options=options))
+    vni = _free_vni(network.id, (other for other, _ in taken))
     allocation = NetworkAllocation(
-        vni=_free_vni(network.id, (other for other, _ in taken)),
+        vni=vni | ENCRYPTED_VNI if ENCRYPTION_OPTION in options else vni,
         subnet=str(subnet),
         gateway=config.gateway or _gateway(subnet, is_ingress=network.spec.ingress),
         ip_range=str(ip_range),
@@ -89,7 +95,7 @@ def restored(state: ClusterState, network: Network) -> Network:
     elif owner is not None or any(address in subnet for address in _node_addresses(state)):
         return allocated(state, replace(network, allocation=None))
     if any(other.allocation and other.allocation.vni == former.vni for other, _ in taken):
-        vni = _free_vni(network.id, (other for other, _ in taken))
+        vni = _free_vni(network.id, (other for other, _ in taken)) | former.vni & ENCRYPTED_VNI
         return replace(network, allocation=replace(former, vni=vni))
     return network
 
@@ -237,7 +243,7 @@ def _free_vni(network_id: NetworkId, networks: Iterable[Network]) -> int:
     Nodes may still have the device of a network that was just removed, and cannot have two with one
     VNI. So a VNI must not be reused soon.
     """
-    taken = {network.allocation.vni for network in networks if network.allocation is not None}
+    taken = {vxlan_id(one.allocation.vni) for one in networks if one.allocation is not None}
     span = LAST_VNI - FIRST_VNI + 1
     start = zlib.crc32(network_id.encode()) % span
     return next(

@@ -6,9 +6,12 @@ import msgspec
 
 from cluster.errors import InvalidArgument, Unavailable
 from cluster.model.cluster import MIN_HEARTBEAT_PERIOD_NS, Cluster, ClusterSpec
+from cluster.model.encryption import encryption_port
+from cluster.model.network_view import DEFAULT_DATA_PORT
 from cluster.model.units import SECOND_NS
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.well_known import ENCRYPT_LABEL, ENCRYPTION_PORT_LABEL
 
 CLUSTER_NAME = "default"
 _MIN_CERT_EXPIRY_NS = 3_600 * SECOND_NS
@@ -43,6 +46,20 @@ def check_cluster_spec(spec: ClusterSpec) -> None:
         )
 
 
+def check_encryption_port(spec: ClusterSpec, data_port: int) -> None:
+    """Check the port of WireGuard in the settings; a `data_port` of 0 is the default.
+
+    Raises:
+        InvalidArgument: it is no port, or that of plain networks.
+    """
+    taken = data_port or DEFAULT_DATA_PORT
+    if ENCRYPTION_PORT_LABEL in spec.labels and encryption_port(spec.labels) in {0, taken}:
+        raise InvalidArgument(
+            f"Labels[{ENCRYPTION_PORT_LABEL}]: {spec.labels[ENCRYPTION_PORT_LABEL][:20]!r}: give a"
+            f" UDP port from 1024 to 65535 other than {taken}, which plain networks use"
+        )
+
+
 def update_cluster(
     tx: Transaction,
     spec: ClusterSpec,
@@ -57,6 +74,7 @@ def update_cluster(
 
     `version` is the one that the user has read. A join token that is None stays. `new_unlock_key`
     is used if managers are to be locked and have no key yet, or if it `rotates_unlock_key`.
+    Labels about encryption stay if `spec` leaves them out: no client turns it off unknowingly.
 
     Raises:
         InvalidArgument: an invalid setting.
@@ -64,6 +82,10 @@ def update_cluster(
     """
     check_cluster_spec(spec)
     cluster = the_cluster(tx.state)
+    check_encryption_port(spec, cluster.data_port)
+    labels = cluster.spec.labels
+    kept = {name: labels[name] for name in (ENCRYPT_LABEL, ENCRYPTION_PORT_LABEL) if name in labels}
+    spec = msgspec.structs.replace(spec, labels={**kept, **spec.labels})
     unlock_key = ""
     if spec.encryption_config.auto_lock_managers:
         keeps = cluster.unlock_key and not rotates_unlock_key

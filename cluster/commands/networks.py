@@ -18,7 +18,6 @@ from cluster.model.attachment import Attachment
 from cluster.model.ids import NetworkId
 from cluster.model.meta import Meta
 from cluster.model.network import (
-    ENCRYPTION_OPTION,
     Network,
     NetworkSpec,
 )
@@ -44,17 +43,6 @@ def create_network(tx: Transaction, spec: NetworkSpec, network_id: NetworkId) ->
     refuse(network_problems(spec))
     spec = msgspec.structs.replace(spec, labels=spec.labels or None, options=spec.options or None)
     tx.create(allocated(tx.state, Network(id=network_id, meta=Meta(), spec=spec)))
-
-
-def not_encrypted(spec: NetworkSpec) -> tuple[str, ...]:
-    """Return a warning if the network's options ask for encryption."""
-    if ENCRYPTION_OPTION not in (spec.options or {}):
-        return ()
-    warning = (
-        f"network {spec.name}: Options[{ENCRYPTION_OPTION}] is stored but has no effect in this "
-        "version: traffic between nodes in this network is not encrypted"
-    )
-    return (warning,)
 
 
 def remove_network(tx: Transaction, network_text: str) -> Network:

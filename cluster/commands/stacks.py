@@ -16,7 +16,7 @@ from cluster.allocator.subnets import restored
 from cluster.commands.files import FileKind, FileSpec, files_of_kind, kind_of, with_references
 from cluster.commands.leases import check_lease, release_lease
 from cluster.commands.lookup import find_each, find_network, find_service
-from cluster.commands.networks import create_network, not_encrypted
+from cluster.commands.networks import create_network
 from cluster.commands.removed_stacks import restore_archive
 from cluster.commands.secrets_configs import create_file
 from cluster.commands.service_validation import (
@@ -51,6 +51,7 @@ from cluster.model.spec_struct import ObjectStruct, SpecStruct
 from cluster.model.stack import KEPT_REVISIONS, Rollout, StackRevision, archived_name, stack_of
 from cluster.model.units import DurationNs, Timestamp
 from cluster.orchestrator.rollout_outcome import has_failed
+from cluster.store.encryption import encryption_warnings
 from cluster.store.state import ClusterState, port_key
 from cluster.store.transaction import Transaction
 from stack.engine_api.rollout_rules import AFTER_FAILURE, ROLLBACK_TO
@@ -177,7 +178,7 @@ def deploy_stack(
         drop_service(tx, service)
     made = _create_objects(tx, name, wanted, new_id, attempt)
     ids: list[ServiceId] = []
-    warnings = [warning for network in wanted.networks for warning in not_encrypted(network)]
+    warnings: list[str] = []
     released = _released_ports(tx.state, wanted)
     for one in wanted.services:
         with attempt("service", one.spec.name):
@@ -185,6 +186,8 @@ def deploy_stack(
             accepted = _deploy_service(tx, one, new_id, released, outgoing)
             ids.append(accepted.service_id)
             warnings += accepted.warnings
+    joined = {*made.networks, *_networks_of(tx.state, ids)}
+    warnings += encryption_warnings(filter(None, map(tx.state.network, sorted(joined))), tx.state)
     number = record_revision(tx, name, new_id, message=message, author=wanted.author)
     watched = _rollout(tx, name, wanted, former, made, surplus) if is_change else None
     if is_change:
@@ -198,6 +201,11 @@ def deploy_stack(
         is_watched=watched is not None,
         warnings=tuple(dict.fromkeys(warnings)),
     )
+
+
+def _networks_of(state: ClusterState, ids: Iterable[ServiceId]) -> Iterator[NetworkId]:
+    for service in filter(None, map(state.service, ids)):
+        yield from (NetworkId(one.target) for one in service.spec.task_template.networks)
 
 
 def _deploy_service(

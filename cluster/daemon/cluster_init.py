@@ -19,6 +19,7 @@ from cluster.ca.node_lock import new_unlock_key
 from cluster.ca.revocation import revoke_manager_certificates, with_certificate
 from cluster.ca.root_rotation import chain_of, replace_at_once
 from cluster.clock import Clock
+from cluster.commands.cluster import check_encryption_port
 from cluster.commands.tokens import disable_tokens
 from cluster.daemon.addresses import NodeAddresses
 from cluster.daemon.state_dir import Membership
@@ -51,6 +52,7 @@ def init_cluster(
     """
     spec, now = request.spec, clock.now()
     pools = address_pools(request.default_addr_pool, request.subnet_size, request.data_path_port)
+    check_encryption_port(spec, pools.data_port)
     cluster_id, node_id = ClusterId(new_id()), NodeId(new_id())
     root = new_root_ca(now)
     cluster = Cluster(

@@ -29,6 +29,7 @@ from cluster.ca.node_lock import NodeLock
 from cluster.clock import Clock
 from cluster.daemon.addresses import seeds_of, way_to
 from cluster.daemon.config import DaemonConfig
+from cluster.daemon.encryption_key import EncryptionKey
 from cluster.daemon.query_responder import QueryResponder
 from cluster.daemon.state_dir import Membership, StateDir
 from cluster.engine.client import EngineClient
@@ -143,6 +144,9 @@ class WorkerRole:
         self._plain_monitor = PlainContainerMonitor(self._engine, engine_networks.ensure)
         self.plain_containers = PlainContainers(self.session, networks, self._plain_monitor)
         self._description_changed = asyncio.Event()
+        self._key = EncryptionKey(
+            self._network_process, credentials.identity.node_id, self._description_changed.set
+        )
         self.usage = UsageSampler(
             UsageReader(Path("/")),
             clock,
@@ -252,7 +256,7 @@ class WorkerRole:
                 with contextlib.suppress(Unavailable):
                     await self._network_process.wait_stopped()
             await asyncio.sleep(NETWORK_CHECK_INTERVAL_S)
-            if self.networks.is_available() != self._had_networks:
+            if self._had_networks or self.networks.is_available():  # it may have another key
                 self._description_changed.set()
 
     def _connect(self, addr: str) -> NodeChannel:
@@ -299,6 +303,7 @@ class WorkerRole:
             tls_info=tls_info(self.credentials),
             stackd_version=package_version(),
             full_disks=self._full_disks,
+            wireguard=await self._key.describe(is_registering=not self.session.is_open),
         )
 
     async def _watch_disks(self) -> None:
@@ -333,5 +338,6 @@ class WorkerRole:
         self._lines.follow(manager.addr for manager in message.managers)
         self._lines.receive(message.lines)
         self._volumes.follow(message.session_id)
+        self._key.follow(message.node)
         self.node = message.node
         self.node_changed.set()

@@ -103,6 +103,7 @@ from cluster.rpc.messages import (
 )
 from cluster.rpc.server import RpcServer
 from cluster.store.change import Change, Deleted
+from cluster.store.encryption import with_own_key
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Committed, Subscription, Transaction
 from cluster.task_group import TaskGroup
@@ -516,7 +517,7 @@ class _Term:
             self.restarts.forget(node_id)
             described = msgspec.structs.replace(
                 node,
-                description=request.description,
+                description=with_own_key(request.description, node, tx.state),
                 manager_addr=request.manager_addr or node.manager_addr,
             )
             tx.update(

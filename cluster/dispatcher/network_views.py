@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from cluster.model.attachment import Attachment
 from cluster.model.cluster import Cluster
+from cluster.model.encryption import encryption_port
 from cluster.model.ids import NetworkId, NodeId, ServiceId, TaskId
 from cluster.model.network import MTU_OPTION, Network
 from cluster.model.network_view import (
@@ -106,6 +107,7 @@ class NetworkViews:
                     if _index_of(before, node.id) != _index_of(state, node.id):
                         tasks.update((task.id, node.id) for task in state.tasks_of_node(node.id))
                         networks |= self._joined_by(node.id)
+                    is_all = is_all or _has_new_key(before.node(node.id), node)
                     moved = self._moved(node, change)
                     nodes |= moved
                     is_peers = is_peers or bool(moved)
@@ -150,6 +152,7 @@ class NetworkViews:
             networks=tuple(networks),
             ingress=self._ingress(state, node),
             data_port=cluster.data_port if cluster is not None else DEFAULT_DATA_PORT,
+            encryption_port=encryption_port(cluster.spec.labels if cluster is not None else {}),
         )
 
     def _moved(self, node: Node, change: Change) -> set[NodeId]:
@@ -225,7 +228,12 @@ class NetworkViews:
     def _all_peers(self, state: ClusterState) -> tuple[PeerNode, ...]:
         if self._peers is None:
             peers = (
-                PeerNode(index=node.network_index, address=node.status.addr, node_id=node.id)
+                PeerNode(
+                    index=node.network_index,
+                    address=node.status.addr,
+                    node_id=node.id,
+                    public_key=node.wireguard.public_key,
+                )
                 for node in state.nodes
                 if node.network_index and node.status.addr
             )
@@ -280,9 +288,14 @@ def _ingress_network(state: ClusterState) -> Network | None:
     return next((n for n in state.networks if n.spec.ingress), None)
 
 
-def _place_of(node: Node) -> tuple[int, str, str]:
+def _place_of(node: Node) -> tuple[int, str, str, str]:
     """Return what other nodes know of a node."""
-    return node.network_index, node.status.addr, node.ingress_address
+    return node.network_index, node.status.addr, node.ingress_address, node.wireguard.public_key
+
+
+def _has_new_key(before: Node | None, node: Node) -> bool:
+    """Whether a node has replaced its key: its packets wait until the others know."""
+    return before is not None and before.wireguard.public_key not in {"", node.wireguard.public_key}
 
 
 def _endpoint(task: Task, address: str, node_index: int) -> TaskEndpoint | None:

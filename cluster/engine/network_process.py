@@ -19,6 +19,7 @@ import msgspec
 from cluster.engine.single_request import single_request
 from cluster.errors import ClusterError, Unavailable
 from cluster.model.diagnosis import DiagnosisOrder, NetworkDiagnosis
+from cluster.model.encryption import KeyStatus, NodeKey
 from cluster.model.network_counters import NodeCounters
 from cluster.model.network_view import NodeView
 
@@ -141,6 +142,14 @@ class NetworkProcessClient:
     async def counters(self) -> NodeCounters:
         """Return the traffic counters of the node's networks; errors as of `diagnose`."""
         return _decoded(await self._request("GET", "/counters"), NodeCounters, "counters")
+
+    async def key(self) -> KeyStatus:
+        """Return the node's public key for WireGuard; errors as of `diagnose`."""
+        return _decoded(await self._request("GET", "/key"), KeyStatus, "key")
+
+    async def put_key(self, key: NodeKey) -> KeyStatus:
+        """Replace the node's key for WireGuard, and return as `key` does."""
+        return _decoded(await self._request("PUT", "/key", key), KeyStatus, "key")
 
     async def _request(self, method: str, path: str, content: object = None) -> bytes:
         """Return the body of a response with status 200; any other status is a failure."""

@@ -7,6 +7,7 @@ from typing import Final
 
 import msgspec
 
+from cluster.model.encryption import is_encrypted
 from cluster.model.ids import NetworkId
 from cluster.model.meta import Meta
 from cluster.model.spec_struct import Labels, ObjectStruct, SpecStruct
@@ -37,7 +38,7 @@ MTU_OPTION: Final = "com.docker.network.driver.mtu"
 """The driver option for a network's MTU, in bytes."""
 
 ENCRYPTION_OPTION: Final = "encrypted"
-"""The driver option with which Docker Swarm encrypts a network's traffic between nodes."""
+"""The driver option that encrypts a network's traffic between nodes, whatever its value."""
 
 MIN_MTU: Final = 68  # RFC 791: every host forwards packets of that size
 MIN_IPV6_MTU: Final = 1280  # RFC 8200
@@ -83,3 +84,8 @@ class Network(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="network", 
     meta: Meta
     spec: NetworkSpec
     allocation: NetworkAllocation | None = None
+
+    @property
+    def is_encrypted(self) -> bool:
+        """Whether its traffic between nodes is; an earlier release only stored the option."""
+        return self.allocation is not None and is_encrypted(self.allocation.vni)

@@ -65,12 +65,13 @@ class PeerNode(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """A node of the cluster; the list includes the receiving node.
 
     `index` is a number from 1 to 65535 that is unique among the members; `address` is the IP
-    address for other nodes.
+    address for other nodes, and `public_key` its key for WireGuard, "" if the leader has none.
     """
 
     index: int
     address: str
     node_id: NodeId
+    public_key: str = ""
 
 
 class TaskEndpoint(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -190,7 +191,8 @@ class NodeView(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The whole view of one node; nodes are sorted by index, networks by ID.
 
     `revision` grows with every change of the node's view, and acknowledges an applied view.
-    Revisions of different nodes cannot be compared.
+    Revisions of different nodes cannot be compared. `encryption_port` is that of WireGuard, 0 from
+    a leader of an earlier release.
     """
 
     own_index: int
@@ -199,4 +201,5 @@ class NodeView(ObjectStruct, frozen=True, kw_only=True, gc=False):
     networks: tuple[NetworkView, ...] = ()
     ingress: IngressView | None = None
     data_port: int = DEFAULT_DATA_PORT
+    encryption_port: int = 0
     revision: int = 0

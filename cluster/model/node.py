@@ -6,6 +6,7 @@ from typing import Final, Literal
 
 import msgspec
 
+from cluster.model.encryption import WireGuardInfo
 from cluster.model.ids import NodeId
 from cluster.model.meta import Meta
 from cluster.model.network_view import DRIVER_NAME
@@ -70,6 +71,7 @@ class NodeDescription(SpecStruct, frozen=True, kw_only=True, gc=False):
     stackd_version: str = ""  # the release of stackd; older ones do not report it
     features: tuple[str, ...] = ()  # what its stackd can do beyond the first release
     full_disks: tuple[str, ...] = ()  # a directory on each disk that is nearly full
+    wireguard: WireGuardInfo | None = msgspec.field(default=None, name="WireGuard")
 
 
 class NodeStatus(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -146,6 +148,16 @@ class Node(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="node", tag_fi
     def supports(self, feature: str) -> bool:
         """Whether its stackd knows something that the first release did not."""
         return self.description is not None and feature in self.description.features
+
+    @property
+    def wireguard(self) -> WireGuardInfo:
+        """What it has reported of its WireGuard."""
+        return (self.description and self.description.wireguard) or WireGuardInfo()
+
+    @property
+    def encrypts(self) -> bool:
+        """Whether it can join encrypted networks."""
+        return bool(self.wireguard.public_key and self.wireguard.implementation)
 
     @property
     def full_disks(self) -> tuple[str, ...]:

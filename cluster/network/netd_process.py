@@ -18,7 +18,7 @@ import socket
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -26,6 +26,7 @@ from msgspec.structs import replace
 from cluster.errors import FatalStorageError, InvalidArgument, Unavailable
 from cluster.log import log
 from cluster.model.diagnosis import DiagnosisOrder, NetworkDiagnosis
+from cluster.model.encryption import NodeKey
 from cluster.model.network_counters import NameCounts, NodeCounters
 from cluster.model.network_view import NodeView
 from cluster.network.engine_listing import (
@@ -40,11 +41,15 @@ from cluster.network.names.dns_server import DnsServer
 from cluster.network.node_network import NodeNetwork
 from cluster.network.plugin import Plugin
 from cluster.network.probe import try_peers
+from cluster.network.wireguard import CONTROL_SOCKET
 from cluster.task_group import TaskGroup
+
+T = TypeVar("T")
 
 VERIFY_INTERVAL_S: Final = 15.0
 RETRY_INTERVAL_S: Final = 2.0
 SWEEP_INTERVAL_S: Final = 60.0
+RESTART_PAUSE_S: Final = 0.1
 
 
 class NetworkProcess:
@@ -62,6 +67,7 @@ class NetworkProcess:
         self._names_lock = asyncio.Lock()  # two updates at once would both listen in a new network
         self._missing = Listing(frozenset(), frozenset())
         self._must_adopt = asyncio.Event()  # a call of the engine has shown that something lacks
+        self._has_applied = asyncio.Event()  # so that wireguard-go may have been started
 
     async def run(self, stop: asyncio.Event) -> None:
         """Run until `stop` is set.
@@ -103,6 +109,7 @@ class NetworkProcess:
             loops = [tasks.create_task(self._verify(network, dns))]
             loops.append(tasks.create_task(self._sweep(network)))
             loops.append(tasks.create_task(self._adopt(network)))
+            loops.append(tasks.create_task(self._restart_wireguard(network)))
             await stop.wait()
             for loop in loops:
                 loop.cancel()
@@ -116,10 +123,7 @@ class NetworkProcess:
             case "GET", "/_ping":
                 return Response(200, b'"OK"')
             case "PUT", "/view":
-                try:
-                    view = msgspec.json.decode(request.body, type=NodeView)
-                except msgspec.DecodeError as error:
-                    raise InvalidArgument(f"view: {error}") from None
+                view = _decoded(request, NodeView, "view")
                 problems = await self._call(network.set_view, view)
                 await self._update_names(network, dns)
                 problems = {**self._name_problems, **problems}
@@ -129,11 +133,13 @@ class NetworkProcess:
                 return Response(200, b"{}")
             case "GET", "/view":
                 return _json(network.view)
+            case "GET" | "PUT", "/key":
+                if request.method == "PUT":
+                    await self._call(network.set_key, _decoded(request, NodeKey, "key"))
+                    self._has_applied.set()
+                return _json(network.key_status)
             case "POST", "/diagnosis":
-                try:
-                    order = msgspec.json.decode(request.body, type=DiagnosisOrder)
-                except msgspec.DecodeError as error:
-                    raise InvalidArgument(f"order: {error}") from None
+                order = _decoded(request, DiagnosisOrder, "order")
                 return _json(await self._diagnose(order, network))
             case "GET", "/status":
                 status = await self._call(network.status)
@@ -143,7 +149,7 @@ class NetworkProcess:
                 counters = await self._call(network.counters)
                 return _json(_with_names(counters, dns.counted))
             case _:
-                known = "PUT /view, GET /settled, GET /view, GET /status, GET /counters"
+                known = "PUT /view, GET /settled, GET /view, GET /key, GET /status, GET /counters"
                 return _json({"message": f"unknown request: use {known} or POST /diagnosis"}, 404)
 
     async def _diagnose(self, order: DiagnosisOrder, network: NodeNetwork) -> NetworkDiagnosis:
@@ -176,6 +182,7 @@ class NetworkProcess:
             waiting &= await self._call(network.poll_half_open)
 
     async def _update_names(self, network: NodeNetwork, dns: DnsServer) -> None:
+        self._has_applied.set()
         async with self._names_lock:
             if (view := network.view) is not None:
                 self._name_problems = await dns.update(view, network.sandboxes)
@@ -200,6 +207,20 @@ class NetworkProcess:
             is_well = network.is_reconciled and not self._name_problems
             is_well = is_well and not (network.firewall and network.firewall.awaits_engine)
             await asyncio.sleep(VERIFY_INTERVAL_S if is_well else RETRY_INTERVAL_S)
+
+    async def _restart_wireguard(self, network: NodeNetwork) -> None:
+        """Apply the view again as soon as `wireguard-go` ends; it is no child of this process."""
+        while True:
+            self._has_applied.clear()
+            try:
+                reader, writer = await asyncio.open_unix_connection(CONTROL_SOCKET)
+            except OSError:
+                await self._has_applied.wait()
+                continue
+            with contextlib.closing(writer), contextlib.suppress(OSError):
+                await reader.read()
+            await asyncio.sleep(RESTART_PAUSE_S)  # its device goes a moment later
+            await self._call(network.reconcile)
 
     async def _sweep(self, network: NodeNetwork) -> None:
         """Remove endpoints and networks that the engine did not list twice in a row."""
@@ -249,6 +270,13 @@ def notify_ready() -> None:
 def _with_names(counters: NodeCounters, counted: Mapping[str, NameCounts]) -> NodeCounters:
     networks = (replace(n, names=counted.get(n.id, NameCounts())) for n in counters.networks)
     return replace(counters, networks=tuple(networks))
+
+
+def _decoded(request: Request, kind: type[T], what: str) -> T:
+    try:
+        return msgspec.json.decode(request.body, type=kind)
+    except msgspec.DecodeError as error:
+        raise InvalidArgument(f"{what}: {error}") from None
 
 
 def _json(value: Any, status: int = 200) -> Response:

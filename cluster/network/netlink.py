@@ -157,6 +157,20 @@ class Netlink:
             settings = attribute(VETH_INFO_PEER, _link(peer) + size + placed)
             self._add_link(_link(name) + size, b"veth", settings)
 
+    def add_link(self, name: str, kind: str) -> None:
+        """Create a device of a kind that has no settings."""
+        info = attribute(IFLA_LINKINFO, attribute(IFLA_INFO_KIND, kind.encode()))
+        self._socket.request(RTM_LINK + NEW, _link(name) + info, CREATE | EXCLUSIVE)
+
+    def set_mtu(self, name: str, mtu: int) -> None:
+        """Set the MTU of a device in bytes, and leave it up or down."""
+        self._socket.request(RTM_LINK + SET, _link(name) + _u32(IFLA_MTU, mtu))
+
+    def move_link(self, name: str, namespace: str) -> None:
+        """Move a device to another namespace."""
+        with _open_namespace(namespace) as descriptor:
+            self._socket.request(RTM_LINK + SET, _link(name) + _u32(IFLA_NET_NS_FD, descriptor))
+
     def set_up(self, name: str, *, mtu: int = 0) -> None:
         """Bring a device up."""
         size = _u32(IFLA_MTU, mtu) if mtu else b""

@@ -96,11 +96,14 @@ def attribute(kind: int, value: bytes) -> bytes:
 
 def attributes(data: bytes, position: int = 0) -> dict[int, bytes]:
     """Return the attributes from a position on, by their kinds."""
-    found = {}
+    return dict(in_order(data, position))
+
+
+def in_order(data: bytes, position: int = 0) -> Iterator[tuple[int, bytes]]:
+    """Yield kind and value of the attributes from a position on; those of a list have one kind."""
     while position + 4 <= len(data):
         length, kind = struct.unpack_from("=HH", data, position)
         if length < 4:
             break
-        found[kind & _TYPE_MASK] = data[position + 4 : position + length]
+        yield kind & _TYPE_MASK, data[position + 4 : position + length]
         position += (length + 3) & ~3
-    return found

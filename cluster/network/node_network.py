@@ -26,8 +26,9 @@ After a `reconcile` without problems the kernel holds, for each network of the v
 with a tunnel to the other nodes, routes to their tasks, and the rules of virtual addresses
 (`overlay`, `balancer`). `join` adds the link of each container. For published ports there are the
 uplink between the host and the ingress namespace, and rules in both (`ingress`). One more table on
-the host, which every member has, accepts tunnel packets from nodes of the cluster only. `close`
-leaves all of this in place, so containers stay connected while `stack-netd` restarts.
+the host, which every member has, accepts tunnel packets from nodes of the cluster only. The
+tunnels of encrypted networks run through WireGuard (`underlay`). `close` leaves all of this in
+place, so containers stay connected while `stack-netd` restarts.
 """
 
 from __future__ import annotations
@@ -41,6 +42,7 @@ import msgspec
 from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
 from cluster.log import log
 from cluster.model.diagnosis import DiagnosisOrder
+from cluster.model.encryption import KeyStatus, NodeKey, is_encrypted, vxlan_id
 from cluster.model.ipv6 import Ipv6Subnet
 from cluster.model.network_counters import NodeCounters
 from cluster.model.network_view import IngressView, NetworkView, NodeView
@@ -60,9 +62,19 @@ from cluster.network.overlay import Overlay, tunnel_end
 from cluster.network.overlay_plan import plan_ingress, plan_overlay, plan_tunnel
 from cluster.network.probe import ProbeNetwork
 from cluster.network.stored_state import EngineEndpoint, StoredState
+from cluster.network.underlay import Underlay
+from cluster.network.underlay_plan import (
+    ENCRYPTION_OVERHEAD_BYTES,
+    encrypted_networks,
+    inner_view,
+    plan_underlay,
+    retain_keys,
+)
 
 HOST: Final = "host"
 """The key of problems that concern the whole node."""
+
+_UNDERLAY: Final = "wireguard"
 
 
 class NodeNetwork:
@@ -78,6 +90,7 @@ class NodeNetwork:
         self._state = stored_state.load(directory)
         self._host = Netlink()
         self._host_rules = Nftables()
+        self._underlay = Underlay(self._host, directory)
         self._overlays: dict[str, Overlay] = {}
         self._balancers: dict[str, Balancer] = {}
         self._ingress: Ingress | None = None
@@ -105,10 +118,23 @@ class NodeNetwork:
         """
         old = self._state.view
         retained: tuple[str, ...] = ()
+        if not view.own_index:  # the node leaves its cluster
+            self._underlay.set_key(None)
         if old is not None:
             view, retained = retain_used_networks(view, old, self._used_networks())
+            view = retain_keys(view, old)
         self._save(view=view, retained=retained)
         return self.reconcile()
+
+    @property
+    def key_status(self) -> KeyStatus:
+        """The node's public key for WireGuard."""
+        return self._underlay.key_status()
+
+    def set_key(self, key: NodeKey) -> None:
+        """Store a key for WireGuard and use it at once; errors as of `Underlay.set_key`."""
+        self._underlay.set_key(key)
+        self.reconcile()
 
     def poll_half_open(self) -> frozenset[tuple[str, str]]:
         """Return network and address of withdrawn tasks with half-open connections."""
@@ -130,18 +156,29 @@ class NodeNetwork:
         if surroundings != self._surroundings:
             self._surroundings = surroundings
             self._settled.clear()
+        encrypted = [network.id for network in encrypted_networks(view)]
+        ends = {False: (view, mtu)}  # of the tunnels, by whether they are encrypted
+        if encrypted:
+            ends[True] = inner_view(view), mtu - ENCRYPTION_OVERHEAD_BYTES
+            self._attempt(_UNDERLAY, lambda: self._underlay.apply(plan_underlay(view, mtu)))
         wanted = {network.id: network for network in view.networks}
         for network in wanted.values():
             if self._settled.get(network.id) != network:
-                self._attempt(network.id, lambda n=network: self._apply_network(n, view, mtu))
+                end = ends[is_encrypted(network.vni)]
+                self._attempt(network.id, lambda n=network, e=end: self._apply_network(n, *e))
         if (ingress := view.ingress) is not None:
             wanted[ingress.network.id] = ingress.network
-            self._attempt(ingress.network.id, lambda: self._apply_ingress(ingress, view, mtu))
+            end = ends[is_encrypted(ingress.network.vni)]
+            self._attempt(ingress.network.id, lambda: self._apply_ingress(ingress, *end))
         elif self._ingress is not None:
             self._ingress.remove()
             self._ingress = None
         for network_id in self._overlays.keys() - wanted.keys():
             self._attempt(network_id, lambda i=network_id: self._remove_network(i))
+        if not encrypted:
+            self._attempt(HOST, self._underlay.remove)
+        elif problem := self._problems.pop(_UNDERLAY, ""):
+            self._problems.update(dict.fromkeys(encrypted, problem))
         return dict(self._problems)
 
     def verify(self, *, thoroughly: bool) -> dict[str, str]:
@@ -208,6 +245,7 @@ class NodeNetwork:
             balancer.close()
         if self._ingress is not None:
             self._ingress.close()
+        self._underlay.close()
         self._host_rules.close()
         self._host.close()
 
@@ -434,7 +472,8 @@ class NodeNetwork:
     def _ensure_overlay(self, network: NetworkView) -> Overlay:
         found = self._overlays.get(network.id)
         if found is None:
-            found = self._overlays[network.id] = Overlay(self._host, network.id)
+            underlay = self._underlay.open() if is_encrypted(network.vni) else None
+            found = self._overlays[network.id] = Overlay(self._host, network.id, underlay)
         return found
 
     def _apply_tunnel_filter(self, view: NodeView) -> None:
@@ -512,7 +551,8 @@ class NodeNetwork:
             "id": network_id,
             "name": network.name,
             "namespace": overlay.name,
-            "vni": network.vni,
+            "vni": vxlan_id(network.vni),
+            "encrypted": is_encrypted(network.vni),
             "mtu": overlay.mtu,
             "problem": self._problems.get(network_id, ""),
             "tunnel": msgspec.to_builtins(tunnel) if tunnel else None,

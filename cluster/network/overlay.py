@@ -62,10 +62,14 @@ def with_ipv6(device: str) -> dict[tuple[str, ...], int]:
 class Overlay:
     """The namespace of one network, for the network thread only."""
 
-    def __init__(self, host: Netlink, network_id: str) -> None:
-        """Open the namespace, and create it if it does not exist."""
+    def __init__(self, host: Netlink, network_id: str, underlay: Netlink | None = None) -> None:
+        """Open the namespace, and create it if it does not exist.
+
+        The tunnel sends and receives in the namespace of `underlay`, by default the host's.
+        """
         self.name = namespace_name(network_id)
         self._host = host
+        self._underlay = underlay or host
         if not namespaces.exists(self.name):
             if self.name in namespaces.names(self.name):
                 namespaces.remove(self.name)  # a file without a namespace, left by a reboot
@@ -116,7 +120,7 @@ class Overlay:
         if found is None or replace(found, mtu=wanted.mtu) != wanted:
             self._applied = None
             self.netlink.delete_link(TUNNEL)
-            self._host.add_tunnel(wanted, self.netlink)
+            self._underlay.add_tunnel(wanted, self.netlink)
         elif found != wanted:
             self.netlink.set_up(TUNNEL, mtu=wanted.mtu)
         key = ("net", "ipv4", "conf", TUNNEL, "rp_filter")

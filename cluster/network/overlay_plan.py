@@ -10,6 +10,7 @@ from collections.abc import Mapping
 
 import msgspec
 
+from cluster.model.encryption import is_encrypted, vxlan_id
 from cluster.model.network_view import IngressView, NetworkView, NodeView, by_family
 from cluster.network.device_names import (
     TUNNEL,
@@ -83,13 +84,17 @@ class Tunnel(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def plan_tunnel(network: NetworkView, view: NodeView, mtu: int) -> Tunnel:
-    """Return the tunnel device of a network; `mtu` is the default for all networks."""
+    """Return the tunnel device of a network; `mtu` is the default for networks of its kind.
+
+    An encrypted network gets no larger packets than WireGuard carries.
+    """
+    wanted = network.mtu or mtu
     return Tunnel(
-        vni=network.vni,
+        vni=vxlan_id(network.vni),
         own_address=view.own_address,
         port=view.data_port,
         mac=tunnel_mac(view.own_index),
-        mtu=network.mtu or mtu,
+        mtu=min(wanted, mtu) if is_encrypted(network.vni) else wanted,
     )
 
 

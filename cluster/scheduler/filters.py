@@ -121,6 +121,11 @@ def _has_networks(load: NodeLoad, _: Requirements, __: Allowance) -> bool:
     return description is not None and NETWORK_PLUGIN in description.engine.plugins
 
 
+def _encrypts(load: NodeLoad, _: Requirements, __: Allowance) -> bool:
+    """The node can join encrypted networks."""
+    return load.node.encrypts
+
+
 def _has_hooks(load: NodeLoad, _: Requirements, __: Allowance) -> bool:
     """The node runs the hooks; `stackd` of the first release would start the task without them."""
     return load.node.supports(FEATURE)
@@ -179,6 +184,13 @@ FILTERS = (
         lambda r: r.node.needs_networks,
         _has_networks,
         "stack-netd does not run on {}",
+    ),
+    Filter(
+        "encryption",
+        lambda r: r.node.needs_encryption,
+        _encrypts,
+        "encrypted networks need a current stackd and the kernel module wireguard or wireguard-go,"
+        " missing on {}",
     ),
     Filter(
         "hooks",

@@ -43,6 +43,7 @@ class NodeRequirements(ObjectStruct, frozen=True, kw_only=True, gc=False):
     platforms: tuple[Platform, ...] = ()
     plugins: tuple[Plugin, ...] = ()
     needs_networks: bool = False  # cluster networks
+    needs_encryption: bool = False
     needs_hooks: bool = False
     needs_disk: bool = True  # False for a task that is no new data there
 
@@ -87,6 +88,10 @@ def requirements_of(task: Task, state: ClusterState) -> Requirements:
             platforms=placement.platforms,
             plugins=_plugins(task, state),
             needs_networks=bool(task.networks),
+            needs_encryption=any(
+                (network := state.network(one.network_id)) and network.is_encrypted
+                for one in task.networks
+            ),
             needs_hooks=has_hooks(task.spec),
         ),
         constraints=tuple(map(parse, placement.constraints)),

@@ -30,6 +30,18 @@ VERSION_LABEL: Final = "com.stackyard.version-of"
 REBALANCE_LABEL: Final = "com.stackyard.rebalance"
 """On the cluster: each new value requests once that tasks be spread over the nodes again."""
 
+ENCRYPT_LABEL: Final = "com.stackyard.encrypt"
+"""On the cluster: unless it is "false", every new network is encrypted."""
+
+ENCRYPTION_PORT_LABEL: Final = "com.stackyard.encryption-port"
+"""On the cluster: the UDP port of WireGuard on all nodes."""
+
+DEFAULT_ENCRYPTION_PORT: Final = 4788
+"""Beside the port of plain networks; a host's own WireGuard usually has 51820."""
+
+RETIRED_KEY_LABEL: Final = "com.stackyard.retired-key"
+"""On a node: a public key for WireGuard that the node replaces if it has it."""
+
 VOLUME_LABEL: Final = "com.stackyard.volume"
 """On a volume: `SCRATCH` if tasks may begin with an empty one on any node."""
 

@@ -121,11 +121,6 @@ def _notes(compose: Compose) -> Iterator[str]:
 def _of_network(network: Network) -> Iterator[tuple[str, str]]:
     if network.enable_ipv6:
         yield "enable_ipv6", "stackd gives containers no IPv6 address"
-    if "encrypted" in (network.driver_opts or {}):
-        yield (
-            "driver_opts.encrypted",
-            "stackd does not encrypt what nodes send each other in this network; Docker Swarm does",
-        )
 
 
 def _of_service(service: Service) -> Iterator[tuple[str, str]]:

@@ -9,6 +9,7 @@ import msgspec
 from cluster.allocator.address_allocator import AddressAllocator
 from cluster.api.convert.objects import common_members, rfc3339
 from cluster.engine.api_version import ApiVersion
+from cluster.model.encryption import vxlan_id
 from cluster.model.endpoint import NetworkAttachment
 from cluster.model.ids import NetworkId
 from cluster.model.meta import Meta
@@ -16,6 +17,7 @@ from cluster.model.network import Network, NetworkSpec
 from cluster.store.state import ClusterState
 
 DEFAULT_DRIVER = "overlay"
+ENCRYPTION = "WireGuard"
 _IPV4_SINCE = ApiVersion(1, 47)
 _STATUS_SINCE = ApiVersion(1, 52)
 VNI_OPTION = "com.docker.network.driver.overlay.vxlanid_list"
@@ -41,6 +43,8 @@ def network_json(network: Network, version: ApiVersion) -> dict[str, Any]:
         "Options": _options(network) or None,
         "Labels": dict(spec.labels) if spec.labels else None,
     }
+    if network.is_encrypted:
+        shown["Encryption"] = ENCRYPTION  # not in Docker's API
     if version >= _IPV4_SINCE:
         shown["EnableIPv4"] = True  # as in every network
     return shown
@@ -105,7 +109,7 @@ def _options(network: Network) -> dict[str, str]:
     """Return the driver's options, the network's number among them."""
     options = dict(network.spec.options or {})
     if network.allocation is not None:
-        options[VNI_OPTION] = str(network.allocation.vni)
+        options[VNI_OPTION] = str(vxlan_id(network.allocation.vni))
     return options
 
 

@@ -33,11 +33,12 @@ from cluster.api.worker_networks import (
     represents_cluster_network,
 )
 from cluster.commands.lookup import find_network
-from cluster.commands.networks import create_network, not_encrypted, remove_network
+from cluster.commands.networks import create_network, remove_network
 from cluster.engine.api_version import ApiVersion
 from cluster.errors import AlreadyExists, InvalidArgument, NotFound, PermissionDenied
 from cluster.model.ids import NetworkId
 from cluster.model.network import Network
+from cluster.store.encryption import encryption_warnings
 from cluster.store.state import ClusterState
 from stack.engine_api.well_known import PREDEFINED_NETWORKS
 
@@ -142,7 +143,8 @@ async def make_network(api: RequestContext, request: ApiRequest) -> web.StreamRe
         raise AlreadyExists(f"network with name {spec.name} already exists")
     network_id = NetworkId(api.new_id())
     await api.leased_store(request).update(lambda tx: create_network(tx, spec, network_id))
-    warning = " ".join(not_encrypted(spec))
+    made = filter(None, [api.state.network(network_id)])
+    warning = "; ".join(encryption_warnings(made, api.state))
     return json_response({"Id": network_id, "Warning": warning}, status=201)
 
 

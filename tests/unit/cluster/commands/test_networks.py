@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.allocator.subnets import FIRST_VNI, LAST_VNI
-from cluster.commands.networks import create_network, not_encrypted, remove_network
+from cluster.commands.networks import create_network, remove_network
 from cluster.commands.services import create_service
 from cluster.errors import AlreadyExists, FailedPrecondition, InvalidArgument, Unimplemented
 from cluster.model.ids import NetworkId
@@ -93,12 +93,6 @@ def test_an_invalid_mtu_is_rejected(text: str) -> None:
 @pytest.mark.parametrize("text", ["68", "1450", "65535"])
 def test_a_valid_mtu_is_accepted(text: str) -> None:
     _create(MemoryStore(), NetworkSpec(name="a", options={MTU_OPTION: text}))
-
-
-def test_an_encrypted_network_gives_a_warning() -> None:
-    (warning,) = not_encrypted(NetworkSpec(name="front", options={"encrypted": ""}))
-    assert warning.startswith("network front: Options[encrypted] is stored but has no effect")
-    assert not_encrypted(NetworkSpec(name="front", options={"other": ""})) == ()
 
 
 def test_a_service_cannot_join_the_ingress_network_by_name() -> None:

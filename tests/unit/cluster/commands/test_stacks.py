@@ -44,12 +44,6 @@ def test_all_objects_are_created_in_one_step(cluster: Cluster) -> None:
     assert len(revision.secrets) == 1
 
 
-def test_a_deployment_returns_warnings_about_its_networks(cluster: Cluster) -> None:
-    network = NetworkSpec(name="shop_front", labels=LABELS, options={"encrypted": "true"})
-    (warning,) = cluster.deploy(new("web"), networks=(network,)).warnings
-    assert "network shop_front: Options[encrypted] is stored but has no effect" in warning
-
-
 def test_a_rejected_part_rejects_the_whole_deployment(cluster: Cluster) -> None:
     cluster.deploy(new("shop_web"))
     state = cluster.state

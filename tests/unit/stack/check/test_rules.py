@@ -121,7 +121,6 @@ FOUND = [  # rule, file, line
     ("specification", web("mem_limit: 0.5"), 4),
     ("not-applied", web("umask: 18"), 4),
     ("not-applied", web(top="networks:\n  default:\n    enable_ipv4: false\n"), 6),
-    ("not-applied", web(top="networks:\n  default: {driver_opts: {encrypted: ''}}\n"), 5),
 ]  # fmt: skip
 
 

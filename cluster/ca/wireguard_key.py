@@ -1,0 +1,23 @@
+"""Makes a node's key for WireGuard; `cluster.daemon.encryption_key` gives it to `stack-netd`."""
+
+from __future__ import annotations
+
+from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
+from cryptography.hazmat.primitives.serialization import (
+    Encoding,
+    NoEncryption,
+    PrivateFormat,
+    PublicFormat,
+)
+
+from cluster.model.encryption import NodeKey, key_text
+
+
+def new_node_key(node_id: str) -> NodeKey:
+    """Return a new key pair."""
+    key = X25519PrivateKey.generate()
+    return NodeKey(
+        node_id=node_id,
+        private_key=key_text(key.private_bytes(Encoding.Raw, PrivateFormat.Raw, NoEncryption())),
+        public_key=key_text(key.public_key().public_bytes(Encoding.Raw, PublicFormat.Raw)),
+    )

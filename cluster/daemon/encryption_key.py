@@ -1,0 +1,66 @@
+"""Sees to it that this node has a key for WireGuard, and replaces it when a user asks for that.
+
+`worker_role` puts the public key into the node's description. `stack-netd` stores the pair, as it
+needs it at boot without `stackd`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Final
+
+from cluster.ca.wireguard_key import new_node_key
+from cluster.engine.network_process import NetworkProcessClient
+from cluster.errors import ClusterError, Unavailable
+from cluster.log import log
+from cluster.model.encryption import WireGuardInfo
+from cluster.model.node import Node
+from stack.engine_api.well_known import RETIRED_KEY_LABEL
+
+TIMEOUT_S: Final = 2.0
+"""A session waits no longer for a network process that hangs; the question is repeated then."""
+
+
+class EncryptionKey:
+    """The key of one node."""
+
+    def __init__(
+        self, process: NetworkProcessClient, node_id: str, on_change: Callable[[], None]
+    ) -> None:
+        """Start without knowing it; `on_change` asks for another call of `describe`."""
+        self._process = process
+        self._node_id = node_id
+        self._on_change = on_change
+        self._known: WireGuardInfo | None = None
+        self._retired: str | None = None
+
+    def follow(self, node: Node) -> None:
+        """Note which key the node's label retires."""
+        retired = node.spec.labels.get(RETIRED_KEY_LABEL)
+        if retired != self._retired:
+            self._retired = retired
+            self._on_change()
+
+    async def describe(self, *, is_registering: bool) -> WireGuardInfo | None:
+        """Return what to report, None if `stack-netd` has not said or does not encrypt.
+
+        Packets wait from the change of the key until the other nodes know the new one. So a retired
+        key is first only left out, which ends the session, and replaced when the next one opens.
+        """
+        try:
+            async with asyncio.timeout(TIMEOUT_S):
+                status = await self._process.key()
+                is_retired = status.info.public_key == self._retired
+                if is_retired and not is_registering:
+                    return None
+                if is_retired or status.node_id != self._node_id:
+                    status = await self._process.put_key(new_node_key(self._node_id))
+                    log.info("made a key for WireGuard", public_key=status.info.public_key)
+                self._known = status.info
+        except (TimeoutError, Unavailable):
+            if self._process.is_available():
+                asyncio.get_running_loop().call_later(TIMEOUT_S, self._on_change)
+        except ClusterError as error:  # an earlier release, or a full disk
+            log.warning("stack-netd takes no key for WireGuard", error=str(error))
+        return self._known

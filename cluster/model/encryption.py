@@ -1,0 +1,93 @@
+"""Says which networks are encrypted, and what a node reports of its WireGuard.
+
+A network is encrypted if its VNI has `ENCRYPTED_VNI` set. Managers of every release store and send
+that number, and no kernel makes a vxlan device with it: so a node of a release without encryption
+cannot join such a network in plain text, whoever leads.
+"""
+
+from __future__ import annotations
+
+import binascii
+from typing import Final
+
+import msgspec
+
+from cluster.model.spec_struct import Labels, SpecStruct
+from stack.engine_api.well_known import (
+    DEFAULT_ENCRYPTION_PORT,
+    ENCRYPT_LABEL,
+    ENCRYPTION_PORT_LABEL,
+)
+
+ENCRYPTED_VNI: Final = 1 << 24
+"""Vxlan has 24 bits for the VNI."""
+
+KEY_BYTES: Final = 32
+
+KERNEL: Final = "kernel"
+USER_SPACE: Final = "wireguard-go"
+
+NO_WIREGUARD: Final = "has neither the kernel module wireguard nor the program wireguard-go"
+GET_WIREGUARD: Final = "install one of them there: Linux has the module from 5.6 on"
+
+
+class WireGuardInfo(SpecStruct, frozen=True, kw_only=True, gc=False):
+    """A node's public key in base64, and `KERNEL`, `USER_SPACE` or "" if it has neither."""
+
+    public_key: str = ""
+    implementation: str = ""
+
+
+class NodeKey(msgspec.Struct, frozen=True, kw_only=True):
+    """A node's X25519 key pair in base64. A host that joins again is another node."""
+
+    node_id: str
+    private_key: str
+    public_key: str
+
+    def __repr__(self) -> str:
+        """Leave the private key out."""
+        return f"NodeKey(public_key={self.public_key!r})"
+
+
+class KeyStatus(msgspec.Struct, frozen=True, kw_only=True):
+    """What the network process says of its key; `node_id` is "" if it has none."""
+
+    node_id: str = ""
+    info: WireGuardInfo = WireGuardInfo()
+
+
+def is_encrypted(vni: int) -> bool:
+    """Whether the network with this VNI is encrypted."""
+    return bool(vni & ENCRYPTED_VNI)
+
+
+def vxlan_id(vni: int) -> int:
+    """Return the number that a network's packets carry."""
+    return vni & ~ENCRYPTED_VNI
+
+
+def encrypts_all(cluster_labels: Labels) -> bool:
+    """Whether every new network of a cluster is encrypted."""
+    return cluster_labels.get(ENCRYPT_LABEL, "false") != "false"
+
+
+def encryption_port(cluster_labels: Labels) -> int:
+    """Return the UDP port of WireGuard on all nodes; 0 if the label is no port from 1024 on."""
+    text = cluster_labels.get(ENCRYPTION_PORT_LABEL, str(DEFAULT_ENCRYPTION_PORT))
+    is_number = text.isascii() and text.isdecimal() and len(text) < 6
+    return int(text) if is_number and 1024 <= int(text) <= 65535 else 0
+
+
+def key_bytes(text: str) -> bytes:
+    """Decode a key; return nothing if the text is not the one way to write a key."""
+    try:
+        key = binascii.a2b_base64(text)
+    except ValueError:
+        return b""
+    return key if len(key) == KEY_BYTES and key_text(key) == text else b""
+
+
+def key_text(key: bytes) -> str:
+    """Encode a key as WireGuard's tools show it."""
+    return binascii.b2a_base64(key, newline=False).decode()

@@ -1,0 +1,146 @@
+"""Keeps this node's key, and the namespace through which encrypted networks reach other nodes.
+
+`cluster.network.node_network` has one `Underlay`, and `underlay_plan` computes its settings. The
+vxlan devices of encrypted networks have their UDP socket in this namespace, whose only device is
+WireGuard's. So no rule has to keep plain text in or strangers out: there is no other way, also
+while the device is missing. The namespace exists only while the node has such a network.
+"""
+
+from __future__ import annotations
+
+import errno
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from cluster.durable_files import make_directory, write_atomically
+from cluster.errors import FailedPrecondition, InvalidArgument, Unavailable
+from cluster.log import log
+from cluster.model.encryption import KeyStatus, NodeKey, WireGuardInfo, key_bytes
+from cluster.network import namespaces, wireguard
+from cluster.network.netlink import Netlink
+from cluster.network.underlay_plan import Peer, UnderlayPlan
+
+NAMESPACE: Final = "stkwire"
+KEY_FILE: Final = "wireguard-key.json"
+_INNER_PREFIX: Final = 16
+
+
+class Underlay:
+    """The namespace with its device, for the network thread only, but for `key_status`."""
+
+    def __init__(self, host: Netlink, directory: Path) -> None:
+        """Read the key from a directory; the kernel is not changed yet."""
+        self._host = host
+        self._path = directory / KEY_FILE
+        self._key = _read_key(self._path)
+        self._inside: Netlink | None = None
+        self._applied: UnderlayPlan | None = None
+
+    def key_status(self) -> KeyStatus:
+        """Return the public key, and what would encrypt with it."""
+        key = self._key
+        info = WireGuardInfo(
+            public_key=key.public_key if key else "", implementation=wireguard.implementation()
+        )
+        return KeyStatus(node_id=key.node_id if key else "", info=info)
+
+    def set_key(self, key: NodeKey | None) -> None:
+        """Store another key, or delete it; the next `apply` uses it.
+
+        Raises:
+            InvalidArgument: it is not a key.
+            FatalStorageError: it cannot be stored.
+        """
+        if key is None:
+            self._path.unlink(missing_ok=True)
+        elif not _is_valid(key):
+            raise InvalidArgument("key: want 32 bytes in base64 for each half")
+        else:
+            make_directory(self._path.parent)
+            write_atomically(self._path, [msgspec.json.encode(key)])
+        self._key, self._applied = key, None
+
+    def open(self) -> Netlink:
+        """Return the namespace, and create it if it does not exist."""
+        if self._inside is None:
+            if not namespaces.exists(NAMESPACE):
+                namespaces.remove(NAMESPACE)  # a file without a namespace, left by a reboot
+                namespaces.create(NAMESPACE)
+            self._inside = Netlink(NAMESPACE)
+        return self._inside
+
+    def apply(self, plan: UnderlayPlan) -> None:
+        """Apply a plan; sessions with peers that stay are not disturbed.
+
+        Raises:
+            ClusterError: the node lacks WireGuard, its key or its port.
+            OSError: the kernel or `wireguard-go` refused.
+        """
+        inside = self.open()
+        if self._key is None:
+            wireguard.remove_device(self._host, inside)
+            raise Unavailable("this node has no key for WireGuard yet: its stackd makes one")
+        if not plan.port:
+            raise Unavailable("the leader sends no keys for WireGuard: upgrade stackd there")
+        link = inside.links().get(wireguard.DEVICE)
+        is_fit = link is not None and link.is_up and link.mtu == plan.mtu
+        if is_fit and plan == self._applied:
+            return
+        before, self._applied = self._applied, None  # until the change has succeeded
+        if not is_fit or inside.addresses() != {plan.inner_address}:
+            wireguard.create_device(self._host, inside, plan.mtu)
+            inside.add_address(wireguard.DEVICE, plan.inner_address, _INNER_PREFIX)
+            log.info("started WireGuard", implementation=wireguard.implementation(), port=plan.port)
+            before = None
+        self._configure(self._key, before, plan)
+        self._applied = plan
+
+    def close(self) -> None:
+        """Close the socket and leave namespace and device in place."""
+        if self._inside is not None:
+            self._inside.close()
+        self._inside = self._applied = None
+
+    def remove(self) -> None:
+        """Remove namespace and device, if they exist."""
+        if self._inside is not None or namespaces.exists(NAMESPACE):
+            wireguard.remove_device(self._host, self.open())
+            self.close()
+            namespaces.remove(NAMESPACE)
+
+    def _configure(self, key: NodeKey, before: UnderlayPlan | None, plan: UnderlayPlan) -> None:
+        device = wireguard.open_device(NAMESPACE)
+        known = before.peers if before is not None else dict.fromkeys(device.peers())
+        gone: dict[bytes, Peer | None] = dict.fromkeys(known.keys() - plan.peers.keys())
+        changed = {public: peer for public, peer in plan.peers.items() if known.get(public) != peer}
+        try:
+            if before is None or before.port != plan.port:
+                device.set_own(key_bytes(key.private_key), plan.port)
+        except OSError as error:
+            device.set_peers(gone)
+            if error.errno != errno.EADDRINUSE:
+                raise
+            raise FailedPrecondition(
+                f"UDP port {plan.port} is in use on this node: stop what listens there, or choose"
+                " another with 'stack cluster encryption --port'"
+            ) from error
+        # A node's new key takes over its address before the old one goes, so no packet lacks a way.
+        device.set_peers(changed | gone)
+
+
+def _read_key(path: Path) -> NodeKey | None:
+    """Return the stored key. Without one `stackd` makes another, as for a rotation."""
+    try:
+        key = msgspec.json.decode(path.read_bytes(), type=NodeKey)
+    except FileNotFoundError:
+        return None
+    except (OSError, msgspec.DecodeError):
+        log.warning("cannot read the key for WireGuard", path=str(path))
+        return None
+    return key if _is_valid(key) else None
+
+
+def _is_valid(key: NodeKey) -> bool:
+    return bool(key_bytes(key.private_key) and key_bytes(key.public_key))

@@ -1,0 +1,99 @@
+"""Computes what WireGuard must hold on this node, and the view that encrypted networks have.
+
+`underlay` applies the plan. Inside WireGuard a node has the address that its index gives it, and
+may send from no other.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from cluster.model.encryption import is_encrypted, key_bytes
+from cluster.model.network_view import NetworkView, NodeView
+from cluster.network.device_names import VXLAN_OVERHEAD_V4_BYTES, tunnel_address
+
+ENCRYPTION_OVERHEAD_BYTES: Final = 60
+"""How much smaller packets are than in a plain network: WireGuard's header and tag (32), and the
+UDP and IPv4 headers (28) of the vxlan tunnel inside."""
+
+KEEPALIVE_S: Final = 25
+"""Firewalls forget a UDP flow after 30 s at the earliest."""
+
+
+class Peer(msgspec.Struct, frozen=True, kw_only=True):
+    """Another node: its address between hosts, and the one inside WireGuard."""
+
+    address: str
+    port: int
+    inner_address: str
+    keepalive_s: int = 0
+
+
+class UnderlayPlan(msgspec.Struct, frozen=True, kw_only=True):
+    """The WireGuard device of a node, with its peers by public key."""
+
+    inner_address: str
+    port: int
+    mtu: int
+    peers: Mapping[bytes, Peer]
+
+
+def encrypted_networks(view: NodeView) -> Iterator[NetworkView]:
+    """Yield the encrypted networks of a view, the ingress network too."""
+    ingress = (view.ingress.network,) if view.ingress is not None else ()
+    return (network for network in (*view.networks, *ingress) if is_encrypted(network.vni))
+
+
+def plan_underlay(view: NodeView, mtu: int) -> UnderlayPlan:
+    """Return the plan of a node whose plain networks have an MTU.
+
+    All nodes are peers, so that none is unknown when it gets its first task. Only those that have
+    something to send each other keep the way through firewalls open, from both sides.
+    """
+    partners = {task.node_index for network in encrypted_networks(view) for task in network.tasks}
+    is_entered_by_all = (
+        view.ingress is not None
+        and is_encrypted(view.ingress.network.vni)
+        and any(task.node_index == view.own_index for task in view.ingress.network.tasks)
+    )
+    return UnderlayPlan(
+        inner_address=tunnel_address(view.own_index),
+        port=view.encryption_port,
+        mtu=mtu - ENCRYPTION_OVERHEAD_BYTES + VXLAN_OVERHEAD_V4_BYTES,
+        peers={
+            key: Peer(
+                address=node.address,
+                port=view.encryption_port,
+                inner_address=tunnel_address(node.index),
+                keepalive_s=KEEPALIVE_S if is_entered_by_all or node.index in partners else 0,
+            )
+            for node in view.nodes
+            if node.index != view.own_index and (key := key_bytes(node.public_key))
+        },
+    )
+
+
+def inner_view(view: NodeView) -> NodeView:
+    """Return the view with the addresses that nodes have inside WireGuard."""
+    nodes = tuple(replace(node, address=tunnel_address(node.index)) for node in view.nodes)
+    return replace(view, own_address=tunnel_address(view.own_index), nodes=nodes)
+
+
+def retain_keys(new: NodeView, old: NodeView) -> NodeView:
+    """Keep the port, and the keys of nodes that are still members, where a view lacks them.
+
+    A leader of an earlier release sends neither, and the next one has a node's key only when that
+    node has registered again.
+    """
+    if not any(encrypted_networks(new)):
+        return new
+    known = {node.node_id: node.public_key for node in old.nodes}
+    nodes = tuple(
+        node if node.public_key else replace(node, public_key=known.get(node.node_id, ""))
+        for node in new.nodes
+    )
+    return replace(new, nodes=nodes, encryption_port=new.encryption_port or old.encryption_port)

@@ -1,0 +1,72 @@
+"""Says what keeps networks from being encrypted, or nodes from joining encrypted ones.
+
+Commands warn of it, and the doctor reports it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from msgspec.structs import replace
+
+from cluster.model.encryption import GET_WIREGUARD, NO_WIREGUARD, encrypts_all, key_bytes
+from cluster.model.network import ENCRYPTION_OPTION, Network
+from cluster.model.node import NETWORK_PLUGIN, Node, NodeDescription
+from cluster.store.state import ClusterState
+
+_MAX_NAMED = 3
+
+
+def encryption_warnings(networks: Iterable[Network], state: ClusterState) -> Iterator[str]:
+    """Yield what a user who creates or uses these networks must know of their encryption."""
+    encrypted = []
+    for network in networks:
+        if found := why_plain(network, state):
+            yield ": ".join(found)
+        elif network.is_encrypted:
+            encrypted.append(network.spec.name)
+    excluded: dict[tuple[str, str], list[str]] = {}
+    for node in state.nodes if encrypted else ():
+        if node.status.state != "down" and (found := why_excluded(node)):
+            excluded.setdefault(found, []).append(node.shown_name)
+    for (reason, remedy), names in sorted(excluded.items()):
+        more = f" (and {len(names) - _MAX_NAMED} more)" if len(names) > _MAX_NAMED else ""
+        for name in sorted(names)[:_MAX_NAMED]:
+            yield (
+                f"node {name}{more} cannot join the encrypted network {min(encrypted)}, as it"
+                f" {reason}: {remedy}"
+            )
+            more = ""
+
+
+def with_own_key(description: NodeDescription, node: Node, state: ClusterState) -> NodeDescription:
+    """Return a node's new description, without a key that is invalid or another node's.
+
+    With another node's key it would take that node's place in WireGuard, and cut it off.
+    """
+    key = description.wireguard.public_key if description.wireguard else ""
+    if key in {"", node.wireguard.public_key} or (
+        key_bytes(key) and all(other.wireguard.public_key != key for other in state.nodes)
+    ):
+        return description
+    return replace(description, wireguard=None)
+
+
+def why_plain(network: Network, state: ClusterState) -> tuple[str, str] | None:
+    """Return finding and remedy if a network should be encrypted and is not."""
+    is_default = state.cluster is not None and encrypts_all(state.cluster.spec.labels)
+    is_wanted = is_default or ENCRYPTION_OPTION in (network.spec.options or {})
+    if network.is_encrypted or network.allocation is None or not is_wanted:
+        return None
+    text = f"network {network.spec.name} is not encrypted, as it was made before encryption was on"
+    return text, "remove it with its services, and create it again"
+
+
+def why_excluded(node: Node) -> tuple[str, str] | None:
+    """Return finding and remedy if a node has cluster networks, but no encrypted ones."""
+    description = node.description
+    if node.encrypts or description is None or NETWORK_PLUGIN not in description.engine.plugins:
+        return None
+    if description.wireguard is None:
+        return "has a release without encryption", "upgrade stackd and stack-netd there"
+    return NO_WIREGUARD, GET_WIREGUARD
