@@ -15,8 +15,9 @@ from cluster.commands.lookup import find_network
 from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
 from cluster.model.container import ContainerSpec
 from cluster.model.endpoint import EndpointSpec
-from cluster.model.hooks import FEATURE, has_hooks
+from cluster.model.hooks import FEATURE, extensions_of, has_hooks
 from cluster.model.ids import NetworkId
+from cluster.model.port_guard import FEATURE as PORTS
 from cluster.model.service import (
     NetworkAttachmentConfig,
     ReplicatedJobMode,
@@ -65,6 +66,7 @@ def validate_service_spec(
     networks = template.networks if spec.networks else ()
     spec = replace(spec, task_template=template, networks=networks)
     _check_hooks(state, template)
+    _check_guards(state, template)
     check_fixed_addresses(state, spec)
     return spec
 
@@ -193,6 +195,17 @@ def _check_hooks(state: ClusterState, template: TaskSpec) -> None:
                 f"{PLACE}: manager {node.shown_name} does not know pre_start, "
                 "post_start and pre_stop, and would start tasks without them: upgrade stackd there"
             ).at(f"{PLACE}.hooks")
+
+
+def _check_guards(state: ClusterState, template: TaskSpec) -> None:
+    """Refuse what an older manager would drop from the stored service (decision 0030)."""
+    is_guarded = any(port.allow for port in extensions_of(template).ports)
+    for node in state.nodes if is_guarded else ():
+        if node.role == "manager" and node.description and not node.supports(PORTS):
+            raise FailedPrecondition(
+                f"{PLACE}: manager {node.shown_name} does not know x-allow, and would lose it from "
+                "a port in mode host: upgrade stackd there"
+            ).at(f"{PLACE}.ports")
 
 
 def check_fixed_addresses(state: ClusterState, spec: ServiceSpec) -> None:

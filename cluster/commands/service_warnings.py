@@ -14,13 +14,14 @@ from msgspec.structs import replace
 from cluster.model.constraint import node_fits
 from cluster.model.container import Mount
 from cluster.model.engine_version import HAS_START_INTERVAL, release
+from cluster.model.port_guard import FEATURE as PORTS
 from cluster.model.service import ServiceSpec
 from cluster.model.stack import stack_of
 from cluster.rules.extensions import decode_extensions
 from cluster.rules.services import fixed_address_problem, service_problems
 from cluster.store.mount_conflicts import other_writers
 from cluster.store.state import ClusterState
-from stack.engine_api.extensions import NetworkExtensions
+from stack.engine_api.extensions import NetworkExtensions, port_settings_of
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
 
 _MAX_NAMED_NODES: Final = 3
@@ -31,6 +32,7 @@ def service_warnings(state: ClusterState, spec: ServiceSpec) -> tuple[str, ...]:
     return (
         *_ignored_network_settings(spec),
         *_unsupported_by_engines(state, spec),
+        *_ports_on_older_nodes(state, spec),
         *_missing_volumes(state, spec),
         *(f"{text}: {remedy}" for _, text, remedy in other_writers(state, spec)),
     )
@@ -54,6 +56,22 @@ def _ignored_network_settings(spec: ServiceSpec) -> Iterator[str]:
                 f"{place} is stored but has no effect in this version: the engine chooses MAC and "
                 "IPv6 addresses, and the order of networks"
             )
+
+
+def _ports_on_older_nodes(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
+    """Name the nodes that keep a port with allowed sources closed, as they do not know them."""
+    guarded = any(port.allow for port in port_settings_of(spec.labels or {}))
+    nodes = state.nodes if guarded else ()
+    if older := sorted(n.shown_name for n in nodes if n.description and not n.supports(PORTS)):
+        yield (
+            f"service {spec.name}: ports with x-allow answer only on 127.0.0.1 of {_named(older)}, "
+            "whose release does not know it: upgrade stackd there"
+        )
+
+
+def _named(nodes: list[str]) -> str:
+    further = len(nodes) - _MAX_NAMED_NODES
+    return ", ".join(nodes[:_MAX_NAMED_NODES]) + (f" and {further} more" if further > 0 else "")
 
 
 def _missing_volumes(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
@@ -108,10 +126,7 @@ def _unsupported_by_engines(state: ClusterState, spec: ServiceSpec) -> Iterator[
         and version < HAS_START_INTERVAL
     )
     if older:
-        further = len(older) - _MAX_NAMED_NODES
-        names = ", ".join(older[:_MAX_NAMED_NODES])
-        names += f" and {further} more" if further > 0 else ""
         yield (
             "TaskTemplate.ContainerSpec.Healthcheck.StartInterval: needs Docker Engine 25 or "
-            f"newer; tasks on {names} are checked at the ordinary interval while they start"
+            f"newer; tasks on {_named(older)} are checked at the ordinary interval while they start"
         )

@@ -41,6 +41,7 @@ from cluster.model.logs import LogLine, LogOptions
 from cluster.model.network_view import NodeView
 from cluster.model.node import ANNOUNCES_RESTART, NodeDescription
 from cluster.model.node_images import ImagesOrder, ImagesReport
+from cluster.model.port_guard import FEATURE as PORTS
 from cluster.model.task import Task
 from cluster.model.usage import FEATURE as USAGE
 from cluster.model.volume import FEATURE as VOLUMES
@@ -111,7 +112,7 @@ class DockerExecutor:
         info = await self._engine.info()
         self._files.rules = file_rules(info)
         self._description = replace(
-            node_description(info), features=(HOOKS, USAGE, CONTAINERS, VOLUMES, ANNOUNCES_RESTART)
+            node_description(info), features=(HOOKS, PORTS, USAGE, CONTAINERS, VOLUMES, ANNOUNCES_RESTART)
         )
         self.engine_directory = str(info.get("DockerRootDir") or "")
         self.directories = engine_directories(info)

@@ -80,7 +80,8 @@ class TaskEndpoint(ObjectStruct, frozen=True, kw_only=True, gc=False):
     `address` has no prefix length. `name` is the container's name (``web.1.<task id>``); `aliases`
     are further names of this container only. `hostnames` are the container's own host names, which
     resolve if no service or alias has the name. With `has_resolvers` the container has its own
-    resolvers for external names. `address6` is set only if the user has named the IPv6 address.
+    resolvers for external names. `address6` is set only if the user has named the IPv6 address,
+    and in the ingress network for the tasks that have one.
     """
 
     task_id: TaskId
@@ -163,7 +164,9 @@ class PublishedPort(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """A port of a service that every node publishes (publish mode ingress).
 
     `host_ips` limits it to these addresses, on nodes that have them. Without `keeps_source` the
-    server sees the address of the entry node instead of the client's.
+    server sees the address of the entry node instead of the client's. `allow` is as in
+    `PortExtensions`. Nodes of the first release know neither that nor `addresses`, which takes the
+    place of `host_ips` if it is set: so `host_ips` is what these nodes may open to all.
     """
 
     protocol: Protocol
@@ -172,6 +175,13 @@ class PublishedPort(ObjectStruct, frozen=True, kw_only=True, gc=False):
     service_id: ServiceId
     host_ips: tuple[str, ...] = ()
     keeps_source: bool = True
+    allow: tuple[str, ...] = ()
+    addresses: tuple[str, ...] = ()
+
+    @property
+    def bound_to(self) -> tuple[str, ...]:
+        """The addresses on which the port is published, () for all."""
+        return self.addresses or self.host_ips
 
 
 class IngressView(ObjectStruct, frozen=True, kw_only=True, gc=False):

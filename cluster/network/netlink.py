@@ -51,7 +51,7 @@ IFLA_CARRIER, IFLA_INFO_KIND, IFLA_INFO_DATA, VETH_INFO_PEER, IFF_UP = 33, 1, 2,
 VXLAN_ID, VXLAN_LOCAL, VXLAN_LEARNING, VXLAN_PORT, VXLAN_LOCAL6 = 1, 4, 7, 15, 17
 IFA_ADDRESS, IFA_LOCAL, IFA_FLAGS, IFA_F_NODAD, IFA_F_NOPREFIXROUTE = 1, 2, 8, 0x2, 0x200
 RTA_DST, RTA_OIF, RTA_GATEWAY, RTA_PREFSRC, RTA_TABLE = 1, 4, 5, 7, 15
-RTN_UNICAST, RTN_UNREACHABLE, RT_SCOPE_LINK, RTNH_F_ONLINK = 1, 7, 253, 4
+RTN_UNICAST, RTN_LOCAL, RTN_UNREACHABLE, RT_SCOPE_LINK, RTNH_F_ONLINK = 1, 2, 7, 253, 4
 NDA_DST, NDA_LLADDR, NUD_NOARP, NUD_PERMANENT, NTF_SELF = 1, 2, 0x40, 0x80, 2
 FRA_PRIORITY, FRA_FWMARK, FRA_TABLE, FR_ACT_TO_TBL = 6, 10, 15, 1
 
@@ -265,6 +265,8 @@ class Netlink:
             table = _number(has, RTA_TABLE)
             if kind == RTN_UNREACHABLE:
                 yield Route(destination, table=table)
+            elif kind == RTN_LOCAL:
+                yield Route(destination, device="lo", table=table)
             elif gateway := _address(has, RTA_GATEWAY):
                 yield Route(destination, gateway, names.get(_number(has, RTA_OIF), ""), table)
 
@@ -343,8 +345,10 @@ def _encoded(setting: Setting, index_of: Callable[[str], int]) -> tuple[int, byt
         case Route(destination, gateway, device, table):
             address, _, prefix = destination.partition("/")
             kind, flags = (RTN_UNICAST, RTNH_F_ONLINK) if gateway else (RTN_UNREACHABLE, 0)
-            route = RTMSG.pack(_family(address), int(prefix), PROTOCOL, 0, kind, flags)
             way = _ip(RTA_GATEWAY, gateway) + _u32(RTA_OIF, index_of(device)) if gateway else b""
+            if device and not gateway:
+                kind, way = RTN_LOCAL, _u32(RTA_OIF, index_of(device))
+            route = RTMSG.pack(_family(address), int(prefix), PROTOCOL, 0, kind, flags)
             return RTM_ROUTE, route + _ip(RTA_DST, address) + _u32(RTA_TABLE, table) + way
         case ReturnRule(mark, table, is_ipv6):
             family = AF_INET6 if is_ipv6 else AF_INET

@@ -49,7 +49,7 @@ class TunnelEntry(msgspec.Struct, frozen=True, order=True):
 
 
 class Route(msgspec.Struct, frozen=True, order=True):
-    """A route; without a gateway the destination is unreachable."""
+    """A route; without a gateway the destination is unreachable, or local with the device lo."""
 
     destination: str
     gateway: str = ""
@@ -132,6 +132,7 @@ def plan_ingress(ingress: IngressView, view: NodeView) -> OverlayPlan:
         return plan
     more: set[Setting] = {
         Address("lo", ipv6.address_of(ingress.own_address)),
+        Route("::/0", device="lo"),  # `port_relay` has the addresses of its clients
         *(
             _to_node(ipv6.address_of(address), index)
             for index, address in ingress.node_addresses.items()

@@ -42,6 +42,8 @@ from cluster.rules.problem import Problem, of_error, shown, unplaced
 from cluster.rules.spec_forms import form_problems
 from cluster.rules.value_checks import value_problems
 from stack.engine_api.extensions import (
+    CLUSTER_SOURCE,
+    LOOPBACK_ONLY,
     Extensions,
     NetworkExtensions,
     PortExtensions,
@@ -57,6 +59,9 @@ MAX_REPLICAS: Final = 100_000
 
 MAX_PREFERENCES: Final = 32
 """The scheduler recurses once for each preference."""
+
+MAX_ALLOWED_SOURCES: Final = 100
+"""Each packet to the port is compared with them in turn."""
 
 _MAX_SIZE_BYTES: Final = 1_500_000  # about as much as Docker Swarm can store
 _PORT_BYTES: Final = 200  # more for each port, as ranges may be long
@@ -290,10 +295,12 @@ def _of_extensions(extensions: Extensions, name: str, endpoint: EndpointSpec) ->
         yield Problem(f"{PLACE}.container.{place}", problem, "limit")
     published = {numbers_of(port): port for port in endpoint.ports}
     has_ingress = any(port.publish_mode != "host" for port in endpoint.ports)
-    versions = (4,) if has_ingress else (4, 6)  # the routing mesh is IPv4 only
     for number, settings in enumerate(extensions.ports):
         port = published.get(numbers_of(settings))
-        yield from _of_port_settings(f"{PLACE}.ports[{number}]", settings, port, versions)
+        place = f"{PLACE}.ports[{number}]"
+        yield from _of_port_settings(place, settings, port, has_ingress=has_ingress)
+        if settings.allow and sum(numbers_of(o) == numbers_of(settings) for o in extensions.ports) > 1:
+            yield Problem(place, "another member describes the same port: make one of both")
     for network, membership in extensions.networks.items():
         yield from _of_network_settings(f"{PLACE}.networks.{network}", membership)
     for other in extensions.depends_on:
@@ -302,7 +309,7 @@ def _of_extensions(extensions: Extensions, name: str, endpoint: EndpointSpec) ->
 
 
 def _of_port_settings(
-    place: str, settings: PortExtensions, port: PortConfig | None, versions: tuple[int, ...]
+    place: str, settings: PortExtensions, port: PortConfig | None, *, has_ingress: bool
 ) -> Iterator[Problem]:
     if port is None:
         # A `host_ips` without its port would leave that port open to all networks.
@@ -312,20 +319,48 @@ def _of_port_settings(
             f"{settings.protocol} at all; change or remove this member together with the port",
         )
         return
-    if not settings.host_ips and not settings.hide_client:
+    if not (settings.host_ips or settings.hide_client or settings.allow):
         yield Problem(f"{place}.host_ips", "is empty, and nothing else is said of the port")
     if settings.hide_client and port.publish_mode == "host":
         text = "is for ports of mode ingress; of others clients are seen"
         yield Problem(f"{place}.hide_client", text, "limit")
-    for number, address in enumerate(settings.host_ips):
-        if ip_version(address) == 6 and 6 not in versions:
-            yield Problem(
-                f"{place}.host_ips[{number}]",
-                f"{address!r} is no IPv4 address, which a service with ports in mode ingress "
-                "needs: name one, or use mode host for all ports",
-            )
-        else:
-            yield from _of_address(f"{place}.host_ips[{number}]", address, versions)
+    for name, addresses in (("host_ips", settings.host_ips), ("allow_at", settings.allow_at)):
+        for number, address in enumerate(addresses):
+            yield from _of_address(f"{place}.{name}[{number}]", address, (4, 6))
+            if "%" in address and (has_ingress or settings.allow):
+                yield Problem(f"{place}.{name}[{number}]", f"{address!r} has a zone: leave it out")
+    if settings.allow:
+        yield from _of_allowed(place, settings, port)
+    elif settings.allow_at:
+        yield Problem(f"{place}.allow_at", "is for a port with allow: use host_ips")
+
+
+def _of_allowed(place: str, settings: PortExtensions, port: PortConfig) -> Iterator[Problem]:
+    import ipaddress  # `stack` starts faster without it
+
+    if settings.host_ips != LOOPBACK_ONLY:
+        text = 'must be ["127.0.0.1"] beside allow, for older releases; addresses go into allow_at'
+        yield Problem(f"{place}.host_ips", text)
+    if port.publish_mode == "host" and not port.published_port:
+        yield Problem(f"{place}.allow", "needs a published port in mode host: name one")
+    if port.protocol == "sctp":
+        yield Problem(f"{place}.allow", "is for TCP and UDP ports: use the host's firewall")
+    if len(settings.allow) > MAX_ALLOWED_SOURCES:
+        text = f"{len(settings.allow)} sources, at most {MAX_ALLOWED_SOURCES}: name larger networks"
+        yield Problem(f"{place}.allow", text)
+    for number, source in enumerate(settings.allow[:MAX_ALLOWED_SOURCES]):
+        if source == CLUSTER_SOURCE:
+            continue
+        try:
+            given = None if "%" in source else ipaddress.ip_interface(source)
+        except ValueError:
+            given = None
+        if given is None:
+            text = f"{source!r} is neither cluster, an address, nor a network such as 10.0.0.0/8"
+            yield Problem(f"{place}.allow[{number}]", text)
+        elif given.ip != given.network.network_address:
+            text = f"{source!r} is not the start of a network: write {given.network} or {given.ip}"
+            yield Problem(f"{place}.allow[{number}]", text)
 
 
 def _of_network_settings(place: str, settings: NetworkExtensions) -> Iterator[Problem]:

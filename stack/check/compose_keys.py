@@ -94,6 +94,8 @@ _WORDS: Final = {
     "TargetPort": "target",
     "TmpfsOptions": "tmpfs",
     "VolumeOptions": "volume",
+    "allow": "x-allow",
+    "allow_at": "host_ip",
     "hide_client": "x-hide-client",
     "host_ips": "host_ip",
 }

@@ -164,8 +164,17 @@ def _unique(items: tuple[Node, ...], unique: Unique) -> tuple[Node, ...]:
     for position, item in enumerate(items):
         name = _identity(item, unique) or position
         if name not in last or unique != "path":
-            last[name] = item  # replaces the earlier one in place
+            last[name] = _as_closed(item, last.get(name))  # replaces the earlier one in place
     return tuple(last.values())
+
+
+def _as_closed(item: Node, replaced: Node | None) -> Node:
+    """Keep the ``x-allow`` of a port that is listed again: that must not open it unnoticed."""
+    if isinstance(replaced, Mapping) and isinstance(item, Mapping):
+        allowed = replaced.entries.get("x-allow")
+        if allowed is not None and "x-allow" not in item.entries:
+            return Mapping({**item.entries, "x-allow": allowed}, item.mark, item.tag)
+    return item
 
 
 def _check_tags(steps: Iterable[Node]) -> None:

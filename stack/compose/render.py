@@ -29,7 +29,7 @@ from stack.compose.tree import (
 Plain = Any
 
 _SECTIONS = ("name", "services", "networks", "volumes", "secrets", "configs", "models", "jobs")
-_OWN_KEYS = ("x-stack", "x-hide-client")
+_OWN_KEYS = ("x-stack", "x-hide-client", "x-allow")
 
 
 def render(root: Mapping, *, extensions: bool) -> dict[str, Plain]:

@@ -16,7 +16,7 @@ from stack.compose.merge import finish, merge_values
 from stack.compose.quantities import size_bytes
 from stack.compose.reader import ANY_INTEGER, Reader
 from stack.compose.shell_words import has_operators
-from stack.compose.tree import Mapping, Mark, Notice, Scalar, fail
+from stack.compose.tree import Mapping, Mark, Notice, Scalar, fail, items_at, text_of
 from stack.compose.types import (
     CredentialSpec,
     FileReference,
@@ -65,6 +65,8 @@ def read_service(name: str, reader: Reader, context: LoadContext) -> Service:
         mode = reader.string("network_mode")
         problem = f"{mode!r} is not supported: the other container may be on another node"
         raise reader.fail("network_mode", problem)
+    if reader.has("x-allow"):
+        raise reader.fail("x-allow", "would leave the ports open: write it at each port")
     hosts = (text.partition("=") for text in reader.strings("extra_hosts"))
     links = (text.partition(":") for text in reader.strings("links"))
     credentials, logging = reader.below("credential_spec"), reader.below("logging")
@@ -137,9 +139,25 @@ def _port(mark: Mark, reader: Reader) -> Port:
         published=first,
         published_end=last,
         hide_client=bool(reader.boolean("x-hide-client")),
+        allow=_allowed(reader),
         protocol=reader.choice("protocol", ("tcp", "udp", "sctp")) or "tcp",
         mode=reader.choice("mode", ("ingress", "host")) or "ingress",
     )
+
+
+def _allowed(port: Reader) -> tuple[str, ...]:
+    """Read ``x-allow``. A slip is an error, as it would leave the port open to all."""
+    keys = port.node.entries if port.node else {}
+    for key in keys:
+        if key != "x-allow" and re.match(r"x-al+ow", key, re.IGNORECASE):
+            raise port.fail(key, "is not known, and would leave the port open: write x-allow")
+    if "x-allow" not in keys:
+        return ()
+    items = items_at(port.node, "x-allow") or (keys["x-allow"].value,)
+    texts = [text_of(item).replace(",", " ").split() for item in items]
+    if not all(texts):
+        raise port.fail("x-allow", "needs cluster, or networks such as 10.0.0.0/8, and no empty one")
+    return tuple(dict.fromkeys(source for text in texts for source in text))
 
 
 def _published(mark: Mark, item: Reader, text: str) -> tuple[int, int]:

@@ -48,6 +48,7 @@ class Port(_Part, frozen=True, kw_only=True):
     name: str = ""
     host_ip: str = ""  # "" means all addresses
     hide_client: bool = False  # x-hide-client: servers see the node where a client came in
+    allow: tuple[str, ...] = ()  # x-allow: the only sources that reach it; () means all
 
 
 class Mount(_Part, frozen=True, kw_only=True):

@@ -115,12 +115,23 @@ class ContainerExtensions(ExtensionStruct, frozen=True, kw_only=True, gc=False):
     uts: Literal["", "host"] = ""
 
 
+CLUSTER_SOURCE: Final = "cluster"
+"""Stands in `PortExtensions.allow` for the cluster's nodes and tasks."""
+
+LOOPBACK_ONLY: Final = ("127.0.0.1",)
+EVERY_ADDRESS: Final = ("0.0.0.0", "::")  # noqa: S104 - of IPv4 and of IPv6
+
+
 class PortExtensions(ExtensionStruct, frozen=True, kw_only=True, gc=False):
     """Settings of the port in the EndpointSpec that has these numbers.
 
     With `host_ips` it is published only on these addresses, on each node that has them.  With
     `hide_client` servers behind a port of mode ingress see the address of the node that a client
     connected to.
+
+    With `allow` only the node itself and these sources reach it: networks in CIDR notation,
+    addresses, or `CLUSTER_SOURCE`.  Its addresses are then in `allow_at`, and `host_ips` is
+    `LOOPBACK_ONLY`: a release that passes over both members keeps the port closed.
     """
 
     target: int
@@ -128,6 +139,13 @@ class PortExtensions(ExtensionStruct, frozen=True, kw_only=True, gc=False):
     protocol: Protocol = "tcp"
     host_ips: tuple[str, ...] = ()
     hide_client: bool = False
+    allow: tuple[str, ...] = ()
+    allow_at: tuple[str, ...] = ()
+
+    @property
+    def addresses(self) -> tuple[str, ...]:
+        """The addresses on which the port is published, () for all."""
+        return self.allow_at if self.allow else self.host_ips
 
 
 class Dependency(ExtensionStruct, frozen=True, kw_only=True, gc=False):

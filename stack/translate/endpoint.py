@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from stack.compose.types import Port, Service
 from stack.engine.payloads import Json
-from stack.engine_api.extensions import PortExtensions, Protocol
+from stack.engine_api.extensions import EVERY_ADDRESS, LOOPBACK_ONLY, PortExtensions, Protocol
+from stack.errors import ComposeError
 from stack.translate.json_members import filled
-from stack.translate.preparation import ALL_ADDRESSES
 
 
 def endpoint_spec(service: Service) -> Json:
@@ -22,26 +22,43 @@ def endpoint_spec(service: Service) -> Json:
 
 
 def port_settings(service: Service) -> tuple[PortExtensions, ...]:
-    """Return the extension label's ``ports``: the addresses of ports, and hidden clients."""
+    """Return the extension label's ``ports``: addresses, allowed sources and hidden clients.
+
+    Raises:
+        ComposeError: entries of one port allow different sources.
+    """
     by_port: dict[tuple[int, int, str], list[Port]] = {}
     for port in _single_ports(service):
         by_port.setdefault((port.target, port.published, port.protocol), []).append(port)
     settings = []
     for (target, published, protocol), ports in sorted(by_port.items()):
-        addresses = tuple(port.host_ip for port in ports)
-        is_on_all = any(address in ALL_ADDRESSES for address in addresses)
+        addresses, allow = _addresses([port.host_ip for port in ports]), ports[0].allow
+        if any(set(port.allow) != set(allow) for port in ports):
+            raise ComposeError(
+                f"services.{service.name}.ports: {published}:{target}/{protocol} is listed with "
+                "different x-allow: give all its entries the same"
+            )
         hides_client = any(port.hide_client for port in ports)
-        if not is_on_all or hides_client:
+        if addresses or allow or hides_client:
             settings.append(
                 PortExtensions(
                     target=target,
                     published=published,
                     protocol=cast("Protocol", protocol),
-                    host_ips=() if is_on_all else addresses,
+                    host_ips=LOOPBACK_ONLY if allow else addresses,
                     hide_client=hides_client,
+                    allow=allow,
+                    allow_at=addresses if allow else (),
                 )
             )
     return tuple(settings)
+
+
+def _addresses(named: list[str]) -> tuple[str, ...]:
+    """Return the addresses without those that ``0.0.0.0`` or ``::`` includes; () for all."""
+    if "" in named:
+        return ()
+    return tuple(a for a in named if a in EVERY_ADDRESS or EVERY_ADDRESS[":" in a] not in named)
 
 
 def _single_ports(service: Service) -> Iterator[Port]:

@@ -233,7 +233,7 @@ def _port(port: Json, settings: Iterable[Json]) -> Iterator[Json]:
     protocol = port.get("Protocol") or "tcp"
     numbers = (port["TargetPort"], port.get("PublishedPort") or 0, protocol)
     said: Json = next((one for one in settings if _port_numbers(one) == numbers), {})
-    for address in said.get("host_ips") or [""]:
+    for address in said.get("allow_at" if said.get("allow") else "host_ips") or [""]:
         yield without_empty(
             {
                 "target": port["TargetPort"],
@@ -243,6 +243,7 @@ def _port(port: Json, settings: Iterable[Json]) -> Iterator[Json]:
                 "name": port.get("Name"),
                 "host_ip": address,
                 "x-hide-client": said.get("hide_client"),
+                "x-allow": said.get("allow"),
             }
         )
 

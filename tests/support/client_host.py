@@ -8,6 +8,7 @@ from collections.abc import Iterator
 
 from tests.support.lab import Lab
 from tests.support.lab_host import NETNS, run
+from tests.support.lab_switch import SUBNET6
 
 
 class ClientHost:
@@ -18,6 +19,7 @@ class ClientHost:
         self._lab = lab
         self._namespace = f"{lab.label}-client"
         self.address = str(lab.subnet[100])
+        self.address6 = str(SUBNET6[100])
 
     @contextlib.contextmanager
     def plugged_in(self) -> Iterator[ClientHost]:
@@ -33,6 +35,8 @@ class ClientHost:
             run("ip", "-n", switch, "link", "set", "client", "master", "bridge", "up")
             address = f"{self.address}/{self._lab.subnet.prefixlen}"
             run("ip", "-n", self._namespace, "address", "add", address, "dev", "eth0")
+            address = f"{self.address6}/{SUBNET6.prefixlen}"
+            run("ip", "-n", self._namespace, "address", "add", address, "dev", "eth0", "nodad")
             for device in ("lo", "eth0"):
                 run("ip", "-n", self._namespace, "link", "set", device, "up")
             yield self

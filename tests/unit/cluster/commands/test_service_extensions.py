@@ -35,6 +35,7 @@ from tests.unit.cluster.commands.transactions import spec
 
 NEW_ID = counting_ids()
 PORTS = EndpointSpec(ports=(PortConfig(target_port=80, published_port=8080, publish_mode="host"),))
+GUARDED = {"target": 80, "published": 8080, "host_ips": ["127.0.0.1"], "allow": ["cluster"]}
 
 
 def extended(document: Any, **members: Any) -> ServiceSpec:
@@ -197,6 +198,10 @@ def test_an_endpoint_is_stored_with_default_mode_and_protocol() -> None:
             {"ports": [{"target": 80, "published": 8080, "hide_client": True}]},
             "ports[0].hide_client: is for ports of mode ingress",
         ),
+        ({"ports": [{**GUARDED, "host_ips": []}]}, 'host_ips: must be ["127.0.0.1"] beside allow'),
+        ({"ports": [{**GUARDED, "allow": [], "allow_at": ["::"]}]}, "allow_at: is for a port with"),
+        ({"ports": [{**GUARDED, "allow_at": ["::1%; flush ruleset"]}]}, "has a zone"),
+        ({"ports": [GUARDED, {**GUARDED, "allow": []}]}, "another member describes the same port"),
         ({"networks": {"n": {"ipv4_address": "::1"}}}, "n.ipv4_address: '::1' is no IPv4 address"),
         ({"networks": {"n": {"ipv6_address": "x"}}}, "n.ipv6_address: 'x' is no IPv6 address"),
         ({"networks": {"n": {"mac_address": "x"}}}, "n.mac_address: 'x' is no MAC address"),
@@ -254,3 +259,12 @@ def test_the_length_of_a_service_is_limited() -> None:
         create(MemoryStore(), spec(labels=texts))
     del texts["a0"]
     create(MemoryStore(), spec(labels=texts))
+
+
+def test_nodes_that_do_not_know_allowed_sources_are_named() -> None:
+    wanted = extended({"ports": [GUARDED]}, endpoint_spec=PORTS)
+    worker = replace(make_node("old"), role="worker")
+    _, (warning,) = create(MemoryStore(make_state(worker)), wanted)
+    assert "ports with x-allow answer only on 127.0.0.1 of old" in warning
+    with pytest.raises(FailedPrecondition, match="manager old does not know x-allow"):
+        create(MemoryStore(make_state(replace(worker, role="manager"))), wanted)

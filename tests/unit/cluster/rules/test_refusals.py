@@ -486,8 +486,10 @@ NOT_FROM_FILES = {
         "both updates and removes", "its label says stack", "is not base64",
         "write it as in a hosts file", "is none of {modes}", "NamedResourceSpec", "name must be provided", "only one service mode",
         "'TaskTemplate.ContainerSpec', 'it is required'", "'Name', 'it is required'", "_of_networks: (yield Problem(f'{place}.Target'",
+        "describes the same port", "is for a port with allow", "has a zone", "_of_allowed: (yield Problem(f'{place}.host_ips'",
         "nothing else is said of the port", "stack_problems: (yield (kind, number, Problem(place, text)))",
     ),
+    "of a manager of an earlier release": ("_check_guards:",),
     "the client has looked the object up before": ("{noun} not found", "{kind} {name} not found"),
 }
 # fmt: on

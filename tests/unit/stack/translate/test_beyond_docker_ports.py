@@ -36,10 +36,29 @@ def test_addresses_of_ports_are_in_the_label() -> None:
     }
 
 
-@pytest.mark.parametrize("address", ["", "0.0.0.0", "::"])
-def test_the_unspecified_address_needs_no_label(address: str) -> None:
-    assert label(ports=(port(host_ip=address),)) is None
-    assert label(ports=(port(host_ip="127.0.0.1"), port(host_ip=address))) is None
+def test_a_port_on_all_addresses_needs_no_label() -> None:
+    assert label(ports=(port(),)) is None
+    assert label(ports=(port(host_ip="127.0.0.1"), port())) is None
+
+
+@pytest.mark.parametrize(
+    ("unspecified", "kept"), [("0.0.0.0", ["::1", "0.0.0.0"]), ("::", ["127.0.0.1", "::"])]
+)
+def test_an_unspecified_address_stands_for_its_version(unspecified: str, kept: list[str]) -> None:
+    made = translate(ports=tuple(port(host_ip=a) for a in ("127.0.0.1", "::1", unspecified)))
+    assert json.loads(made["Labels"][EXTENSION_LABEL])["ports"][0]["host_ips"] == kept
+
+
+def test_a_port_with_allowed_sources_is_on_the_loopback_for_older_releases() -> None:
+    made = translate(ports=(port(host_ip="192.0.2.1", allow=("cluster",)),))
+    (said,) = json.loads(made["Labels"][EXTENSION_LABEL])["ports"]
+    assert (said["host_ips"], said["allow_at"]) == (["127.0.0.1"], ["192.0.2.1"])
+    assert said["allow"] == ["cluster"]
+
+
+def test_entries_of_one_port_must_allow_the_same_sources() -> None:
+    with pytest.raises(ComposeError, match="8080:80/tcp is listed with different x-allow"):
+        translate(ports=(port(host_ip="192.0.2.1", allow=("cluster",)), port()))
 
 
 def test_a_range_in_mode_host_is_rejected() -> None:
