@@ -69,6 +69,7 @@ class TaskRunner:
         self._clock = clock
         self._wait_drained = wait_drained
         self._is_dismissed = False
+        self._logged_error = ""
         self._wake = asyncio.Event()
         self.ended = asyncio.Event()  # set when `run` returns
         self._attempt: asyncio.Task[ClusterError | None] | None = None  # of a step that takes long
@@ -238,7 +239,9 @@ class TaskRunner:
     async def _pause(self, what: str, error: ClusterError) -> None:
         if isinstance(error, Interrupted):
             return
-        log.warning("step failed, retrying", task=self._task.id, step=what, error=str(error))
+        if str(error) != self._logged_error:  # a task may wait for hours
+            self._logged_error = str(error)
+            log.warning("step failed, retrying", task=self._task.id, step=what, error=str(error))
         await asyncio.sleep(RETRY_PAUSE_S)
 
     def _report_delay(self, error: ClusterError) -> None:

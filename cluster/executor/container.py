@@ -20,6 +20,7 @@ The contract:
 (`engine_networks`), the request is built (`create_payload`, `network_payload`) and checked against
 what this node forbids (`node_policy`) and the volumes that it has (`node_volumes`), secrets and
 configs are written to memory (`task_files`), and the image is pulled if necessary (`images`).
+Then it waits for containers whose volumes the task takes over (`former_writers`).
 """
 
 from __future__ import annotations
@@ -43,6 +44,7 @@ from cluster.executor.create_payload import (
     stop_grace_s,
 )
 from cluster.executor.engine_networks import EngineNetworks, NetworkSource
+from cluster.executor.former_writers import check_former_writers
 from cluster.executor.hooks import check_hooks, exec_payload, last_lines, shown_lines
 from cluster.executor.images import Images, has_same_registry, image_user
 from cluster.executor.mounted_files import TaskSource, mounted_files
@@ -59,6 +61,7 @@ from cluster.model.observed_container import ObservedContainer
 from cluster.model.registry_login import RegistryAuth
 from cluster.model.stack import stack_of
 from cluster.model.task import Task
+from cluster.model.volume_mounts import has_volumes
 from stack.engine_api.extensions import Hook
 from stack.engine_api.well_known import TASK_ID_LABEL
 
@@ -124,6 +127,11 @@ class ContainerController:
             self._files.discard(self._task.id)
 
     async def prepare(self) -> None:
+        await self._make()
+        if has_volumes(self._task):  # last, so that the image is there when the wait ends
+            await check_former_writers(self._engine, self._task, self._id())
+
+    async def _make(self) -> None:
         joined = await self._joined_networks()
         endpoints = further_endpoints(self._task, joined)
         if self._exists():

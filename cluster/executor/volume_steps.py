@@ -91,6 +91,8 @@ class VolumeSteps:
         self._pauses = ContainerPauses(engine, state_dir / "paused-containers")
         self._mirrors: dict[tuple[str, str], Mirror] = {}  # by copy and volume
         self._receiving: dict[str, asyncio.Task[Any]] = {}
+        self._copies: dict[str, str] = {}  # by volume, the newest one that it is the target of
+        self._creating = asyncio.Lock()
         self._is_recovered = asyncio.Event()
         # of threads, which finish what was begun for a lost leader, before others touch the files
         self._changing = Lock()
@@ -276,8 +278,30 @@ class VolumeSteps:
     # -- at the target -----------------------------------------------------------------------
 
     async def _create(self, step: VolumeStep, _: Received, send: Send) -> None:
-        await self._engine.create_volume(step.volume, step.labels)
-        root = await self._root(step.volume)
+        async with self._creating:
+            is_new = all(one["Name"] != step.volume for one in await self._engine.list_volumes())
+            await self._engine.create_volume(step.volume, step.labels)
+            root = await self._root(step.volume)
+            self._copies[step.volume] = step.copy
+        made = await in_thread(root.stat)
+        try:
+            await self._keep_staged(root, step, send)
+        finally:
+            async with self._creating:
+                if self._copies.get(step.volume) == step.copy:  # no other copy has begun since
+                    del self._copies[step.volume]
+                    if is_new and not step.is_move:
+                        await self._remove_unloaded(step.volume, root, made)
+
+    async def _remove_unloaded(self, volume: str, root: Path, made: os.stat_result) -> None:
+        """Remove a volume that was made for a load, if it is still that empty directory."""
+        try:
+            if await in_thread(lambda: os.path.samestat(root.stat(), made) and _is_empty(root)):
+                await self._engine.remove_volume(volume)
+        except (ClusterError, OSError) as error:  # a container has it by now
+            log.warning("cannot clean up after a copy of a volume", error=str(error))
+
+    async def _keep_staged(self, root: Path, step: VolumeStep, send: Send) -> None:
         if await in_thread(root.is_mount):
             raise FailedPrecondition(
                 f"a disk is mounted at {root}, which a copy cannot replace: mount it at"
@@ -330,7 +354,7 @@ class VolumeSteps:
                 raise NotFound(f"nothing was received for volume {step.volume}")
             if not step.is_move:
                 exchange(root, staged)
-            elif any(root.iterdir()):
+            elif not _is_empty(root):
                 raise FailedPrecondition(
                     f"volume {step.volume} got other data here meanwhile: run the command again to"
                     " replace it"
@@ -411,6 +435,10 @@ def _empty(root: Path, staged: Path) -> None:
     for one in root.iterdir():
         one.rename(staged / one.name)
     remove_tree(staged)
+
+
+def _is_empty(root: Path) -> bool:
+    return not any(root.iterdir())
 
 
 def _has_files(volume: dict[str, Any]) -> bool:

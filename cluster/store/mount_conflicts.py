@@ -55,7 +55,8 @@ def other_writers(state: ClusterState, spec: ServiceSpec) -> Iterator[tuple[Node
                 f"container {', '.join(names[:_MOST_WRITERS])} on {node.shown_name} uses volume "
                 f"{volume.name} for writing, and so does service {spec.name}"
             )
-            yield node, text, "two writers can destroy a database: stop the container there"
+            stop = f"run `docker stop {' '.join(names[:_MOST_WRITERS])}` there"
+            yield node, text, f"two writers can destroy a database: {stop}"
 
 
 def asked_by(mount: Mount) -> VolumeSettings:

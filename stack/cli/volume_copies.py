@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import math
 import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Generator, Iterable, Iterator
+from io import BufferedReader
 from pathlib import Path
-from typing import IO
+from typing import IO, cast
 
 from stack.cli.command_context import pass_client, say
 from stack.cli.confirmation import confirm, yes_option
@@ -20,7 +22,6 @@ from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.errors import EngineUnreachable, NotFound, StackError, Unavailable, UsageError
 
-CHUNK_BYTES = 4 * 1024 * 1024
 _ATTEMPTS = 5
 _DAY_S = 24 * 3600
 
@@ -125,6 +126,9 @@ def save(
     The containers that use them are paused while the node brings a mirror up to date, from which
     the archives are read. What they have not written yet is missing, as after a power failure,
     which databases cope with. With --stop they end properly.
+
+    On a Docker Engine without stackd, in a Docker Swarm or not, the containers must be stopped
+    first, or run on with --live.
     """
     from stack.engine_api.volume_archive import DamagedArchive, split_archives
 
@@ -142,8 +146,9 @@ def save(
     }
     with contextlib.ExitStack() as opened:
         files = [opened.enter_context(_written(place)) for place in _places(names, output)]
+        archives = opened.enter_context(contextlib.closing(_archives(client, names, query)))
         try:
-            for number, data in split_archives(client.volume_archives(names, query), len(names)):
+            for number, data in split_archives(archives, len(names)):
                 files[number].write(data)
         except (DamagedArchive, EngineUnreachable) as error:
             reason = _job(client, job_id).get("Error")
@@ -152,6 +157,18 @@ def save(
             raise StackError(f"volume {shown} was not saved: {reason or error}") from None
     for step in _job(client, job_id).get("Steps", ()):
         click.echo(f"{shown}: {step}", err=True)
+
+
+def _archives(client: EngineClient, names: tuple[str, ...], query: Json) -> Generator[bytes]:
+    """Iterate over the archives of a cluster, or else over those of a plain Docker Engine."""
+    try:
+        yield from client.volume_archives(names, query)
+    except NotFound:
+        if client.is_stackd():
+            raise
+        from stack.engine.engine_volumes import engine_archives
+
+        yield from engine_archives(client, names, is_live=query["while"] == "running")
 
 
 def _places(names: tuple[str, ...], output: str | None) -> list[str | None]:
@@ -196,31 +213,56 @@ def _written(output: str | None) -> Iterator[IO[bytes]]:
     help="File; default: standard input.",
 )
 @click.option("--node", default="", metavar="NODE", help="Where to create a new volume.")
+@click.option(
+    "--plain",
+    is_flag=True,
+    help="Take a tar archive without a checksum, also with gzip, as from 'tar -C FOLDER -c .'.",
+)
 @yes_option
 @pass_client
-def load(client: EngineClient, name: str, *, source: str | None, node: str, yes: bool) -> None:
-    """Replace the data of a volume by an archive of 'stack volume save'.
+def load(
+    client: EngineClient, name: str, *, source: str | None, node: str, plain: bool, yes: bool
+) -> None:
+    """Replace the data of a volume by an archive of 'stack volume save', or by a plain one.
 
     Nothing changes until all data has arrived and its checksum is right. Then the services that use
     the volume stop for a moment.
     """
-    if source is not None:
-        confirm(f"Replace all data in volume {name}?", yes=yes)
+    from stack.cli.volume_input import plain_chunks, saved_chunks
+    from stack.engine_api.volume_archive import DamagedArchive
+
+    if source is None and sys.stdin.isatty():
+        raise UsageError("no archive: name a file with -i, or use a pipe")
     with open(source, "rb") if source is not None else _standard_input() as file:  # noqa: PTH123
-        job_id, offset = client.load_volume(name, node), 0
+        chunks = plain_chunks(file) if plain else saved_chunks(file)
         try:
-            while data := file.read(CHUNK_BYTES):
-                client.send_volume_data(job_id, offset, data, is_end=False)
-                offset += len(data)
-            client.send_volume_data(job_id, offset, b"", is_end=True)
-        except Unavailable:  # the job knows why
-            if not client.volume_job(job_id)["Error"]:
-                raise
+            first = next(chunks, b"")
+            if source is not None:
+                confirm(f"Replace all data in volume {name}?", yes=yes)
+            job_id = client.load_volume(name, node)
+            _send(client, job_id, itertools.chain([first], chunks))
+        except DamagedArchive as error:
+            raise StackError(f"volume {name} was not loaded: {error}") from None
     _follow(client, name, job_id, Poller())
 
 
-@contextlib.contextmanager
-def _standard_input() -> Iterator[IO[bytes]]:
-    if sys.stdin.isatty():
-        raise UsageError("no archive: name a file with -i, or use a pipe")
-    yield sys.stdin.buffer
+def _send(client: EngineClient, job_id: str, chunks: Iterable[bytes]) -> None:
+    """Send an archive; if reading it fails, the job ends too, and drops what it has got."""
+    offset = 0
+    try:
+        try:
+            for data in chunks:
+                client.send_volume_data(job_id, offset, data, is_end=False)
+                offset += len(data)
+        except (ValueError, OSError, KeyboardInterrupt):
+            with contextlib.suppress(StackError):
+                client.send_volume_data(job_id, offset + 1, b"", is_end=True)  # a gap fails it
+            raise
+        client.send_volume_data(job_id, offset, b"", is_end=True)
+    except Unavailable:  # the job knows why
+        if not client.volume_job(job_id)["Error"]:
+            raise
+
+
+def _standard_input() -> contextlib.nullcontext[BufferedReader]:
+    return contextlib.nullcontext(cast("BufferedReader", sys.stdin.buffer))

@@ -11,6 +11,11 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 TRAILER_BYTES: Final = 512
+END_OF_TAR: Final = bytes(1024)
+NO_CHECKSUM: Final = (
+    "the data is incomplete, or not from `stack volume save`: its checksum is missing. "
+    "Load a tar archive of another program with --plain"
+)
 _TRAILER_START: Final = b"stackyard volume 1 sha256 "
 _TRAILER: Final = re.compile(rb"stackyard volume 1 sha256 ([0-9a-f]{64}) bytes (\d+)\n\0*")
 
@@ -57,13 +62,15 @@ class ArchiveReader:
         Raises:
             DamagedArchive: it is incomplete, damaged, or none of ours.
         """
-        found = _TRAILER.fullmatch(self._rest)
-        if found is None:
-            raise DamagedArchive(
-                "the data is incomplete, or not from `stack volume save`: its checksum is missing"
-            )
+        if not is_trailer(self._rest):
+            raise DamagedArchive(NO_CHECKSUM)
         if self._rest != self._written.trailer():
             raise DamagedArchive("the data is damaged: its checksum differs")
+
+
+def is_trailer(block: bytes) -> bool:
+    """Whether a block is the checksum of an archive."""
+    return _TRAILER.fullmatch(block) is not None
 
 
 def split_archives(chunks: Iterable[bytes], count: int) -> Iterator[tuple[int, bytes]]:

@@ -1,0 +1,62 @@
+"""Keeps a task from starting beside the container whose volume it takes over.
+
+That is the container of a compose project, or any other that is no task of this cluster. Two
+databases on one volume destroy it, and neither notices the other, as each has its own process IDs.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from cluster.engine.engine import Engine
+from cluster.errors import Unavailable
+from cluster.executor.create_payload import CLUSTER_LABEL
+from cluster.model.stack import stack_of
+from cluster.model.task import Task
+from stack.engine_api.well_known import SERVICE_ID_LABEL
+
+_PROJECT_LABEL: Final = "com.docker.compose.project"
+_LIVE: Final = ["running", "paused", "restarting"]
+_STARTED: Final = [*_LIVE, "exited"]
+
+
+async def check_former_writers(engine: Engine, task: Task, container_id: str) -> None:
+    """Check that the created container of a task would not be the second writer of a volume.
+
+    A container that joins a volume of the service, as one for backups does, stops no task. One of
+    the compose project with the stack's name always does.
+
+    Raises:
+        Unavailable: the task must wait; the text says what to stop.
+    """
+    stack = stack_of(task.service_labels)
+    for volume in sorted(_written(await engine.inspect(container_id))):
+        writers = [
+            one
+            for one in await engine.list_containers({"volume": [volume], "status": _LIVE})
+            if CLUSTER_LABEL not in (one.get("Labels") or {}) and volume in _written(one)
+        ]
+        if writers and await _is_taken_over(engine, task, volume):
+            writers = [w for w in writers if (w.get("Labels") or {}).get(_PROJECT_LABEL) == stack]
+        if writers:
+            names = sorted(min(w.get("Names") or [w["Id"]], key=len).lstrip("/") for w in writers)
+            host = (await engine.info())["Name"]
+            raise Unavailable(
+                f"waiting: container {names[0]} still writes to volume {volume}: run "
+                f"`docker stop {' '.join(names)}` on {host}"
+            )
+
+
+async def _is_taken_over(engine: Engine, task: Task, volume: str) -> bool:
+    """Whether the task's stack has made a volume, or its service has run with it."""
+    stack = stack_of(task.service_labels)
+    if stack and stack_of((await engine.volume(volume)).get("Labels") or {}) == stack:
+        return True
+    service = f"{SERVICE_ID_LABEL}={task.service_id}"
+    filters = {"volume": [volume], "label": [service], "status": _STARTED}
+    return bool(await engine.list_containers(filters))
+
+
+def _written(container: dict[str, Any]) -> set[str]:
+    mounts = container.get("Mounts") or ()
+    return {mount["Name"] for mount in mounts if mount.get("RW") and mount.get("Name")}

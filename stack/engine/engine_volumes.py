@@ -1,0 +1,90 @@
+"""Reads a volume of a Docker Engine without ``stackd``, in a Docker Swarm or not.
+
+The Engine API has no call for that, but it copies files out of a container that never starts.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Iterator, Sequence
+
+from stack.engine.connection import Connection
+from stack.engine.containers import Containers
+from stack.engine.http_connection import percent_encode
+from stack.engine_api.volume_archive import END_OF_TAR, ArchiveWriter
+from stack.errors import NotFound, StackError
+
+_FOLDER = "/volume"
+
+
+def engine_archives(engine: Connection, names: Sequence[str], *, is_live: bool) -> Iterator[bytes]:
+    """Iterate over archives of volumes with their checksums, one after the other.
+
+    Raises:
+        StackError: a volume is missing, or a container can write to one and `is_live` is not set.
+    """
+    for name in names:
+        try:
+            engine.request("GET", f"/volumes/{percent_encode(name)}")
+        except NotFound:
+            raise StackError(
+                f"volume {name} not found on the Docker Engine at {engine.endpoint.url}: run the "
+                "command on the host that has it, where 'docker volume ls' lists it"
+            ) from None
+    quiet = () if is_live else names
+    _check_unwritten(engine, quiet)
+    with _reader(engine, names) as container:
+        for number in range(len(names)):
+            written = ArchiveWriter()
+            for chunk in Containers(engine).archive(container, f"{_FOLDER}{number}/."):
+                written.add(chunk)
+                yield chunk
+            _check_unwritten(engine, quiet)
+            yield written.trailer()
+
+
+def _check_unwritten(engine: Connection, names: Sequence[str]) -> None:
+    """Refuse writers rather than pause them: nothing would end the pause if this process died."""
+    for one in engine.request("GET", "/containers/json") if names else ():
+        for mount in one.get("Mounts") or ():
+            if mount.get("Name") in names and mount.get("RW") and one.get("State") != "paused":
+                name = min(one.get("Names") or [one["Id"]], key=len).removeprefix("/")
+                service = (one.get("Labels") or {}).get("com.docker.swarm.service.name")
+                stop = f"docker service scale {service}=0" if service else f"docker stop {name}"
+                raise StackError(
+                    f"container {name} can write to volume {mount['Name']}: stop it first with "
+                    f"'{stop}', or take the files as they are with --live"
+                )
+
+
+@contextlib.contextmanager
+def _reader(engine: Connection, names: Sequence[str]) -> Iterator[str]:
+    """Create a container of an empty image that has the volumes; remove both in the end."""
+    image = f"stack-volume-save-{os.urandom(6).hex()}"
+    mounts = [
+        {
+            "Type": "volume",
+            "Source": name,
+            "Target": f"{_FOLDER}{number}",
+            "ReadOnly": True,
+            "VolumeOptions": {"NoCopy": True},
+        }
+        for number, name in enumerate(names)
+    ]
+    host = {"Mounts": mounts, "NetworkMode": "none"}
+    with contextlib.ExitStack() as made:
+        query = {"fromSrc": "-", "repo": image}
+        response, stream = engine.begin("POST", "/images/create", query, chunks=[END_OF_TAR])
+        response.read()
+        stream.close()
+        made.callback(_remove, engine, f"/images/{image}")
+        body = {"Image": image, "Cmd": ["none"], "HostConfig": host}
+        engine.request("POST", "/containers/create", {"name": image}, body)
+        made.callback(_remove, engine, f"/containers/{image}")
+        yield image
+
+
+def _remove(engine: Connection, path: str) -> None:
+    with contextlib.suppress(StackError):  # it must not hide the result
+        engine.request("DELETE", path, {"force": "1"})
