@@ -14,12 +14,12 @@ from stack.cli.cluster_backup import backup, restore
 from stack.cli.cluster_keys import ca, lock, print_unlock_key, unlock, unlock_key
 from stack.cli.command_context import api_client, context_of, pass_client, say
 from stack.cli.confirmation import confirm, yes_option
-from stack.cli.daemon_start import wait_for_daemon
 from stack.cli.files import read_text
 from stack.cli.node_options import node_options, print_address_warnings
 from stack.cli.output.tables import Listing, list_options, object_format_option, show_objects
 from stack.cli.parser import lazy_click as click
 from stack.engine.client import EngineClient
+from stack.engine.daemon_start import wait_for_daemon
 from stack.engine.endpoint import STACKD_SOCKET, add_context_note
 from stack.engine.payloads import Json
 from stack.errors import StackError, UsageError

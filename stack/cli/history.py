@@ -9,6 +9,7 @@ from stack.cli.command_context import pass_client
 from stack.cli.output.deploy_output import Output, output_option
 from stack.cli.output.tables import Listing, age, format_options
 from stack.cli.parser import lazy_click as click
+from stack.cli.stack_argument import stack_argument
 from stack.cli.wait_options import wait_lock_option, wait_time_options, waiting_options
 from stack.deploy.converge import converge, list_ended
 from stack.deploy.events import WarningEvent
@@ -34,7 +35,7 @@ _COLUMNS = {
 
 
 @click.command()
-@click.argument("stack")
+@stack_argument
 @click.argument("revision", required=False, type=click.IntRange(min=1))
 @format_options
 @pass_client
@@ -78,7 +79,7 @@ def history(client: EngineClient, stack: str, *, revision: int | None, listing: 
 
 
 @click.command()
-@click.argument("stack")
+@stack_argument
 @click.argument("revision", required=False, default=0, type=click.IntRange(min=0))
 @waiting_options
 @wait_lock_option
@@ -148,7 +149,7 @@ def _no_stacks(error: NotFound) -> NotFound:
 
 
 @click.command()
-@click.argument("stack")
+@stack_argument
 @wait_time_options
 @output_option
 @pass_client

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor, as_completed
-from itertools import groupby
+from itertools import chain, groupby
 from operator import attrgetter
+from typing import NamedTuple
 
 import msgspec
 
@@ -13,11 +15,13 @@ from stack.cli.command_context import parse_since, pass_client
 from stack.cli.output.listings import node_name
 from stack.cli.parser import lazy_click as click
 from stack.cli.service_names import add_full_names
+from stack.cli.stack_argument import stack_here
 from stack.cli.terminal import one_line
 from stack.engine.client import EngineClient
 from stack.engine.log_lines import LogLine
+from stack.engine.log_order import in_order_of_time
 from stack.engine.payloads import Json
-from stack.errors import NotFound
+from stack.errors import NotFound, StackError
 from stack.translate.object_names import stack_label
 
 
@@ -60,64 +64,75 @@ _options = click.option_group(
 def logs(client: EngineClient, name: str, *, shown: _Format) -> None:
     """Show the logs of a service or task.
 
-    Lines from standard error go to standard error.
+    Lines are in the order of time, with --follow as they arrive. Those from standard error go to
+    standard error.
     """
-    place, has_terminal = _find(client, name)
-    _show(client, place, has_terminal=has_terminal, shown=shown)
+    _show(client, [_find(client, name)], shown)
 
 
 @click.command("logs")
-@click.argument("name", metavar="STACK|SERVICE|TASK")
+@click.argument("name", required=False, default=None, metavar="[STACK|SERVICE|TASK]")
 @_options
 @pass_client
-def stack_logs(client: EngineClient, name: str, *, shown: _Format) -> None:
-    """Show the logs of a stack, service or task.
+def stack_logs(client: EngineClient, name: str | None, *, shown: _Format) -> None:
+    """Show the logs of a stack, service or task; by default of the project in this directory.
 
-    Lines from standard error go to standard error.
+    Lines are in the order of time, with --follow as they arrive. Those from standard error go to
+    standard error.
     """
-    services = client.services({"label": stack_label(name)})
-    if not services:
-        place, has_terminal = _find(client, name)
-        _show(client, place, has_terminal=has_terminal, shown=shown)
-        return
-    threads = ThreadPoolExecutor(len(services))  # each log needs its own connection
-    try:
-        running = [
-            threads.submit(
-                _show,
-                client.another(),
-                f"services/{service['ID']}",
-                has_terminal=_has_terminal(service["Spec"].get("TaskTemplate") or {}),
-                shown=shown,
-            )
-            for service in sorted(services, key=lambda one: str(one["Spec"]["Name"]))
-        ]
-        for one in as_completed(running):
-            one.result()
-    finally:  # the threads of followed logs end with the process
-        threads.shutdown(wait=False, cancel_futures=True)
+    stack = stack_here() if name is None else name
+    services = client.services({"label": stack_label(stack)})
+    if not services and name is None:
+        raise StackError(f"nothing found in stack: {stack}")
+    sources = [
+        _Source(f"services/{one['ID']}", _has_terminal(one["Spec"].get("TaskTemplate") or {}))
+        for one in sorted(services, key=lambda one: str(one["Spec"]["Name"]))
+    ]
+    _show(client, sources or [_find(client, stack)], shown)
 
 
-def _show(
-    client: EngineClient,
-    place: str,
-    *,
-    has_terminal: bool,
-    shown: _Format,
-) -> None:
-    """Print one log as its lines arrive."""
-    with client, client.another() as other:  # the log takes the first one
-        names = _Names(other)
+class _Source(NamedTuple):
+    """The path of a service or task, and whether its containers have a terminal."""
+
+    place: str
+    has_terminal: bool
+
+
+def _show(client: EngineClient, sources: list[_Source], shown: _Format) -> None:
+    since = parse_since(shown.since, client)
+
+    def read(source: _Source) -> Iterator[list[LogLine]]:
+        has_times = shown.timestamps or not shown.follow
         query = {
             "stdout": 1,
             "stderr": 1,
             "details": 1,
             "follow": int(shown.follow),
-            "timestamps": int(shown.timestamps),
+            "timestamps": int(has_times),
             "tail": shown.tail,
-            "since": parse_since(shown.since, client) or None,
+            "since": since or None,
         }
-        log = client.logs(place, query, framed=not has_terminal, timestamps=shown.timestamps)
+        with client.another() as own:
+            framed = not source.has_terminal
+            yield from own.logs(source.place, query, framed=framed, timestamps=has_times)
+
+    if not shown.follow:
+        _print(client, in_order_of_time(chain.from_iterable(map(read, sources))), shown)
+    elif len(sources) == 1:
+        _print(client, read(sources[0]), shown)
+    else:
+        threads = ThreadPoolExecutor(len(sources))
+        try:
+            running = [threads.submit(_print, client, read(one), shown) for one in sources]
+            for one in as_completed(running):
+                one.result()
+        finally:  # the threads end with the process
+            threads.shutdown(wait=False, cancel_futures=True)
+
+
+def _print(client: EngineClient, log: Iterable[list[LogLine]], shown: _Format) -> None:
+    with client.another() as other:
+        names = _Names(other)
         unfinished: tuple[str, bool] | None = None  # whose line goes on: long ones come in parts
         for lines in log:
             for source, some in groupby(lines, key=attrgetter("task_id", "is_error")):
@@ -137,8 +152,7 @@ def _show(
                 out.flush()
 
 
-def _find(client: EngineClient, name: str) -> tuple[str, bool]:
-    """The path of the service or task, and whether its containers have a terminal."""
+def _find(client: EngineClient, name: str) -> _Source:
     found: Json
     try:
         service = client.service(name)
@@ -151,7 +165,7 @@ def _find(client: EngineClient, name: str) -> tuple[str, bool]:
             add_full_names(error, client, name)
             raise error from None
         place, found = f"tasks/{task['ID']}", task.get("Spec") or {}
-    return place, _has_terminal(found)
+    return _Source(place, _has_terminal(found))
 
 
 def _has_terminal(template: Json) -> bool:

@@ -51,6 +51,11 @@ class RootGroup(click.Group):
 
             hint = suggest(name, known)
             ctx.fail(f"No such command {name!r}.{hint and f' {hint}'}")
+        if rest and not ctx.resilient_parsing:
+            from stack.cli.suggestions import IN_GROUPS, sentence
+
+            if hint := IN_GROUPS.get((name, rest[0]), ""):
+                ctx.fail(f"No such command '{name} {rest[0]}'. {sentence(hint)}")
         return super().resolve_command(ctx, [name, *rest])
 
     def invoke(self, ctx: click.Context) -> Any:

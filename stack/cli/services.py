@@ -7,13 +7,14 @@ from stack.cli.filters import SERVICE_KEYS, TASK_KEYS, Wanted, filter_option, of
 from stack.cli.output.listings import SERVICE_COLUMNS, service_rows, show_tasks
 from stack.cli.output.tables import Listing, list_options
 from stack.cli.parser import lazy_click as click
+from stack.cli.stack_argument import stack_argument
 from stack.engine.client import EngineClient
 from stack.errors import StackError
 from stack.translate.object_names import stack_label
 
 
 @click.command()
-@click.argument("stack")
+@stack_argument
 @filter_option(*SERVICE_KEYS)
 @list_options
 @pass_client
@@ -28,7 +29,7 @@ def services(client: EngineClient, stack: str, *, wanted: Wanted, listing: Listi
 
 
 @click.command()
-@click.argument("stack")
+@stack_argument
 @filter_option(*TASK_KEYS)
 @list_options
 @pass_client

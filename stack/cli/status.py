@@ -5,6 +5,7 @@ from __future__ import annotations
 from stack.cli.command_context import pass_client, say
 from stack.cli.output.tables import Listing, format_options
 from stack.cli.parser import lazy_click as click
+from stack.cli.stack_argument import stack_argument
 from stack.deploy.converge import read_progress
 from stack.deploy.rollout_status import describe_holder, describe_rollout, stack_state
 from stack.deploy.way_back import way_back
@@ -20,7 +21,7 @@ _COLUMNS = {
 
 
 @click.command()
-@click.argument("stack")
+@stack_argument
 @format_options
 @pass_client
 def status(client: EngineClient, stack: str, *, listing: Listing) -> None:
@@ -58,7 +59,7 @@ def _counts(row: dict[str, object]) -> str:
 
 
 @click.command()
-@click.argument("stack")
+@stack_argument
 @pass_client
 def unlock(client: EngineClient, stack: str) -> None:
     """Release the deployment lock of a stack.

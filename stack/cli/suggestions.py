@@ -55,6 +55,23 @@ ELSEWHERE = {
 """What does the work of commands that people know from Docker and Compose."""
 
 
+_OF_SERVICES = ("restart", "start", "stop", "pause", "unpause", "kill", "run", "stats", "events")
+IN_GROUPS = {
+    **{("service", name): ELSEWHERE[name] for name in _OF_SERVICES},
+    ("service", "exec"): "'stack exec SERVICE COMMAND' runs a command in a task",
+    ("service", "status"): "'stack service ps SERVICE' lists the tasks of a service",
+    ("volume", "create"): "a deployment creates volumes, 'stack volume load' one with data",
+    ("volume", "backup"): "'stack volume save VOLUME -o FILE' writes an archive",
+    ("volume", "restore"): "'stack volume load VOLUME -i FILE' reads an archive",
+    ("node", "add"): "'stack cluster token worker' prints the command that adds a node",
+    ("node", "join"): "'stack cluster token worker' prints the command that adds a node",
+    ("node", "leave"): ELSEWHERE["leave"],
+    ("cluster", "join-token"): "'stack cluster token worker' prints the command that adds a node",
+    ("cluster", "status"): "'stack node ls' lists the nodes, 'stack cluster doctor' problems",
+}
+"""The same for commands of groups, where the most similar name does something else."""
+
+
 def suggest(name: str, commands: Sequence[str]) -> str:
     """Return a sentence about what to use instead of a command; "" if nothing is similar.
 
@@ -71,5 +88,9 @@ def suggest(name: str, commands: Sequence[str]) -> str:
         if similar[0] in commands:
             return f"Did you mean '{similar[0]}'?"
         name = similar[0]
-    hint = ELSEWHERE[name]
+    return sentence(ELSEWHERE[name])
+
+
+def sentence(hint: str) -> str:
+    """Return a hint as a sentence."""
     return f"{hint[0].upper()}{hint[1:]}."

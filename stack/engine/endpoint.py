@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 
 STACKD_SOCKET = "/run/stackyard/stackd.sock"
 DOCKER_SOCKET = "/var/run/docker.sock"
+_INSTALLED = ("/etc/stackyard/install.json", "/etc/systemd/system/stackd.service")
 
 
 class Endpoint(SimpleNamespace):
@@ -83,8 +84,8 @@ def find_endpoint(host: str | None, environment: Mapping[str, str], context: str
     """Choose the endpoint.
 
     The first of these that is set decides: the given host or context, DOCKER_HOST, DOCKER_CONTEXT,
-    the current context, stackd's socket, the engine's socket. The context "default" stands for
-    DOCKER_HOST and the sockets.
+    the current context, stackd's socket where that runs or is installed, the engine's socket. The
+    context "default" stands for DOCKER_HOST and the sockets.
 
     Args:
         host: the value of -H, or None.
@@ -124,8 +125,7 @@ def find_address(host: str | None, environment: Mapping[str, str], context: str 
         return _context_endpoint(followed, environment)
     host = host or environment.get("DOCKER_HOST", "")
     if not host:
-        has_stackd = os.path.exists(STACKD_SOCKET)  # noqa: PTH110 - pathlib is slow to import
-        host = f"unix://{STACKD_SOCKET if has_stackd else DOCKER_SOCKET}"
+        host = f"unix://{STACKD_SOCKET if _has_stackd() else DOCKER_SOCKET}"
     endpoint = _parse(host)
     if endpoint.scheme != "tcp":
         return endpoint
@@ -137,6 +137,16 @@ def find_address(host: str | None, environment: Mapping[str, str], context: str 
         verify=verify,
         certificates=environment.get("DOCKER_CERT_PATH") or _certificates(environment),
     )
+
+
+def is_stackd_installed() -> bool:
+    """Whether this host has stackd as a service, running or not."""
+    return any(map(os.path.exists, _INSTALLED))
+
+
+def _has_stackd() -> bool:
+    """Whether stackd serves this host, also while it restarts and has no socket."""
+    return os.path.exists(STACKD_SOCKET) or is_stackd_installed()  # noqa: PTH110 - slow to import
 
 
 def followed_context(

@@ -16,11 +16,20 @@ _TIMEOUT_S = 60.0
 def open_socket(endpoint: Endpoint) -> socket:
     """Connect to the API; each read and write has a timeout of a minute.
 
+    A ``stackd`` of this host that is starting is waited for.
+
     Raises:
         OSError: the connection failed.
         UsageError: the TLS files are invalid.
     """
     if endpoint.scheme == "unix":
+        try:
+            return _unix_socket(endpoint.address)
+        except (FileNotFoundError, ConnectionRefusedError):
+            from stack.engine.daemon_start import wait_for_daemon  # slow to import
+
+            if not wait_for_daemon(endpoint.address):
+                raise
         return _unix_socket(endpoint.address)
     if endpoint.scheme == "ssh":
         from stack.engine.ssh import open_ssh  # imports `subprocess`

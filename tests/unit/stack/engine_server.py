@@ -35,6 +35,7 @@ class EngineServer:
         self.files: dict[str, list[Json]] = {"secrets": [], "configs": []}
         self.clock: Callable[[], float] | None = None  # the Unix time there, None for the real one
         self.log = b""
+        self.logs: dict[str, bytes] = {}  # of services that have another one
         self.quiet: dict[str, threading.Event] = {}  # services whose log is empty until then
         self.audit: list[Json] | None = None  # None for a server that has no such log
         self.log_queries: list[dict[str, str]] = []
@@ -179,7 +180,7 @@ class EngineServer:
                 self.log_queries.append({**query, "of": f"{kind}/{name}"})
                 if name in self.quiet:
                     self.quiet[name].wait()
-                return self.log
+                return self.logs.get(name, self.log)
             case "GET", ["tasks", name]:
                 for task in self.tasks:
                     if task["ID"] == name:

@@ -388,7 +388,7 @@ def test_config_needs_no_cluster(cli: Cli) -> None:
 def test_usage_errors_have_one_line_and_exit_code_2(cli: Cli) -> None:
     cli("nonsense", code=2)
     assert cli.err == "error: No such command 'nonsense'. (see 'stack --help')\n"
-    cli("ps", code=2)
+    cli("import", code=2)
     assert cli.err.count("\n") == 1
 
 

@@ -18,14 +18,14 @@ def _frame(stream: int, line: str) -> bytes:
 def test_lines_have_task_and_node_and_keep_their_stream(cli: Cli) -> None:
     cli(*DEPLOY)
     task = next(t for t in cli.engine.tasks if t["Slot"] == 2)
-    words = f"com.docker.swarm.node.id=node1,com.docker.swarm.task.id={task['ID']}"
+    words = f"Z com.docker.swarm.node.id=node1,com.docker.swarm.task.id={task['ID']}"
     cli.engine.log = _frame(1, f"{words} out\n") + _frame(2, f"{words} err\n")
     assert cli("service", "logs", "shop_web") == "shop_web.2@alpha | out\n"
     assert cli.err == "shop_web.2@alpha | err\n"
     assert cli("service", "logs", "--raw", "-n", "5", task["ID"]) == "out\n"
     assert cli.engine.log_queries[-1]["of"] == f"tasks/{task['ID']}"
     assert cli.engine.log_queries[-1]["tail"] == "5"
-    cli.engine.log = _frame(1, f"2026-01-01T00:00:00.000000000Z {words} out\n")
+    cli.engine.log = _frame(1, f"2026-01-01T00:00:00.000000000{words} out\n")
     assert cli("service", "logs", "--raw", "-t", "--since", "10m", "shop_web").endswith("Z out\n")
     assert float(cli.engine.log_queries[-1]["since"]) > 0
     cli("service", "logs", "nosuch", code=1)
@@ -38,15 +38,31 @@ def test_parts_of_a_long_line_are_joined(cli: Cli) -> None:
     words = [f"com.docker.swarm.node.id=n,com.docker.swarm.task.id={name}" for name in "ab"]
     parts = [(1, 0, "long "), (1, 0, "line\n"), (1, 0, "long "), (1, 1, "b\n"), (2, 0, "err\n")]
     cli.engine.log = b"".join(_frame(stream, f"Z {words[at]} {text}") for stream, at, text in parts)
-    shown = cli("service", "logs", "-t", "shop_web")
+    shown = cli("service", "logs", "-f", "-t", "shop_web")
     assert shown == "a@n | Z long line\na@n | Z long b@n | Z b\n"
     assert cli.err == "a@n | Z err\n"
+
+
+@pytest.mark.parametrize("run_bytes", [1, 1 << 20])
+def test_the_lines_of_a_stack_are_in_the_order_of_time(cli: Cli, monkeypatch, run_bytes) -> None:
+    def log(*lines: tuple[int, str, str]) -> bytes:
+        words = "com.docker.swarm.node.id=n,com.docker.swarm.task.id="
+        return b"".join(_frame(1, f"{at}Z {words}{task} {text}") for at, task, text in lines)
+
+    monkeypatch.setattr("stack.engine.log_order._RUN_BYTES", run_bytes)
+    cli(*DEPLOY)
+    one, other = cli.engine.services
+    cli.engine.logs = {
+        one: log((5, "new", "d\n"), (4, "new", "e\n"), (1, "old", "a\n"), (3, "old", "c\n")),
+        other: log((2, "db", "long "), (2, "db", "b\n")),
+    }
+    assert cli("logs", "--raw") == "a\nlong b\nc\nd\ne\n", "a clock was set back before e"
 
 
 def test_the_log_of_a_terminal_has_no_frames(cli: Cli) -> None:
     Path("docker-compose.yml").write_text("services: {web: {image: i, tty: true}}")
     cli(*DEPLOY)
-    cli.engine.log = b"com.docker.swarm.task.id=gone,com.docker.swarm.node.id=n hello\r\n"
+    cli.engine.log = b"Z com.docker.swarm.task.id=gone,com.docker.swarm.node.id=n hello\r\n"
     assert cli("service", "logs", "shop_web") == "gone@n | hello\r\n"
 
 
@@ -80,6 +96,6 @@ def test_control_characters_are_escaped_only_in_the_prefix_of_a_line(cli: Cli) -
     cli(*DEPLOY)
     cli.engine.nodes[0]["Description"]["Hostname"] = "al\x1b[2J\npha"
     words = f"com.docker.swarm.node.id=node1,com.docker.swarm.task.id={cli.engine.tasks[0]['ID']}"
-    cli.engine.log = _frame(1, f"{words} \x1b[32mgreen\x1b[0m\n")
+    cli.engine.log = _frame(1, f"Z {words} \x1b[32mgreen\x1b[0m\n")
     shown = cli("service", "logs", "shop_web")
     assert shown.endswith("@al\\u001b[2J pha | \x1b[32mgreen\x1b[0m\n")

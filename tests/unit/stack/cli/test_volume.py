@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import gzip
+import io
 import re
+import tarfile
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from stack.engine_api.volume_archive import ArchiveWriter
+from stack.cli.volume_input import plain_chunks
+from stack.engine_api.volume_archive import ArchiveWriter, DamagedArchive
 from tests.unit.stack.cli.command_line import Cli
 from tests.unit.stack.engine_server import Failure
 
@@ -162,3 +166,41 @@ def test_a_move_begins_again_when_its_leader_stops_responding(cli, volumes) -> N
     cli.engine.answer = answer
     assert cli("volume", "move", "data", "h3").endswith("moved to h3\n")
     assert volumes.requests == ["POST s/data/move h3"] * 2
+
+
+def a_tar() -> bytes:
+    made = io.BytesIO()
+    with tarfile.open(fileobj=made, mode="w") as tar:
+        tar.addfile(tarfile.TarInfo("file"))
+    return made.getvalue()
+
+
+@pytest.mark.parametrize("packed", [bytes, gzip.compress])
+def test_a_plain_tar_gets_a_root_that_all_may_enter_and_a_checksum(packed) -> None:
+    sent = b"".join(plain_chunks(io.BufferedReader(io.BytesIO(packed(a_tar())))))
+    assert sent == archive(sent[:-512])
+    with tarfile.open(fileobj=io.BytesIO(sent)) as tar:
+        assert [(one.name, one.mode) for one in tar] == [(".", 0o755), ("file", 0o644)]
+
+
+@pytest.mark.parametrize(
+    ("content", "reason"),
+    [
+        (b"", "no tar archive"),
+        (b"select 1;" * 512, "no tar archive"),
+        (a_tar()[:512], "incomplete"),
+        (gzip.compress(a_tar())[:-4], "compressed data is damaged"),
+        (archive(a_tar()), "without --plain"),
+    ],
+    ids=["empty", "text", "cut", "cut gzip", "saved"],
+)
+def test_what_is_no_whole_plain_tar_gets_no_checksum(content: bytes, reason: str) -> None:
+    with pytest.raises(DamagedArchive, match=reason):
+        list(plain_chunks(io.BufferedReader(io.BytesIO(content))))
+
+
+def test_a_file_without_a_checksum_is_refused_before_anything_is_sent(cli, volumes) -> None:
+    Path("plain.tar").write_bytes(a_tar())
+    cli("volume", "load", "data", "-i", "plain.tar", "--yes", code=1)
+    assert "--plain" in cli.err
+    assert volumes.requests == []

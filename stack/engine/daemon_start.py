@@ -4,31 +4,49 @@ from __future__ import annotations
 
 import os
 import socket
+import sys
 import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from stack.cli.parser import lazy_click as click
-from stack.engine.endpoint import STACKD_SOCKET
+from stack.engine.endpoint import STACKD_SOCKET, is_stackd_installed
 
 START_TIMEOUT_S = 60.0
 _YOUNG_S = 60.0
 """A process that has run for longer is not starting any more."""
+_ENDING_S = 15.0
+"""How long such a process may take to end, once it has closed its socket."""
+_RESTART_S = 3.0
+"""systemd starts the next process after one second."""
 _INTERVAL_S = 0.1
 
 
 def wait_for_daemon(path: str, timeout_s: float = START_TIMEOUT_S) -> bool:
-    """Return whether `stackd` answers on a unix socket; wait only while one is starting for it."""
-    deadline = time.monotonic() + timeout_s
+    """Return whether `stackd` answers on a unix socket; wait only while one is starting for it.
+
+    A restart has three parts: the old process ends, there is none, and the new one starts.
+    """
+    pause_s = _RESTART_S if path == STACKD_SOCKET and is_stackd_installed() else 0.0
+    began = seen = time.monotonic()
     is_announced = False
     while not _is_listening(path):
-        if time.monotonic() > deadline or not _is_starting(path):
+        now = time.monotonic()
+        if any(now - began < _ENDING_S or _is_young(one) for one in _daemons_of(path)):
+            seen = now
+        elif now - seen >= pause_s:
             return _is_listening(path)  # it may have opened the socket in between
+        if now - began > timeout_s:
+            return False
         if not is_announced:
-            click.echo("Waiting for stackd, which is starting...", err=True)
+            sys.stderr.write("Waiting for stackd to start...\n")
             is_announced = True
         time.sleep(_INTERVAL_S)
     return True
+
+
+def _daemons_of(path: str) -> list[Path]:
+    """Return the processes of this host that run stackd with a socket, as folders of /proc."""
+    return [one for one in Path("/proc").glob("[0-9]*") if _runs_daemon(one, path)]
 
 
 def _is_listening(path: str) -> bool:
@@ -42,15 +60,6 @@ def _is_listening(path: str) -> bool:
     return True
 
 
-def _is_starting(path: str) -> bool:
-    """Whether a young process of this host runs stackd with this socket."""
-    return any(
-        _runs_daemon(process, path) and _is_young(process)
-        for process in Path("/proc").iterdir()
-        if process.name.isdigit()
-    )
-
-
 def _runs_daemon(process: Path, path: str) -> bool:
     try:
         words = (process / "cmdline").read_text(errors="replace").split("\0")
@@ -58,9 +67,12 @@ def _runs_daemon(process: Path, path: str) -> bool:
             return False
         if {"install", "uninstall"} & set(words):
             return False
-        is_here = (process / "ns/net").readlink() == Path("/proc/self/ns/net").readlink()
-    except OSError:  # it has ended, or is of another user
+    except OSError:  # it has ended
         return False
+    try:
+        is_here = (process / "ns/net").readlink() == Path("/proc/self/ns/net").readlink()
+    except OSError as error:
+        is_here = isinstance(error, PermissionError)  # root's, seen by one of the socket's group
     return is_here and os.path.realpath(_socket_of(words)) == os.path.realpath(path)
 
 

@@ -9,7 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from stack.cli.daemon_start import wait_for_daemon
+from stack.engine.daemon_start import wait_for_daemon
+from stack.engine.endpoint import DOCKER_SOCKET, Endpoint, find_address
+from stack.engine.transport import open_socket
 
 LISTEN = """
 import socket, sys, time
@@ -53,3 +55,26 @@ def test_the_wait_for_a_daemon_is_limited(tmp_path: Path) -> None:
     finally:
         process.kill()
         process.wait()
+
+
+def test_every_connection_waits_for_a_starting_daemon(daemon: Path) -> None:
+    open_socket(Endpoint("unix", str(daemon))).close()
+
+
+def test_an_installed_daemon_is_chosen_and_awaited_between_its_processes(tmp_path, monkeypatch):
+    path, program = tmp_path / "stackd.sock", tmp_path / "stackd"
+    for module in ("endpoint", "daemon_start"):
+        monkeypatch.setattr(f"stack.engine.{module}.STACKD_SOCKET", str(path))
+    monkeypatch.setattr("stack.engine.endpoint._INSTALLED", (str(program),))
+    monkeypatch.setattr("stack.engine.daemon_start._RESTART_S", 60.0)
+    environment = {"HOME": str(tmp_path)}
+    assert find_address(None, environment).address == DOCKER_SOCKET
+    program.write_text(LISTEN)
+    endpoint = find_address(None, environment)
+    assert endpoint.address == str(path)
+    later = f"sleep 0.5; exec {sys.executable} {program} --socket {path}"
+    with subprocess.Popen(["sh", "-c", later]) as process:
+        try:
+            open_socket(endpoint).close()
+        finally:
+            process.kill()
