@@ -156,7 +156,9 @@ def _allowed(port: Reader) -> tuple[str, ...]:
     items = items_at(port.node, "x-allow") or (keys["x-allow"].value,)
     texts = [text_of(item).replace(",", " ").split() for item in items]
     if not all(texts):
-        raise port.fail("x-allow", "needs cluster, or networks such as 10.0.0.0/8, and no empty one")
+        raise port.fail(
+            "x-allow", "needs cluster, or networks such as 10.0.0.0/8, and no empty one"
+        )
     return tuple(dict.fromkeys(source for text in texts for source in text))
 
 

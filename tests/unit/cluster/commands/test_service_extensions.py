@@ -264,7 +264,7 @@ def test_the_length_of_a_service_is_limited() -> None:
 def test_nodes_that_do_not_know_allowed_sources_are_named() -> None:
     wanted = extended({"ports": [GUARDED]}, endpoint_spec=PORTS)
     worker = replace(make_node("old"), role="worker")
-    _, (warning,) = create(MemoryStore(make_state(worker)), wanted)
+    _, (warning,) = create(MemoryStore(worker), wanted)
     assert "ports with x-allow answer only on 127.0.0.1 of old" in warning
     with pytest.raises(FailedPrecondition, match="manager old does not know x-allow"):
-        create(MemoryStore(make_state(replace(worker, role="manager"))), wanted)
+        create(MemoryStore(replace(worker, role="manager")), wanted)
