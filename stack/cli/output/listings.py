@@ -10,6 +10,7 @@ from collections.abc import Iterable, Mapping
 
 from stack.cli.output.rows import is_table
 from stack.cli.output.tables import Listing, age, short_id
+from stack.engine_api.well_known import EXTENSION_LABEL
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -52,7 +53,7 @@ def _service_row(service: Service) -> dict[str, str]:
         "Mode": next((name for key, name in _MODES.items() if key in mode), "replicated"),
         "Replicas": _counts(mode, service.get("ServiceStatus")),
         "Image": _image(spec.get("TaskTemplate") or {}),
-        "Ports": _ports(_endpoint_ports(service)),
+        "Ports": _ports(_endpoint_ports(service), _allowed(service)),
     }
 
 
@@ -80,6 +81,25 @@ def _endpoint_ports(service: Service) -> list[Json]:
     endpoint = service.get("Endpoint") or {}
     spec = service["Spec"].get("EndpointSpec") or {}
     return endpoint.get("Ports") or spec.get("Ports") or []
+
+
+def _allowed(service: Service) -> dict[tuple[int, int, str], tuple[str, ...]]:
+    """The allowed sources of ports, by target, published port and protocol."""
+    labels = service["Spec"].get("Labels") or {}
+    if '"allow"' not in labels.get(EXTENSION_LABEL, ""):
+        return {}
+    from stack.engine_api.extensions import port_settings_of  # slow to import
+
+    said = {(p.target, p.published, p.protocol): p.allow for p in port_settings_of(labels)}
+    named = set(map(_numbers, (service["Spec"].get("EndpointSpec") or {}).get("Ports") or ()))
+    return {  # the cluster has chosen the number of a port that the spec does not name
+        key: said.get(key if key in named else (key[0], 0, key[2]), ())
+        for key in map(_numbers, _endpoint_ports(service))
+    }
+
+
+def _numbers(port: Json) -> tuple[int, int, str]:
+    return port.get("TargetPort", 0), port.get("PublishedPort", 0), port.get("Protocol", "tcp")
 
 
 def show_tasks(client: EngineClient, tasks: Iterable[Task], listing: Listing) -> None:
@@ -135,13 +155,16 @@ def _image(template: Json) -> str:
     return image.split("@", 1)[0]
 
 
-def _ports(ports: Iterable[Json]) -> str:
+def _ports(
+    ports: Iterable[Json], allowed: Mapping[tuple[int, int, str], tuple[str, ...]] | None = None
+) -> str:
     texts = []
     for port in ports:
-        published = port.get("PublishedPort", 0)
-        protocol = port.get("Protocol", "tcp")
+        target, published, protocol = _numbers(port)
         front = f"*:{published}->" if published else ""  # 0: chosen by each node
-        texts.append(f"{front}{port.get('TargetPort', 0)}/{protocol}")
+        sources = (allowed or {}).get((target, published, protocol))
+        only = f" (only {' '.join(sources)})" if sources else ""
+        texts.append(f"{front}{target}/{protocol}{only}")
     return ", ".join(dict.fromkeys(texts))  # engines list IPv4 and IPv6 separately
 
 

@@ -230,3 +230,19 @@ def test_a_network_without_ipv4_is_a_warning_at_its_line(network: str, place: st
     loaded = load_texts(f"services: {{web: {{image: i}}}}\nnetworks:\n  default: {{{network}}}")
     said = [str(notice).partition(": not applied")[0] for notice in loaded.notices]
     assert said == ([f"a.yml:3: networks.default.{place}"] if place else [])
+
+
+def test_a_repeated_port_keeps_its_allowed_sources() -> None:
+    first = "ports: [{target: 80, published: 8080, x-allow: 'cluster, 10.0.0.0/8'}]"
+    assert merged(first, "ports: ['8080:80']").ports[0].allow == ("cluster", "10.0.0.0/8")
+    assert merged(first, first.replace("cluster, ", "")).ports[0].allow == ("10.0.0.0/8",)
+    assert merged(first, "ports: !override ['8080:80']").ports[0].allow == ()
+
+
+@pytest.mark.parametrize(
+    "slip",
+    ["x-allow: []", "x-allow: ", "x-allow: ''", "x-allow: [a, '']", "x-allow: {a: b}", "x-alow: a"],
+)
+def test_a_slip_in_allowed_sources_does_not_open_the_port(slip: str) -> None:
+    with pytest.raises(ComposeError, match="x-al"):
+        merged(f"ports: [{{target: 80, published: 8080, {slip}}}]", "user: a")
