@@ -24,7 +24,10 @@ from cluster.rules.extensions import PLACE
 from stack.engine_api.extensions import ContainerExtensions
 from stack.engine_api.well_known import PREDEFINED_NETWORKS
 
-_SYSTEM_PORTS: Final = frozenset({*range(1, 1024), *range(2375, 2378), 4789, 7946}) - {80, 443}
+_SYSTEM_PORTS: Final = frozenset({*range(1, 1024), *range(2375, 2378), 4788, 4789, 7946}) - {
+    80,
+    443,
+}
 _LOCAL_LOGS: Final = frozenset({"", "json-file", "local", "journald", "none"})
 _NAMESPACES: Final = ("cgroup", "ipc", "pid", "userns_mode", "uts")
 _OF_THE_CONTAINER: Final = frozenset({"", "none", "private", "shareable"})

@@ -12,14 +12,28 @@ from typing import Final
 
 from cluster.ca.wireguard_key import new_node_key
 from cluster.engine.network_process import NetworkProcessClient
-from cluster.errors import ClusterError, Unavailable
+from cluster.errors import ClusterError, FailedPrecondition, Unavailable
 from cluster.log import log
-from cluster.model.encryption import WireGuardInfo
+from cluster.model.encryption import GET_WIREGUARD, NO_WIREGUARD, WireGuardInfo
 from cluster.model.node import Node
 from stack.engine_api.well_known import RETIRED_KEY_LABEL
 
 TIMEOUT_S: Final = 2.0
 """A session waits no longer for a network process that hangs; the question is repeated then."""
+
+
+async def require_wireguard(process: NetworkProcessClient) -> None:
+    """Refuse to begin a cluster that encrypts all networks on a node that cannot.
+
+    Raises:
+        FailedPrecondition: its network process says so.
+    """
+    try:
+        status = await process.key()
+    except ClusterError:
+        return  # then the node has no networks at all, which the doctor reports
+    if not status.info.implementation:
+        raise FailedPrecondition(f"cannot encrypt: this node {NO_WIREGUARD}; {GET_WIREGUARD}")
 
 
 class EncryptionKey:

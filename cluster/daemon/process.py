@@ -48,6 +48,7 @@ from cluster.daemon.addresses import (
 )
 from cluster.daemon.cluster_init import init_cluster, join_cluster, restore_cluster
 from cluster.daemon.config import DEFAULT_LISTEN_ADDR, DaemonConfig
+from cluster.daemon.encryption_key import require_wireguard
 from cluster.daemon.leaderless_diagnosis import diagnose_locked, diagnose_managers
 from cluster.daemon.member import Member, end_of, until_ready
 from cluster.daemon.membership_files import settled, write_alone, write_member
@@ -69,6 +70,7 @@ from cluster.executor.task_files import TaskFiles
 from cluster.log import log
 from cluster.metrics.page import MetricsPage
 from cluster.model.diagnosis import Finding
+from cluster.model.encryption import encrypts_all
 from cluster.model.ids import ID_LENGTH, NodeId, id_from_int
 from cluster.model.network_view import NodeView
 from cluster.model.units import SECOND_NS, Timestamp
@@ -295,6 +297,8 @@ class NodeProcess:
                 raise already_in_swarm()
             addresses = resolve_addresses(request)
             await _check_engine(self._config.engine_socket)
+            if encrypts_all(request.spec.labels):
+                await require_wireguard(NetworkProcessClient(self._config.network_socket))
             first = init_cluster(request, addresses, self._clock, new_id)
             return await self._become_member(*first)
 

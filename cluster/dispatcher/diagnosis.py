@@ -15,6 +15,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.dispatcher import node_status
+from cluster.dispatcher.encryption_findings import encryption_findings
 from cluster.dispatcher.node_queries import Response
 from cluster.dispatcher.service_findings import mount_findings, service_findings, volume_findings
 from cluster.model.address_family import ONE_FAMILY, family_of
@@ -30,6 +31,7 @@ from cluster.model.diagnosis import (
     PeerReach,
     Severity,
 )
+from cluster.model.encryption import ENCRYPTION_OVERHEAD_BYTES, encryption_port
 from cluster.model.engine_version import keeps_internal_names
 from cluster.model.ids import NodeId
 from cluster.model.manager_lag import ManagerLag
@@ -55,6 +57,7 @@ CHECKS: Final = (
     "stack-netd",
     "manager port",
     "data port",
+    "encryption",
     "mtu",
     "firewall",
     "clock",
@@ -107,8 +110,14 @@ def orders_for(state: ClusterState, order_id: str) -> dict[NodeId, DiagnosisOrde
         ),
         data_port=cluster.data_port if cluster is not None else DEFAULT_DATA_PORT,
     )
+    has_encryption = any(network.is_encrypted for network in state.networks)
     return {
-        node.id: replace(common, own_index=node.network_index, own_address=node.status.addr)
+        node.id: replace(
+            common,
+            has_encryption=has_encryption and node.encrypts,
+            own_index=node.network_index,
+            own_address=node.status.addr,
+        )
         for node in state.nodes
     }
 
@@ -139,7 +148,8 @@ def findings(
     found += service_findings(state, now)
     found += volume_findings(state)
     found += mount_findings(state)
-    found += _between(state, responses)
+    found += encryption_findings(state)
+    found += dict.fromkeys(_between(state, responses))
     return tuple(sorted(found, key=lambda f: (CHECKS.index(f.check), f.node, f.text)))
 
 
@@ -333,7 +343,19 @@ def _between(
         if response is not None and response.content.network is not None and node.network_index:
             tested.append((node, response.content.network))
     tested.sort(key=lambda one: (one[0].hostname, one[0].id))
-    port = state.cluster.data_port if state.cluster is not None else DEFAULT_DATA_PORT
+    kinds, cluster = {network.is_encrypted for network in state.networks}, state.cluster
+    if kinds != {True}:  # otherwise the port of plain networks may well be closed
+        yield from _of_pairs(tested, cluster.data_port if cluster else DEFAULT_DATA_PORT, 0)
+    encrypted = [(node, own.encrypted) for node, own in tested if own.encrypted is not None]
+    port = encryption_port(cluster.spec.labels if cluster else {})
+    yield from _of_pairs(encrypted, port, ENCRYPTION_OVERHEAD_BYTES)
+
+
+def _of_pairs(
+    tested: Sequence[tuple[Node, NetworkDiagnosis]], port: int, encryption_bytes: int
+) -> Iterator[Finding]:
+    """Yield the problems of plain networks, or of encrypted ones, whose packets are smaller."""
+    networks = "encrypted networks" if encryption_bytes else "networks"
     for (node, own), (other, others) in combinations(tested, 2):
         reach = _reach(own, other.network_index)
         back = _reach(others, node.network_index)
@@ -344,29 +366,29 @@ def _between(
             remedy = f"{ONE_FAMILY}: start stackd on one of them with another --advertise-addr"
             yield _finding("error", "data port", node, text, remedy)
         elif not (reach.has_small or back.has_small):
-            text = f"and {name} do not reach each other's networks"
+            text = f"and {name} do not reach each other's {networks}"
             remedy = f"open UDP {port} between the nodes, in both directions"
             yield _finding("error", "data port", node, text, remedy)
         elif any(one.has_small and not one.has_large for one in (reach, back)):
             ways = ((own.mtu, reach), (others.mtu, back))
             size, passing = max((mtu, way.largest) for mtu, way in ways if not way.has_large)
             text = f"and {name} lose packets of {size} bytes, which tasks may send"
-            remedy = _smaller_mtu(passing, family)
+            remedy = _smaller_mtu(passing, family, encryption_bytes)
             yield _finding("error", "mtu", node, text, remedy)
         elif own.mtu != others.mtu:
-            text = f"has networks with an MTU of {own.mtu}, {name} of {others.mtu}"
+            text = f"has {networks} with an MTU of {own.mtu}, {name} of {others.mtu}"
             remedy = "set the same MTU on all nodes, or a fixed one on networks"
             yield _finding("warning", "mtu", node, text, remedy)
 
 
-def _smaller_mtu(passing: int, family: str) -> str:
+def _smaller_mtu(passing: int, family: str, encryption_bytes: int) -> str:
     """Return what to do about a path on which tunnels carry `passing` bytes, if that is known."""
     if passing < _SMALLEST_MTU:
         return (
             "set the same MTU on all nodes and the devices between them, or a smaller one on"
             f" networks: -o {MTU_OPTION}=BYTES"
         )
-    link = passing + (70 if family == "IPv6" else 50)  # the headers of vxlan
+    link = passing + encryption_bytes + (70 if family == "IPv6" else 50)  # the headers of vxlan
     return (
         f"the path carries {link} bytes: raise its MTU, or run 'ip link set DEVICE mtu {link}' on"
         f" all nodes and restart the tasks; no network's {MTU_OPTION} may be above {passing}"

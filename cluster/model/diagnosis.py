@@ -55,6 +55,7 @@ class DiagnosisOrder(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     `managers` are host:port, `own_index` is 0 for a node without an index. `mtu` is the largest
     that a network's options ask for, and `ports` are to be compared with the host's firewall.
+    With `has_encryption` the way through WireGuard is tried too.
     """
 
     id: str
@@ -63,6 +64,7 @@ class DiagnosisOrder(ObjectStruct, frozen=True, kw_only=True, gc=False):
     peers: tuple[PeerNode, ...] = ()
     managers: tuple[str, ...] = ()
     data_port: int = DEFAULT_DATA_PORT
+    has_encryption: bool = False
     mtu: int = 0
     ports: tuple[OpenPort, ...] = ()
 
@@ -93,6 +95,7 @@ class NetworkDiagnosis(ObjectStruct, frozen=True, kw_only=True, gc=False):
     ports: tuple[str, ...] = ()
     firewall: tuple[str, ...] = ()
     bypassed: tuple[BypassedFirewall, ...] = ()
+    encrypted: NetworkDiagnosis | None = None  # `mtu` and `peers` through WireGuard
 
 
 class NodeDiagnosis(ObjectStruct, frozen=True, kw_only=True, gc=False):

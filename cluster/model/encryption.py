@@ -22,13 +22,17 @@ from stack.engine_api.well_known import (
 ENCRYPTED_VNI: Final = 1 << 24
 """Vxlan has 24 bits for the VNI."""
 
+ENCRYPTION_OVERHEAD_BYTES: Final = 60
+"""How much smaller packets are than in a plain network: WireGuard's header and tag (32), and the
+UDP and IPv4 headers (28) of the vxlan tunnel inside."""
+
 KEY_BYTES: Final = 32
 
 KERNEL: Final = "kernel"
 USER_SPACE: Final = "wireguard-go"
 
 NO_WIREGUARD: Final = "has neither the kernel module wireguard nor the program wireguard-go"
-GET_WIREGUARD: Final = "install one of them there: Linux has the module from 5.6 on"
+GET_WIREGUARD: Final = "install one of them (Linux has the module from 5.6 on)"
 
 
 class WireGuardInfo(SpecStruct, frozen=True, kw_only=True, gc=False):

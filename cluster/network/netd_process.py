@@ -154,20 +154,25 @@ class NetworkProcess:
 
     async def _diagnose(self, order: DiagnosisOrder, network: NodeNetwork) -> NetworkDiagnosis:
         orphans = await self._call(network.orphans)
-        status = await self._call(network.status)
         backend = ""
         with contextlib.suppress(Unavailable):
             backend = await firewall_backend(self._engine_socket)
         firewall = await self._call(network.check_firewall, backend)
-        probe = await self._call(network.open_probe, order)
+        probes = await self._call(network.open_probe, order)
         try:
-            peers = await try_peers(probe, order)
+            async with TaskGroup() as group:
+                tried = [group.create_task(try_peers(probe, order)) for probe in probes]
+            status = await self._call(network.status)
         finally:
             await self._call(network.close_probe)
         problems = {**self._name_problems, **status["problems"]}
-        return NetworkDiagnosis(
-            mtu=probe.mtu,
-            peers=peers,
+        plain, *encrypted = (
+            NetworkDiagnosis(mtu=probe.mtu, peers=peers.result())
+            for probe, peers in zip(probes, tried, strict=True)
+        )
+        return replace(
+            plain,
+            encrypted=next(iter(encrypted), None),
             leftovers=orphans,
             problems=problems,
             ports=tuple(status["ports"]),

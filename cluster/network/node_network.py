@@ -42,7 +42,13 @@ import msgspec
 from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
 from cluster.log import log
 from cluster.model.diagnosis import DiagnosisOrder
-from cluster.model.encryption import KeyStatus, NodeKey, is_encrypted, vxlan_id
+from cluster.model.encryption import (
+    ENCRYPTION_OVERHEAD_BYTES,
+    KeyStatus,
+    NodeKey,
+    is_encrypted,
+    vxlan_id,
+)
 from cluster.model.ipv6 import Ipv6Subnet
 from cluster.model.network_counters import NodeCounters
 from cluster.model.network_view import IngressView, NetworkView, NodeView
@@ -64,8 +70,8 @@ from cluster.network.probe import ProbeNetwork
 from cluster.network.stored_state import EngineEndpoint, StoredState
 from cluster.network.underlay import Underlay
 from cluster.network.underlay_plan import (
-    ENCRYPTION_OVERHEAD_BYTES,
     encrypted_networks,
+    inner_order,
     inner_view,
     plan_underlay,
     retain_keys,
@@ -95,7 +101,8 @@ class NodeNetwork:
         self._balancers: dict[str, Balancer] = {}
         self._ingress: Ingress | None = None
         self._tunnel_filter: str | None = None  # None: not known yet, as after a restart
-        self._probe: ProbeNetwork | None = None
+        self._probes: list[ProbeNetwork] = []
+        self._probes_encryption = False
         self._problems: dict[str, str] = {}
         self._surroundings: tuple[NodeView, int] | None = None  # the view without networks; the MTU
         self._settled: dict[str, object] = {}  # what is applied as it is, in these surroundings
@@ -156,9 +163,9 @@ class NodeNetwork:
         if surroundings != self._surroundings:
             self._surroundings = surroundings
             self._settled.clear()
-        encrypted = [network.id for network in encrypted_networks(view)]
+        encrypted: list[str] = [network.id for network in encrypted_networks(view)]
         ends = {False: (view, mtu)}  # of the tunnels, by whether they are encrypted
-        if encrypted:
+        if encrypted or self._probes_encryption:
             ends[True] = inner_view(view), mtu - ENCRYPTION_OVERHEAD_BYTES
             self._attempt(_UNDERLAY, lambda: self._underlay.apply(plan_underlay(view, mtu)))
         wanted = {network.id: network for network in view.networks}
@@ -175,10 +182,10 @@ class NodeNetwork:
             self._ingress = None
         for network_id in self._overlays.keys() - wanted.keys():
             self._attempt(network_id, lambda i=network_id: self._remove_network(i))
-        if not encrypted:
+        if problem := self._problems.pop(_UNDERLAY, ""):
+            self._problems.update(dict.fromkeys(encrypted or [HOST], problem))
+        if not (encrypted or self._probes_encryption):
             self._attempt(HOST, self._underlay.remove)
-        elif problem := self._problems.pop(_UNDERLAY, ""):
-            self._problems.update(dict.fromkeys(encrypted, problem))
         return dict(self._problems)
 
     def verify(self, *, thoroughly: bool) -> dict[str, str]:
@@ -386,26 +393,37 @@ class NodeNetwork:
 
     # ---- diagnosis
 
-    def open_probe(self, order: DiagnosisOrder) -> ProbeNetwork:
-        """Create the probe network, which `close_probe` removes.
+    def open_probe(self, order: DiagnosisOrder) -> list[ProbeNetwork]:
+        """Create the probe networks, which `close_probe` removes: a plain one, then an encrypted.
 
         Raises:
-            FailedPrecondition: it exists, as another diagnosis is running.
+            FailedPrecondition: they exist, as another diagnosis is running.
         """
-        if self._probe is not None:
+        if self._probes:
             raise FailedPrecondition(
                 "a diagnosis of this node is already running: try again in a few seconds"
             )
         source, mtu = tunnel_end(self._host, order.own_address)
         order = msgspec.structs.replace(order, own_address=source)
-        self._probe = ProbeNetwork(self._host, order, mtu)
-        return self._probe
+        try:
+            self._probes.append(ProbeNetwork(self._host, order, mtu))
+            if order.has_encryption:
+                self._probes_encryption = True
+                self.reconcile()
+                inner = inner_order(order), mtu - ENCRYPTION_OVERHEAD_BYTES
+                self._probes.append(ProbeNetwork(self._host, *inner, self._underlay.open()))
+        except BaseException:
+            self.close_probe()
+            raise
+        return list(self._probes)
 
     def close_probe(self) -> None:
-        """Remove the probe network."""
-        if self._probe is not None:
-            self._probe.remove()
-            self._probe = None
+        """Remove the probe networks, and WireGuard if only they have used it."""
+        while self._probes:
+            self._probes.pop().remove()
+        if self._probes_encryption:
+            self._probes_encryption = False
+            self.reconcile()
 
     def check_firewall(self, backend: str) -> tuple[str, ...]:
         """Return likely problems of the host's firewall, as `firewall_check.findings`."""
@@ -418,7 +436,7 @@ class NodeNetwork:
         return describe_orphans(
             self._overlays,
             self._state.endpoints,
-            is_probing=self._probe is not None,
+            is_probing=bool(self._probes),
             has_uplink=self._ingress is not None,
         )
 
@@ -502,7 +520,7 @@ class NodeNetwork:
     def _remove_orphans(self) -> None:
         """Remove orphaned links and namespaces, as after calls that the engine has lost."""
         links, spaces = find_orphans(
-            self._overlays, self._state.endpoints, is_probing=self._probe is not None
+            self._overlays, self._state.endpoints, is_probing=bool(self._probes)
         )
         for overlay, name in links:
             log.info("removed an orphaned link", link=name, namespace=overlay.name)

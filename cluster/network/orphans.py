@@ -16,7 +16,7 @@ from cluster.network.conntrack import Conntrack
 from cluster.network.device_names import NAMESPACE_PREFIX, TUNNEL, namespace_name, router_link
 from cluster.network.ingress import is_to_uplink
 from cluster.network.overlay import Overlay
-from cluster.network.probe import PROBE_NETWORK
+from cluster.network.probe import PROBE_NETWORKS
 from cluster.network.stored_state import EngineEndpoint
 
 ROUTER_LINK_PREFIX: Final = "v"
@@ -39,7 +39,7 @@ def find_orphans(
     ]
     wanted = {namespace_name(network_id) for network_id in links_of}
     if is_probing:
-        wanted.add(namespace_name(PROBE_NETWORK))
+        wanted.update(map(namespace_name, PROBE_NETWORKS))
     return links, sorted(namespaces.names(NAMESPACE_PREFIX) - wanted)
 
 

@@ -19,7 +19,9 @@ from cluster.network.netlink import Netlink
 from cluster.network.overlay import Overlay
 from cluster.network.overlay_plan import Address, OverlayPlan, Route, Tunnel, tunnel_ends
 
-PROBE_NETWORK: Final = "doctor00"
+PROBE_NETWORKS: Final = ("doctor00", "doctor01")
+"""The plain one, and the one that goes through WireGuard."""
+
 PROBE_VNI: Final = 0xFFFFFE
 PORT: Final = 7
 """The port of the echo protocol (RFC 862)."""
@@ -54,14 +56,16 @@ def probe_plan(order: DiagnosisOrder) -> OverlayPlan:
 class ProbeNetwork:
     """The namespace of the probe network with its socket, for the network thread only."""
 
-    def __init__(self, host: Netlink, order: DiagnosisOrder, mtu: int) -> None:
-        """Create it.
+    def __init__(
+        self, host: Netlink, order: DiagnosisOrder, mtu: int, underlay: Netlink | None = None
+    ) -> None:
+        """Create it; `underlay` is as for `Overlay`.
 
         Raises:
             OSError: the kernel refused.
         """
         self.mtu = mtu
-        self._overlay = Overlay(host, PROBE_NETWORK)
+        self._overlay = Overlay(host, PROBE_NETWORKS[underlay is not None], underlay)
         try:
             tunnel = Tunnel(
                 vni=PROBE_VNI,

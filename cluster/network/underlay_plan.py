@@ -12,13 +12,10 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from cluster.model.encryption import is_encrypted, key_bytes
-from cluster.model.network_view import NetworkView, NodeView
+from cluster.model.diagnosis import DiagnosisOrder
+from cluster.model.encryption import ENCRYPTION_OVERHEAD_BYTES, is_encrypted, key_bytes
+from cluster.model.network_view import NetworkView, NodeView, PeerNode
 from cluster.network.device_names import VXLAN_OVERHEAD_V4_BYTES, tunnel_address
-
-ENCRYPTION_OVERHEAD_BYTES: Final = 60
-"""How much smaller packets are than in a plain network: WireGuard's header and tag (32), and the
-UDP and IPv4 headers (28) of the vxlan tunnel inside."""
 
 KEEPALIVE_S: Final = 25
 """Firewalls forget a UDP flow after 30 s at the earliest."""
@@ -79,8 +76,12 @@ def plan_underlay(view: NodeView, mtu: int) -> UnderlayPlan:
 
 def inner_view(view: NodeView) -> NodeView:
     """Return the view with the addresses that nodes have inside WireGuard."""
-    nodes = tuple(replace(node, address=tunnel_address(node.index)) for node in view.nodes)
-    return replace(view, own_address=tunnel_address(view.own_index), nodes=nodes)
+    return replace(view, own_address=tunnel_address(view.own_index), nodes=_inside(view.nodes))
+
+
+def inner_order(order: DiagnosisOrder) -> DiagnosisOrder:
+    """Return the same for the order of a diagnosis."""
+    return replace(order, own_address=tunnel_address(order.own_index), peers=_inside(order.peers))
 
 
 def retain_keys(new: NodeView, old: NodeView) -> NodeView:
@@ -97,3 +98,7 @@ def retain_keys(new: NodeView, old: NodeView) -> NodeView:
         for node in new.nodes
     )
     return replace(new, nodes=nodes, encryption_port=new.encryption_port or old.encryption_port)
+
+
+def _inside(nodes: tuple[PeerNode, ...]) -> tuple[PeerNode, ...]:
+    return tuple(replace(node, address=tunnel_address(node.index)) for node in nodes)

@@ -18,7 +18,7 @@ from stack.engine.payloads import Json
 from stack.errors import NotFound, UsageError
 
 _COLUMNS = {"ID": "NETWORK ID", "Name": "NAME", "Driver": "DRIVER", "Scope": "SCOPE"}
-_CHECKS = ("stack-netd", "data port", "mtu", "firewall", "leftovers", "networks")
+_CHECKS = ("stack-netd", "data port", "encryption", "mtu", "firewall", "leftovers", "networks")
 """Those of 'stack cluster doctor' that concern networks."""
 
 
@@ -116,7 +116,8 @@ def inspect(
 ) -> None:
     """Show networks as JSON, as returned by the API.
 
-    This includes their services, tasks and nodes.
+    This includes their services, tasks and nodes. An encrypted network has Encryption, and each of
+    its Peers says which WireGuard it uses.
 
     With --check, Findings has the network problems of the nodes and between them.
 
@@ -138,7 +139,7 @@ def inspect(
     if counters:
         for shown in found:
             shown["Counters"] = _counters(client, shown)
-    show_objects(found, form, may_lack=("Counters", "Findings", "Services", "Peers"))
+    show_objects(found, form, may_lack=("Counters", "Findings", "Services", "Peers", "Encryption"))
 
 
 @network.command("rm")

@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final
 
 from stack.engine.payloads import Json, Network, Service
@@ -15,18 +15,32 @@ from stack.engine_api.well_known import NAMESPACE_LABEL, VOLUME_LABEL
 _FLAGS: Final = {"Internal": "internal", "Attachable": "attachable", "EnableIPv6": "for IPv6"}
 _RANGES: Final = {"Subnet": "subnet", "Gateway": "gateway", "IPRange": "ip_range"}
 _NUMBER_OPTION: Final = "com.docker.network.driver.overlay.vxlanid_list"  # servers add it
+_ENCRYPTION_OPTION: Final = "encrypted"  # a cluster may add it
 _ANOTHER_NETWORK: Final = (
     "networks cannot be changed; give it another name, or remove the stack first"
 )
 
 
-def other_networks(wanted: Iterable[Json], networks: Iterable[Network]) -> Iterator[str]:
+def other_networks(
+    wanted: Iterable[Json], networks: Iterable[Network], is_stackd: Callable[[], bool]
+) -> Iterator[str]:
     """Yield a sentence for each setting in which a network differs from the file."""
     present: dict[str, Json] = {network["Name"]: dict(network) for network in networks}
     for request in wanted:
         if (current := present.get(request["Name"])) is not None:
             for text in _network_differences(current, request):
                 yield f"network {request['Name']} {text}: {_ANOTHER_NETWORK}"
+            if _has_encryption_option(request) and not _is_encrypted(current, is_stackd):
+                yield f"network {request['Name']} stays not encrypted: {_ANOTHER_NETWORK}"
+
+
+def _is_encrypted(network: Json, is_stackd: Callable[[], bool]) -> bool:
+    """Docker Swarm encrypts what has the option; earlier releases of stackd only stored it."""
+    return bool(network.get("Encryption")) or (_has_encryption_option(network) and not is_stackd())
+
+
+def _has_encryption_option(network: Json) -> bool:
+    return _ENCRYPTION_OPTION in (network.get("Options") or {})
 
 
 def _network_differences(has: Json, asks: Json) -> Iterator[str]:
@@ -54,7 +68,8 @@ def _network_differences(has: Json, asks: Json) -> Iterator[str]:
 
 def _options(network: Json) -> Mapping[str, str]:
     options = network.get("Options") or {}
-    return {name: value for name, value in options.items() if name != _NUMBER_OPTION}
+    added = {_NUMBER_OPTION, _ENCRYPTION_OPTION}
+    return {name: value for name, value in options.items() if name not in added}
 
 
 def _labels(item: Json) -> Mapping[str, str]:

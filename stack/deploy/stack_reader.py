@@ -89,7 +89,7 @@ def read_stack(client: EngineClient, wanted: StackSpec) -> ObservedStack:
         given_up=_given_up(client, label, services),
         own_networks=frozenset(network["Name"] for network in networks),
         unchangeable=(
-            *other_networks(wanted.networks, networks),
+            *other_networks(wanted.networks, networks, client.is_stackd),
             *other_modes(wanted.services, services),
         ),
         other_volumes=(*other_volumes(wanted.services, volumes), *moved),

@@ -16,6 +16,8 @@ from typing import Any
 
 import msgspec
 
+from cluster.ca.wireguard_key import new_node_key
+from cluster.model.encryption import NodeKey, is_encrypted
 from cluster.model.ids import NetworkId, NodeId, ServiceId, TaskId
 from cluster.model.network_view import (
     ADDRESS_OPTION,
@@ -30,6 +32,7 @@ from cluster.model.network_view import (
     ServiceEndpoint,
     TaskEndpoint,
 )
+from stack.engine_api.well_known import DEFAULT_ENCRYPTION_PORT
 from tests.support.client_host import ClientHost
 from tests.support.held_connection import Held, holding
 from tests.support.lab import Lab
@@ -96,13 +99,22 @@ class DataPlane:
         self.ports: list[PublishedPort] = []
         self.containers: dict[str, Container] = {}
         self.client = ClientHost(lab)
+        self.keys: dict[int, NodeKey] = {}  # from the first encrypted network on
         self._revision = 0
 
     # ---- what there is
 
     def add_network(self, net: Net) -> Net:
         self.nets[net.id] = net
+        if is_encrypted(net.vni) and not self.keys:
+            for host in range(1, self.count + 1):
+                self.give_key(host)
         return net
+
+    def give_key(self, host: int) -> None:
+        """Give a host a new key for WireGuard, as its stackd would; `send` tells the others."""
+        self.keys[host] = new_node_key(f"node{host}")
+        self.lab.netd(host, "PUT", "/key", msgspec.to_builtins(self.keys[host]))
 
     def view(self, host: int) -> NodeView:
         ingress = self.nets.get(INGRESS)
@@ -110,7 +122,12 @@ class DataPlane:
             own_index=host,
             own_address=self.lab.host(host).address,
             nodes=tuple(
-                PeerNode(index=i, address=self.lab.host(i).address, node_id=NodeId(f"node{i}"))
+                PeerNode(
+                    index=i,
+                    address=self.lab.host(i).address,
+                    node_id=NodeId(f"node{i}"),
+                    public_key=self.keys[i].public_key if i in self.keys else "",
+                )
                 for i in range(1, self.count + 1)
             ),
             networks=tuple(n.view() for n in self.nets.values() if n.id != INGRESS),
@@ -121,6 +138,7 @@ class DataPlane:
                 node_addresses={i: f"10.255.0.{i}" for i in range(1, self.count + 1)},
                 ports=tuple(self.ports),
             ),
+            encryption_port=DEFAULT_ENCRYPTION_PORT,
             revision=self._revision,
         )
 

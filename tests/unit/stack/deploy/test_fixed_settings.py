@@ -37,7 +37,7 @@ def ipam(**config: str) -> dict[str, Any]:
 )
 def test_each_setting_of_a_network_is_compared(asked: dict[str, Any], text: str) -> None:
     request = {"Name": "n", "Driver": "overlay", "Labels": OWN, **asked}
-    found = list(other_networks([request], [NETWORK]))
+    found = list(other_networks([request], [NETWORK], lambda: True))
     assert [text in one for one in found] == ([True] if text else [])
 
 
@@ -66,3 +66,25 @@ def test_volumes_are_named_with_the_nodes_on_which_they_differ() -> None:
         "volume v on h1, h2 has device '/old' instead of '/new'",
         "volume v on h1, h2 keeps label a none instead of 'b'",
     ]
+
+
+OPTION = {"Options": {"encrypted": ""}}
+
+
+@pytest.mark.parametrize(
+    ("asked", "has", "is_stackd", "warns"),
+    [
+        (OPTION, {}, True, True),
+        (OPTION, {}, False, True),
+        (OPTION, OPTION, True, True),  # an earlier release has only stored the option
+        (OPTION, OPTION, False, False),  # Docker Swarm
+        ({"Options": {"encrypted": "true"}}, {**OPTION, "Encryption": "WireGuard"}, True, False),
+        ({}, {**OPTION, "Encryption": "WireGuard"}, True, False),  # the cluster's default
+    ],
+)
+def test_a_network_that_is_not_encrypted_as_the_file_asks_is_named(
+    asked: dict[str, Any], has: Any, *, is_stackd: bool, warns: bool
+) -> None:
+    request = {"Name": "n", "Driver": "overlay", "Labels": OWN, **asked}
+    found = list(other_networks([request], [{**NETWORK, **has}], lambda: is_stackd))
+    assert [text.partition(":")[0] for text in found] == ["network n stays not encrypted"] * warns

@@ -1,0 +1,140 @@
+"""``stack cluster encryption``: shows what is encrypted between nodes, and replaces their keys."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+
+from stack.cli.command_context import pass_client, say
+from stack.cli.parser import lazy_click as click
+from stack.deploy.poller import Poller
+from stack.engine.client import EngineClient
+from stack.engine.payloads import Json, Node
+from stack.engine_api.well_known import (
+    DEFAULT_ENCRYPTION_PORT,
+    ENCRYPT_LABEL,
+    ENCRYPTION_PORT_LABEL,
+    RETIRED_KEY_LABEL,
+)
+from stack.errors import OutOfSequence, StackError
+
+ROTATION_TIMEOUT_S = 60.0
+ROTATION_PAUSE_S = 2.0
+"""Between two nodes: if both ends of a tunnel change their keys at once, it loses packets."""
+
+_MAX_NAMED = 10
+
+
+@click.command("encryption")
+@click.option("--rotate", is_flag=True, help="Have each node replace its key, one after another.")
+@click.option(
+    "--port",
+    type=click.IntRange(1024, 65535),
+    metavar="PORT",
+    help="Move WireGuard to this UDP port on all nodes.",
+)
+@pass_client
+def encryption(client: EngineClient, *, rotate: bool, port: int | None) -> None:
+    """Show which networks are encrypted, or replace the nodes' keys.
+
+    Connections stay open during a rotation. Nodes that are down replace their keys when they come
+    back.
+    """
+    if (rotate or port) and not any(map(_key_of, client.nodes())):
+        raise StackError("no node reports a key for WireGuard: upgrade stackd on the leader")
+    if port:
+        found = client.cluster()
+        labels = {**(found["Spec"].get("Labels") or {}), ENCRYPTION_PORT_LABEL: str(port)}
+        client.update_cluster(found["Version"]["Index"], {**found["Spec"], "Labels": labels})
+    for node in sorted(client.nodes(), key=_name) if rotate else ():
+        say(f"{_name(node)}: {_rotate(client, Poller(), node)}")
+    for line in list(summary(client)) or ["No network is encrypted with WireGuard."]:
+        say(line)
+
+
+def init_labels(*, encrypt: bool, port: int | None) -> dict[str, str]:
+    """Return the labels of a new cluster for the options of ``stack cluster init``."""
+    labels = {ENCRYPT_LABEL: "true"} if encrypt else {}
+    return labels | ({ENCRYPTION_PORT_LABEL: str(port)} if port else {})
+
+
+def require_encryption(client: EngineClient) -> None:
+    """Fail if a server has only stored the label of a cluster that is to encrypt."""
+    if not any(network.get("Encryption") for network in client.networks({"scope": ["swarm"]})):
+        raise StackError(
+            "the cluster was initialized, but this server does not encrypt: run 'stack cluster"
+            " leave --force', upgrade stackd, and initialize it again"
+        )
+
+
+def summary(client: EngineClient) -> Iterator[str]:
+    """Yield lines that say what is encrypted with what; none if nothing is."""
+    networks = client.networks({"scope": ["swarm"]})
+    encrypted = [one["Name"] for one in networks if one.get("Encryption")]
+    if not encrypted:
+        return
+    labels = (client.info()["Swarm"].get("Cluster") or {}).get("Spec", {}).get("Labels") or {}
+    port = labels.get(ENCRYPTION_PORT_LABEL, DEFAULT_ENCRYPTION_PORT)
+    new = ", and every new network" if labels.get(ENCRYPT_LABEL, "false") != "false" else ""
+    yield f"Encrypted with WireGuard on UDP port {port}: {_named(encrypted)}{new}"
+    if plain := [one["Name"] for one in networks if not one.get("Encryption")]:
+        yield f"Not encrypted: {_named(plain)}"
+    nodes: dict[str, list[str]] = {}
+    for node in client.nodes():
+        nodes.setdefault(_wireguard(node).get("Implementation", ""), []).append(_name(node))
+    for kind, names in sorted(nodes.items(), reverse=True):
+        what = {"": "no WireGuard", "kernel": "the kernel's WireGuard"}.get(kind, kind)
+        yield f"Nodes with {what}: {_named(names)}"
+
+
+def _rotate(client: EngineClient, poller: Poller, node: Node) -> str:
+    """Have a node replace its key, and return the outcome."""
+    if not (key := _key_of(node)):
+        return "has reported no key"
+    _retire(client, poller, node["ID"], key)
+    if node["Status"]["State"] != "ready":
+        return f"is {node['Status']['State']}, and replaces its key when it comes back"
+    poller.wait_until(
+        lambda: _key_of(client.node(node["ID"])) not in {key, ""},
+        lambda: StackError(f"node {_name(node)} has not replaced its key: see its log"),
+        ROTATION_TIMEOUT_S,
+    )
+    _retire(client, poller, node["ID"], "")
+    poller.sleep(ROTATION_PAUSE_S)
+    return "replaced its key"
+
+
+def _retire(client: EngineClient, poller: Poller, node_id: str, key: str) -> None:
+    """Set the label that retires a key; "" removes it."""
+
+    def is_set() -> bool:
+        node = client.node(node_id)
+        labels = {**(node["Spec"].get("Labels") or {}), RETIRED_KEY_LABEL: key}
+        if not key:
+            del labels[RETIRED_KEY_LABEL]
+        with contextlib.suppress(OutOfSequence):
+            client.update_node(
+                node_id, node["Version"]["Index"], {**node["Spec"], "Labels": labels}
+            )
+            return True
+        return False
+
+    error = StackError(f"node {node_id} keeps changing: try again")
+    poller.wait_until(is_set, lambda: error, ROTATION_TIMEOUT_S)
+
+
+def _wireguard(node: Node) -> Json:
+    return (node.get("Description") or {}).get("WireGuard") or {}
+
+
+def _key_of(node: Node) -> str:
+    return str(_wireguard(node).get("PublicKey", ""))
+
+
+def _name(node: Node) -> str:
+    return str((node.get("Description") or {}).get("Hostname") or node["ID"])
+
+
+def _named(names: list[str]) -> str:
+    more = len(names) - _MAX_NAMED
+    return ", ".join(sorted(names)[:_MAX_NAMED]) + (f" and {more} more" if more > 0 else "")
