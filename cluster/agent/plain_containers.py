@@ -22,6 +22,7 @@ from cluster.log import log
 from cluster.model.attachment import PlainAttachment, PlainEndpoint
 from cluster.model.ids import NetworkId, TaskId
 from cluster.model.network_view import (
+    ADDRESS6_OPTION,
     ADDRESS_OPTION,
     ATTACHMENT_OPTION,
     DRIVER_NAME,
@@ -58,8 +59,8 @@ class PlainContainers:
         self._engine = engine
         self._created: set[TaskId] = set()  # used by containers, not yet reported
 
-    async def attach(self, network: str, address: str) -> PlainAttachment:
-        request = AttachRequest(network=network, address=address)
+    async def attach(self, network: str, address: str, address6: str) -> PlainAttachment:
+        request = AttachRequest(network=network, address=address, address6=address6)
         attached = await self._session.call(methods.ATTACH, request, timeout_s=REQUEST_TIMEOUT_S)
         try:
             return await self._ready(attached)
@@ -127,6 +128,8 @@ class PlainContainers:
             network_name=await self._engine.create_network(network),
             gateway=network.gateway,
             address=attached.address,
+            ipv6=network.ipv6,
+            address6=attached.address6,
         )
 
 
@@ -230,4 +233,5 @@ def endpoints_of(inspected: dict[str, Any], ids: Mapping[str, str]) -> Iterator[
                 has_resolvers=len(resolvers) > 1,  # the first is the network's
                 network_id=NetworkId(ids.get(name, "")),
                 address=options.get(ADDRESS_OPTION, ""),
+                address6=options.get(ADDRESS6_OPTION, "").partition("/")[0],
             )

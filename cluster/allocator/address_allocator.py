@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from functools import lru_cache
 from typing import Final
 
+from cluster.allocator.ipv6_addresses import blocked_ipv4, claim, users_of
 from cluster.allocator.service_networks import fixed_addresses
 from cluster.errors import FailedPrecondition, InvalidArgument
 from cluster.model.ids import NetworkId
@@ -40,6 +41,7 @@ class AddressAllocator:
         self._cursors = cursors
         self._held: dict[str, set[int]] = {}
         self._requested: dict[str, set[int]] = {}
+        self._users6: dict[str, dict[str, str]] = {}
 
     def allocate(self, network: Network, owner: str) -> str:
         """Return a free address of a network that has a subnet.
@@ -91,6 +93,17 @@ class AddressAllocator:
         held.add(number)
         return address
 
+    def reserve_ipv6(self, network: Network, address: str, service_id: str, owner: str) -> None:
+        """Allocate a requested IPv6 address, which the tasks of one service may pass on.
+
+        Raises:
+            InvalidArgument: the address is not in the network.
+            FailedPrecondition: it is in use.
+        """
+        if network.id not in self._users6:
+            self._users6[network.id] = users_of(self._state, network)
+        claim(self._users6[network.id], network, address, service_id, owner)
+
     def release(self, network: Network, address: str) -> None:
         """Release an address for a task that replaces its owner."""
         self._held_of(network).discard(_number(address))
@@ -110,6 +123,7 @@ class AddressAllocator:
             services = self._state.services.find("network", network.id)
             named = (fixed_addresses(s.spec).get(network.spec.name, "") for s in services)
             known = self._requested[network.id] = {_number(a) for a in named if a}
+            known.update(map(_number, blocked_ipv4(self._state, network)))
         return known
 
     def _held_of(self, network: Network) -> set[int]:

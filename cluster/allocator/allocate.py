@@ -30,6 +30,7 @@ from cluster.allocator.subnets import allocated
 from cluster.errors import ClusterError, FailedPrecondition
 from cluster.model.endpoint import NetworkAttachment, VirtualIp
 from cluster.model.ids import NetworkId, NewId, ServiceId
+from cluster.model.ipv6 import ipv6_subnet, named_by
 from cluster.model.network import Network
 from cluster.model.node import Node
 from cluster.model.service import Service
@@ -229,7 +230,13 @@ def _address(
     """
     named = task.spec.extensions.addresses if task.spec.extensions is not None else {}
     wanted = named.get(network.spec.name)
-    if not wanted or service is None or fixed_address_problem(service.spec):
+    if service is None or fixed_address_problem(service.spec):
+        wanted = None
+    if (ipv6 := ipv6_subnet(network)) is not None and (
+        wanted6 := named_by(task.spec, network.spec.name) or (wanted and ipv6.address_of(wanted))
+    ):
+        addresses.reserve_ipv6(network, wanted6, task.service_id, f"task {task.name}")
+    if not wanted or service is None:
         return addresses.allocate(network, f"task {task.name}")
     place = NetworkAttachment(network_id=network.id, address=with_prefix_length(network, wanted))
     if any(place in other.networks for other in state.tasks_of_service(service.id)):

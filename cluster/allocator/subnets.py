@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from cluster.errors import FailedPrecondition, InvalidArgument
 from cluster.model.cluster import DEFAULT_ADDRESS_POOL, DEFAULT_SUBNET_SIZE
 from cluster.model.encryption import ENCRYPTED_VNI, encrypts_all, vxlan_id
-from cluster.model.ids import NetworkId
+from cluster.model.ipv6 import VNIS, ipv6_config, ipv6_subnet
 from cluster.model.network import ENCRYPTION_OPTION, IpamConfig, Network, NetworkAllocation
 from cluster.model.network_view import DEFAULT_DATA_PORT
 from cluster.model.spec_struct import ObjectStruct
@@ -47,6 +47,7 @@ def allocated(state: ClusterState, network: Network) -> Network:
         return network
     config = _config_of(network)
     taken = _taken(state, network)
+    _check_ipv6_subnet(network, taken)
     if config.subnet:
         subnet = _own_subnet(config.subnet, taken)
     else:
@@ -55,12 +56,13 @@ def allocated(state: ClusterState, network: Network) -> Network:
             (other.allocation.subnet for other, _ in taken if other.allocation is not None),
             is_ingress=network.spec.ingress,
         )
+        subnet = ipaddress.IPv4Network((subnet[0], max(subnet.prefixlen, _shortest(network))))
     ip_range = ipaddress.IPv4Network(config.ip_range, strict=False) if config.ip_range else subnet
     options = network.spec.options or {}
     if state.cluster is not None and encrypts_all(state.cluster.spec.labels):
         options = {ENCRYPTION_OPTION: "", **options}
         network = replace(network, spec=replace(network.spec, options=options))
-    vni = _free_vni(network.id, (other for other, _ in taken))
+    vni = _free_vni(network, (other for other, _ in taken))
     allocation = NetworkAllocation(
         vni=vni | ENCRYPTED_VNI if ENCRYPTION_OPTION in options else vni,
         subnet=str(subnet),
@@ -83,6 +85,7 @@ def restored(state: ClusterState, network: Network) -> Network:
     if former is None:
         return network
     taken = _taken(state, network)
+    _check_ipv6_subnet(network, taken)
     subnet = ipaddress.IPv4Network(former.subnet)
     owner = next((other for other, part in taken if part.overlaps(subnet)), None)
     if _config_of(network).subnet:
@@ -95,7 +98,7 @@ def restored(state: ClusterState, network: Network) -> Network:
     elif owner is not None or any(address in subnet for address in _node_addresses(state)):
         return allocated(state, replace(network, allocation=None))
     if any(other.allocation and other.allocation.vni == former.vni for other, _ in taken):
-        vni = _free_vni(network.id, (other for other, _ in taken)) | former.vni & ENCRYPTED_VNI
+        vni = _free_vni(network, (other for other, _ in taken)) | former.vni & ENCRYPTED_VNI
         return replace(network, allocation=replace(former, vni=vni))
     return network
 
@@ -176,6 +179,31 @@ def _own_subnet(
     return subnet
 
 
+def _wants_ipv6(network: Network) -> bool:
+    return network.spec.enable_ipv6 and not network.spec.ingress
+
+
+def _check_ipv6_subnet(
+    network: Network, taken: Iterable[tuple[Network, ipaddress.IPv4Network]]
+) -> None:
+    text = ipv6_config(network.spec).subnet
+    for other, _ in taken if text and _wants_ipv6(network) else ():
+        subnet, part = ipaddress.IPv6Network(text, strict=False), ipv6_subnet(other)
+        if part is not None and subnet.overlaps(ipaddress.IPv6Network(part.subnet)):
+            raise FailedPrecondition(
+                f"IPAM.Config: subnet {subnet} overlaps {part.subnet} of network "
+                f"{other.spec.name}: choose another, or leave it out"
+            ).at("IPAM.Config")
+
+
+def _shortest(network: Network) -> int:
+    """Return the prefix length of the largest IPv4 subnet that the IPv6 range has room for."""
+    config = ipv6_config(network.spec)
+    if not config.subnet or not _wants_ipv6(network):
+        return 0
+    return ipaddress.IPv6Network(config.ip_range or config.subnet, strict=False).prefixlen - 96
+
+
 def _free_subnet(
     state: ClusterState, taken: Iterable[str], *, is_ingress: bool
 ) -> ipaddress.IPv4Network:
@@ -237,17 +265,14 @@ def _gateway(subnet: ipaddress.IPv4Network, *, is_ingress: bool) -> str:
     return str(subnet.broadcast_address - 1 if is_ingress else subnet.network_address + 1)
 
 
-def _free_vni(network_id: NetworkId, networks: Iterable[Network]) -> int:
+def _free_vni(new: Network, networks: Iterable[Network]) -> int:
     """Return the first free VNI from a start that depends on the network's ID.
 
     Nodes may still have the device of a network that was just removed, and cannot have two with one
     VNI. So a VNI must not be reused soon.
     """
     taken = {vxlan_id(one.allocation.vni) for one in networks if one.allocation is not None}
-    span = LAST_VNI - FIRST_VNI + 1
-    start = zlib.crc32(network_id.encode()) % span
-    return next(
-        vni
-        for vni in (FIRST_VNI + (start + step) % span for step in range(span))
-        if vni not in taken
-    )
+    vnis = VNIS if _wants_ipv6(new) else range(FIRST_VNI, LAST_VNI + 1)
+    start = zlib.crc32(new.id.encode())
+    in_turn = (vnis[(start + step) % len(vnis)] for step in range(len(vnis)))
+    return next(vni for vni in in_turn if vni not in taken)

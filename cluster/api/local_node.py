@@ -285,12 +285,13 @@ class NodeQueries(Protocol):
 class NetworkAttachments(Protocol):
     """The places of this node's plain containers in the cluster's networks."""
 
-    async def attach(self, network: str, address: str) -> PlainAttachment:
+    async def attach(self, network: str, address: str, address6: str) -> PlainAttachment:
         """Attach a plain container of this node to a network; return its place once that is ready.
 
         Args:
             network: the cluster's network, by name or ID.
             address: the container's address, empty for any.
+            address6: the same for IPv6.
 
         Raises:
             NotFound: the cluster has no such network.

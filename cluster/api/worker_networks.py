@@ -11,7 +11,7 @@ from typing import Any
 
 from cluster.api.convert.networks import DEFAULT_DRIVER
 from cluster.model.meta import Meta
-from cluster.model.network import Network, NetworkAllocation, NetworkSpec
+from cluster.model.network import Ipam, IpamConfig, Network, NetworkAllocation, NetworkSpec
 from cluster.model.network_view import DRIVER_NAME, NETWORK_OPTION, NetworkView, NodeView
 
 
@@ -37,6 +37,7 @@ def represents_cluster_network(local: Mapping[str, Any]) -> bool:
 
 
 def _network(view: NetworkView, *, is_ingress: bool) -> Network:
+    ipv6 = None if is_ingress else view.ipv6
     return Network(
         id=view.id,
         meta=Meta(created_at=view.created_at),
@@ -47,6 +48,11 @@ def _network(view: NetworkView, *, is_ingress: bool) -> Network:
             attachable=view.is_attachable,
             ingress=is_ingress,
             labels=view.labels or None,
+            enable_ipv4=view.has_ipv4,
+            enable_ipv6=ipv6 is not None,
+            ipam=Ipam(config=(IpamConfig(subnet=ipv6.subnet, gateway=ipv6.gateway),))
+            if ipv6
+            else None,
         ),
         allocation=NetworkAllocation(
             vni=view.vni, subnet=view.subnet, gateway=view.gateway, ip_range=view.subnet

@@ -11,12 +11,14 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from cluster.commands.files import FILE_KINDS, files_of_kind, is_name_of, references_to
+from cluster.commands.ipv6 import with_named_addresses
 from cluster.commands.lookup import find_network
 from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
 from cluster.model.container import ContainerSpec
 from cluster.model.endpoint import EndpointSpec
 from cluster.model.hooks import FEATURE, extensions_of, has_hooks
 from cluster.model.ids import NetworkId
+from cluster.model.ipv6 import ipv6_subnet
 from cluster.model.port_guard import FEATURE as PORTS
 from cluster.model.service import (
     NetworkAttachmentConfig,
@@ -68,7 +70,7 @@ def validate_service_spec(
     _check_hooks(state, template)
     _check_guards(state, template)
     check_fixed_addresses(state, spec)
-    return spec
+    return with_named_addresses(state, spec)
 
 
 def check_references(state: ClusterState, spec: ServiceSpec) -> None:
@@ -209,11 +211,13 @@ def _check_guards(state: ClusterState, template: TaskSpec) -> None:
 
 
 def check_fixed_addresses(state: ClusterState, spec: ServiceSpec) -> None:
-    """Check fixed IPv4 addresses of tasks against the subnets that are allocated already.
+    """Check fixed addresses of tasks against the subnets that are allocated already.
 
     Raises:
         InvalidArgument: an address outside its network's subnet.
     """
-    networks = (state.network(NetworkId(one.target)) for one in spec.task_template.networks)
+    networks = [state.network(NetworkId(one.target)) for one in spec.task_template.networks]
     subnets = {one.spec.name: one.allocation.subnet for one in networks if one and one.allocation}
     refuse(subnet_problems(spec, subnets))
+    of_ipv6 = {one.spec.name: part.subnet for one in networks if one and (part := ipv6_subnet(one))}
+    refuse(subnet_problems(spec, of_ipv6))

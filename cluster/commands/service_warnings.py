@@ -11,6 +11,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from cluster.commands.ipv6 import unused_addresses
 from cluster.model.constraint import node_fits
 from cluster.model.container import Mount
 from cluster.model.engine_version import HAS_START_INTERVAL, release
@@ -31,6 +32,7 @@ def service_warnings(state: ClusterState, spec: ServiceSpec) -> tuple[str, ...]:
     """Return a sentence for each setting without effect."""
     return (
         *_ignored_network_settings(spec),
+        *unused_addresses(state, spec),
         *_unsupported_by_engines(state, spec),
         *_ports_on_older_nodes(state, spec),
         *_missing_volumes(state, spec),
@@ -51,10 +53,10 @@ def _ignored_network_settings(spec: ServiceSpec) -> Iterator[str]:
         if network.ipv4_address and problem:
             address = network.ipv4_address
             yield f"{place}.ipv4_address: {address} is kept but not given to tasks: {problem}"
-        if replace(network, ipv4_address="") != NetworkExtensions():
+        if replace(network, ipv4_address="", ipv6_address="") != NetworkExtensions():
             yield (
-                f"{place} is stored but has no effect in this version: the engine chooses MAC and "
-                "IPv6 addresses, and the order of networks"
+                f"{place} is stored but has no effect in this version: the engine chooses MAC "
+                "addresses, and the order of networks"
             )
 
 

@@ -271,12 +271,19 @@ def _released_ports(state: ClusterState, wanted: Deployment) -> dict[ServiceId, 
     return release_ports(changes)
 
 
+def _has_subnet(network: NetworkSpec) -> bool:
+    """Whether a network names its IPv4 subnet."""
+    return network.ipam is not None and any("." in one.subnet for one in network.ipam.config)
+
+
 def _create_objects(
     tx: Transaction, name: str, wanted: Deployment, new_id: NewId, attempt: Attempt
 ) -> _Created:
     networks = tuple(NetworkId(new_id()) for _ in wanted.networks)
     # those with a subnet of their own come first: the others could get it
-    pairs = sorted(zip(wanted.networks, networks, strict=True), key=lambda it: it[0].ipam is None)
+    pairs = sorted(
+        zip(wanted.networks, networks, strict=True), key=lambda it: not _has_subnet(it[0])
+    )
     for network, network_id in pairs:
         with attempt("network", network.name):
             _check_stack(name, f"network {network.name}", stack_of(network.labels))

@@ -14,11 +14,13 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.allocator.address_allocator import AddressAllocator, AddressCursors, with_prefix_length
+from cluster.allocator.ipv6_addresses import claim, users_of
 from cluster.ca.identity import NodeIdentity
 from cluster.dispatcher.size_limits import truncated_endpoint
 from cluster.errors import FailedPrecondition, InvalidArgument, NotFound, PermissionDenied
 from cluster.model.attachment import Attachment, PlainEndpoint
-from cluster.model.ids import NewId, NodeId, TaskId
+from cluster.model.ids import NetworkId, NewId, NodeId, TaskId
+from cluster.model.ipv6 import FEATURE, ipv6_subnet
 from cluster.model.meta import Meta
 from cluster.model.network import Network
 from cluster.model.units import SECOND_NS
@@ -103,6 +105,7 @@ def attach(
         if request.address
         else addresses.allocate(network, whose)
     )
+    address6 = _ipv6_address(tx.state, network, node_id, request.address6, address)
     attachment = Attachment(
         id=attachment_id,
         meta=Meta(),
@@ -112,8 +115,38 @@ def attach(
     )
     tx.create(attachment)
     return AttachResponse(
-        attachment_id=attachment.id, network_id=network.id, address=attachment.address
+        attachment_id=attachment.id,
+        network_id=network.id,
+        address=attachment.address,
+        address6=address6,
     )
+
+
+def _ipv6_address(
+    state: ClusterState, network: Network, node_id: NodeId, named: str, ipv4: str
+) -> str:
+    """Check that a new container can have its IPv6 address; return it if it is named."""
+    ipv6, node = ipv6_subnet(network), state.node(node_id)
+    if ipv6 is not None and node is not None and node.description and not node.supports(FEATURE):
+        raise FailedPrecondition(
+            f"network {network.spec.name} has IPv6, which stackd on {node.shown_name} does not "
+            "know: upgrade it"
+        )
+    if wanted := named or (ipv6 and ipv6.address_of(ipv4)):
+        wanted = claim(users_of(state, network), network, wanted, "new", "a plain container")
+    return wanted if named and wanted else ""
+
+
+def _checked(state: ClusterState, network_id: NetworkId, endpoint: PlainEndpoint) -> PlainEndpoint:
+    """Return a reported endpoint, without an IPv6 address that is not the node's to give."""
+    network, known = state.network(network_id), state.attachments.get(endpoint.id)
+    if not endpoint.address6 or (known is not None and known.endpoint == endpoint):
+        return endpoint
+    address = ""
+    with contextlib.suppress(FailedPrecondition, InvalidArgument):
+        if network is not None:
+            address = claim(users_of(state, network), network, endpoint.address6, endpoint.id, "")
+    return replace(endpoint, address6=address)
 
 
 def update_attachments(tx: Transaction, node_id: NodeId, request: PlainContainersRequest) -> int:
@@ -125,6 +158,7 @@ def update_attachments(tx: Transaction, node_id: NodeId, request: PlainContainer
         endpoint = named.get(attachment.id)
         is_new = attachment.endpoint is None and attachment.id not in request.released
         if endpoint is not None:
+            endpoint = _checked(tx.state, attachment.network_id, endpoint)
             tx.update(replace(attachment, endpoint=endpoint))
         elif is_new and tx.now - attachment.meta.created_at < CREATION_TIMEOUT_NS:
             unseen += 1
@@ -144,6 +178,7 @@ def _restore(tx: Transaction, node_id: NodeId, endpoint: PlainEndpoint) -> None:
     if known is not None:
         holder = tx.state.node(known.node_id)
         if known.node_id != node_id and (holder is None or holder.status.state == "down"):
+            endpoint = _checked(tx.state, known.network_id, endpoint)
             tx.update(replace(known, node_id=node_id, endpoint=endpoint))
         return
     network = tx.state.network(endpoint.network_id)
@@ -159,7 +194,7 @@ def _restore(tx: Transaction, node_id: NodeId, endpoint: PlainEndpoint) -> None:
                 node_id=node_id,
                 network_id=network.id,
                 address=with_prefix_length(network, address),
-                endpoint=endpoint,
+                endpoint=_checked(tx.state, network.id, endpoint),
             )
         )
 

@@ -15,7 +15,9 @@ from msgspec.structs import replace
 from cluster.model.attachment import Attachment
 from cluster.model.cluster import Cluster
 from cluster.model.encryption import encryption_port
+from cluster.model.endpoint import NetworkAttachment
 from cluster.model.ids import NetworkId, NodeId, ServiceId, TaskId
+from cluster.model.ipv6 import ipv6_subnet, named_by
 from cluster.model.network import MTU_OPTION, Network
 from cluster.model.network_view import (
     DEFAULT_DATA_PORT,
@@ -182,7 +184,9 @@ class NetworkViews:
                 count = self._networks_on.get(node_id, {}).get(one.network_id, 0) + step
                 _put(self._networks_on, node_id, one.network_id, count or None)
                 _put(self._nodes_in, one.network_id, node_id, count or None)
-                endpoints[one.network_id] = _endpoint(task, one.address, index) if index else None
+                endpoints[one.network_id] = (
+                    _endpoint(self.state, task, one, index) if index else None
+                )
         return {key for key, one in endpoints.items() if _put(self._tasks, key, task_id, one)}
 
     def _update_service(self, old: Service | None, new: Service | None) -> set[NetworkId]:
@@ -207,7 +211,9 @@ class NetworkViews:
         assert network.allocation is not None
         endpoints = self._tasks.get(network.id, {})
         if len(set(map(attrgetter("address"), endpoints.values()))) < len(endpoints):
-            endpoints = _with_owners_only(dict(sorted(endpoints.items())))
+            endpoints = _with_owners_only(dict(sorted(endpoints.items())), "address")
+        if (ipv6 := ipv6_subnet(network)) is not None:
+            endpoints = _with_owners_only(dict(sorted(endpoints.items())), "address6")
         services = self._services.get(network.id, {}).values()
         plain = _plain_endpoints(state, network.id)
         return NetworkView(
@@ -216,6 +222,7 @@ class NetworkViews:
             vni=network.allocation.vni,
             subnet=network.allocation.subnet,
             gateway=network.allocation.gateway,
+            ipv6=ipv6,
             mtu=_mtu(network),
             is_internal=network.spec.internal,
             is_attachable=network.spec.attachable,
@@ -298,18 +305,22 @@ def _has_new_key(before: Node | None, node: Node) -> bool:
     return before is not None and before.wireguard.public_key not in {"", node.wireguard.public_key}
 
 
-def _endpoint(task: Task, address: str, node_index: int) -> TaskEndpoint | None:
+def _endpoint(
+    state: ClusterState, task: Task, place: NetworkAttachment, node_index: int
+) -> TaskEndpoint | None:
     """Return the task in a network, None if it has no node yet or has ended."""
-    state = task.status.state
-    if not task.node_id or state < TaskState.ASSIGNED or state.is_terminal:
+    now = task.status.state
+    if not task.node_id or now < TaskState.ASSIGNED or now.is_terminal:
         return None
     shown: EndpointState = "starting"
-    if state is TaskState.RUNNING:
+    if now is TaskState.RUNNING:
         shown = "serving" if task.is_serving else "draining"
+    network = state.network(place.network_id) if task.spec.extensions else None
     return TaskEndpoint(
         task_id=task.id,
         name=task.container_name,
-        address=address.partition("/")[0],
+        address=place.address.partition("/")[0],
+        address6=named_by(task.spec, network.spec.name) if network is not None else "",
         node_index=node_index,
         service_id=task.service_id,
         hostnames=_hostnames(task) if shown != "starting" else (),
@@ -327,15 +338,17 @@ def _hostnames(task: Task) -> tuple[str, ...]:
     return tuple(sorted(names - {""}))
 
 
-def _with_owners_only(endpoints: dict[TaskId, TaskEndpoint]) -> dict[TaskId, TaskEndpoint]:
-    """Leave out tasks whose address another task has at the moment.
+def _with_owners_only(
+    endpoints: dict[TaskId, TaskEndpoint], member: str
+) -> dict[TaskId, TaskEndpoint]:
+    """Leave out tasks whose address, in a member, another task has at the moment.
 
     A fixed address passes from one task to the next. The new one is prepared while the old one
     serves or drains, or serves already when a lost node returns.
     """
     ranked = sorted(endpoints.values(), key=lambda e: _OWNERS.index(e.state))
-    owners = {endpoint.address: endpoint.task_id for endpoint in ranked}
-    return {i: endpoint for i, endpoint in endpoints.items() if owners[endpoint.address] == i}
+    owners = {address: one.task_id for one in ranked if (address := getattr(one, member))}
+    return {i: one for i, one in endpoints.items() if owners.get(getattr(one, member), i) == i}
 
 
 _OWNERS: Final = ("starting", "draining", "serving")
@@ -360,6 +373,7 @@ def _plain_endpoints(state: ClusterState, network_id: NetworkId) -> Iterator[Tas
             name=said.name if said else attachment.id,
             address=attachment.address.partition("/")[0],
             node_index=index,
+            address6=said.address6 if said else "",
             aliases=said.aliases if said else (),
             state="serving" if said and said.is_running else "starting",
             has_resolvers=bool(said and said.has_resolvers),

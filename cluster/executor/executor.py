@@ -37,6 +37,7 @@ from cluster.model.container_request import FEATURE as CONTAINERS
 from cluster.model.hooks import FEATURE as HOOKS
 from cluster.model.hooks import owner_of, step_task
 from cluster.model.ids import ClusterId, TaskId
+from cluster.model.ipv6 import FEATURE as IPV6
 from cluster.model.logs import LogLine, LogOptions
 from cluster.model.network_view import NodeView
 from cluster.model.node import ANNOUNCES_RESTART, NodeDescription
@@ -112,7 +113,8 @@ class DockerExecutor:
         info = await self._engine.info()
         self._files.rules = file_rules(info)
         self._description = replace(
-            node_description(info), features=(HOOKS, PORTS, USAGE, CONTAINERS, VOLUMES, ANNOUNCES_RESTART)
+            node_description(info),
+            features=(HOOKS, PORTS, USAGE, CONTAINERS, VOLUMES, IPV6, ANNOUNCES_RESTART),
         )
         self.engine_directory = str(info.get("DockerRootDir") or "")
         self.directories = engine_directories(info)

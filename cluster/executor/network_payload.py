@@ -15,6 +15,7 @@ from cluster.executor.create_payload import CLUSTER_LABEL, driver_options
 from cluster.model.dns_search import EngineResolver, with_search_domain
 from cluster.model.endpoint import NetworkAttachment
 from cluster.model.ids import ClusterId
+from cluster.model.ipv6_endpoint import ipv6_options, resolver_address
 from cluster.model.network_view import (
     ADDRESS_OPTION,
     DRIVER_NAME,
@@ -36,6 +37,8 @@ class JoinedNetwork(NamedTuple):
     is_ingress: bool
     engine_name: str
     options: Mapping[str, str] = {}
+    address6: str = ""  # if the service names it
+    api_version: tuple[int, int] = (0, 0)  # of the engine
 
 
 def network_request(network: NetworkView, cluster_id: ClusterId) -> Json:
@@ -55,6 +58,9 @@ def endpoint_settings(joined: JoinedNetwork) -> Json:
     options = {**joined.options, ADDRESS_OPTION: joined.attachment.address}
     if joined.is_ingress:
         options[GATEWAY_OPTION] = "1"
+    else:
+        ipv6, ipv4 = joined.network.ipv6, joined.attachment.address
+        options |= ipv6_options(ipv6, ipv4, joined.address6, joined.api_version)
     return {"DriverOpts": options}
 
 
@@ -85,8 +91,8 @@ def join_first(payload: Json, networks: Sequence[JoinedNetwork], engine: EngineR
         endpoint["MacAddress"] = mac
     host["NetworkMode"] = first.engine_name
     payload["NetworkingConfig"] = {"EndpointsConfig": {first.engine_name: endpoint}}
-    resolver = next((j.network.gateway for j in networks if not j.is_ingress), None)
-    if resolver is not None:
+    if (own := next((j for j in networks if not j.is_ingress), None)) is not None:
+        resolver = resolver_address(own.network.gateway, own.network.ipv6, own.api_version)
         host["Dns"] = [resolver, *host.get("Dns", ())]
         host.update(with_search_domain(host, engine))
 

@@ -6,6 +6,7 @@ The dispatcher allocates an address in an attachable network, and the node repor
 from __future__ import annotations
 
 from cluster.model.ids import NetworkId, NodeId, TaskId
+from cluster.model.ipv6 import Ipv6Subnet
 from cluster.model.meta import Meta
 from cluster.model.spec_struct import ObjectStruct
 
@@ -15,7 +16,8 @@ class PlainEndpoint(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     `id` is the attachment's ID. `name` is the container's name, `aliases` are further names in this
     network only. `has_resolvers` is as in `network_view.TaskEndpoint`. `network_id` and `address`
-    are the present ones, also if they were not allocated by the dispatcher.
+    are the present ones, also if they were not allocated by the dispatcher. `address6` is the IPv6
+    address without a prefix length, if it has one.
     """
 
     id: TaskId
@@ -26,6 +28,7 @@ class PlainEndpoint(ObjectStruct, frozen=True, kw_only=True, gc=False):
     has_resolvers: bool = False
     network_id: NetworkId = NetworkId("")
     address: str = ""
+    address6: str = ""
 
 
 class Attachment(
@@ -55,3 +58,5 @@ class PlainAttachment(ObjectStruct, frozen=True, kw_only=True, gc=False):
     network_name: str
     gateway: str
     address: str
+    ipv6: Ipv6Subnet | None = None
+    address6: str = ""  # if the user has named it

@@ -132,7 +132,9 @@ def step_spec(spec: TaskSpec, step: PreStartStep) -> TaskSpec:
             health_check=HealthCheck(test=("NONE",)),
         ),
         extensions=TaskExtensions(
-            container=step.container, pull_policy=extensions_of(spec).pull_policy
+            container=step.container,
+            pull_policy=extensions_of(spec).pull_policy,
+            addresses=extensions_of(spec).addresses,
         ),
     )
     if resources := step.template.get("Resources"):

@@ -9,11 +9,15 @@ from __future__ import annotations
 import functools
 import hashlib
 import ipaddress
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
+from cluster.model.encryption import vxlan_id
 from cluster.model.ids import NetworkId
 from cluster.model.network import IpamConfig, Network, NetworkSpec
 from cluster.model.spec_struct import ObjectStruct
+
+if TYPE_CHECKING:
+    from cluster.model.service import TaskSpec
 
 FEATURE: Final = "ipv6"
 """Marks a node that gives containers IPv6 addresses; see `NodeDescription.features`."""
@@ -56,7 +60,7 @@ class Ipv6Subnet(ObjectStruct, frozen=True, kw_only=True, gc=False):
 def has_ipv6(network: Network) -> bool:
     """Whether the members of a network get IPv6 addresses."""
     given = network.allocation
-    return network.spec.enable_ipv6 and given is not None and given.vni & 0xFFFFFF in VNIS
+    return network.spec.enable_ipv6 and given is not None and vxlan_id(given.vni) in VNIS
 
 
 def ipv6_subnet(network: Network) -> Ipv6Subnet | None:
@@ -78,6 +82,11 @@ def ipv6_config(spec: NetworkSpec) -> IpamConfig:
     """Return the IPv6 range that the user has named, or an empty one."""
     configs = spec.ipam.config if spec.ipam else ()
     return next((config for config in configs if ":" in config.subnet), IpamConfig())
+
+
+def named_by(spec: TaskSpec, network_name: str) -> str:
+    """Return the IPv6 address that a task has by its spec, "" if it is computed."""
+    return spec.extensions.addresses.get(network_name + NAMED, "") if spec.extensions else ""
 
 
 def unique_local(network_id: NetworkId) -> Ipv6Subnet:

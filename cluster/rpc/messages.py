@@ -183,11 +183,12 @@ class UpdateTaskStatusRequest(ObjectStruct, frozen=True, kw_only=True, gc=False)
 class AttachRequest(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """Requests an address for a plain container in a network, by the network's name or ID.
 
-    `address` is the requested one, "" for any.
+    `address` and `address6` are the requested ones, "" for any.
     """
 
     network: str
     address: str = ""
+    address6: str = ""
 
 
 class AttachResponse(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -196,6 +197,7 @@ class AttachResponse(ObjectStruct, frozen=True, kw_only=True, gc=False):
     attachment_id: TaskId
     network_id: NetworkId
     address: str
+    address6: str = ""  # the requested one, without a prefix length
 
 
 class PlainContainersRequest(ObjectStruct, frozen=True, kw_only=True, gc=False):

@@ -5,10 +5,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 
-from cluster.model.network import MAX_MTU, MIN_MTU, MTU_OPTION, IpamConfig, NetworkSpec
+from cluster.model.network import (
+    MAX_MTU,
+    MIN_IPV6_MTU,
+    MIN_MTU,
+    MTU_OPTION,
+    IpamConfig,
+    NetworkSpec,
+)
 from cluster.rules.problem import Problem, shown, unplaced
 from cluster.rules.spec_forms import NAME
 from stack.engine_api.well_known import PREDEFINED_NETWORKS
@@ -19,6 +26,7 @@ if TYPE_CHECKING:
 MAX_PREFIX_LENGTH: Final = 29
 """A smaller subnet has no room for gateway, virtual IP and a few tasks."""
 
+_SPECIAL_IPV6: Final = ("::/8", "fe80::/10", "ff00::/8")  # loopback and IPv4, link, multicast
 _DRIVERS: Final = ("", "overlay", "bridge")  # Docker's client sends bridge by default
 
 
@@ -46,12 +54,42 @@ def network_problems(spec: NetworkSpec) -> Iterator[Problem]:
         text = "one IPv4 subnet a network; leave out all but one"
         message = f"network {spec.name}: IPAM.Config: {text}"
         yield Problem(f"IPAM.Config[{of_ipv4[1]}].Subnet", text, "limit", message)
+    if spec.enable_ipv6 and not spec.ingress:
+        yield from _of_ipv6(configs)
+    least = MIN_IPV6_MTU if spec.enable_ipv6 else MIN_MTU
     mtu = (spec.options or {}).get(MTU_OPTION)
-    if mtu is not None and not (
-        mtu.isdecimal() and len(mtu) < 6 and MIN_MTU <= int(mtu) <= MAX_MTU
-    ):
-        text = f"invalid MTU {mtu!r}: give a number of bytes from {MIN_MTU} to {MAX_MTU}"
+    if mtu is not None and not (mtu.isdecimal() and len(mtu) < 6 and least <= int(mtu) <= MAX_MTU):
+        text = f"invalid MTU {mtu!r}: give a number of bytes from {least} to {MAX_MTU}"
         yield Problem(f"Options[{MTU_OPTION}]", text)
+
+
+def _of_ipv6(configs: Sequence[IpamConfig]) -> Iterator[Problem]:
+    """Check the IPv6 subnet; its range must hold an address for each one of the IPv4 subnet."""
+    import ipaddress
+
+    numbers = [number for number, config in enumerate(configs) if ":" in config.subnet]
+    if len(numbers) > 1:
+        text = "one IPv6 subnet a network; leave out all but one"
+        yield Problem(f"IPAM.Config[{numbers[1]}].Subnet", text, "limit")
+    if not numbers:
+        return
+    config, place = configs[numbers[0]], f"IPAM.Config[{numbers[0]}]"
+    ipv4 = next((one.subnet for one in configs if one.subnet and ":" not in one.subnet), "")
+    try:
+        subnet = ipaddress.IPv6Network(config.subnet, strict=False)
+        ip_range = ipaddress.IPv6Network(config.ip_range or config.subnet, strict=False)
+        longest = ipaddress.IPv4Network(ipv4, strict=False).prefixlen if ipv4 else MAX_PREFIX_LENGTH
+    except ValueError:  # `_of_range` reports it
+        return
+    if "%" in config.subnet + config.ip_range or any(
+        subnet.overlaps(ipaddress.IPv6Network(other)) for other in _SPECIAL_IPV6
+    ):
+        text = f"{shown(config.subnet)} cannot be routed: use a unique local subnet, in fd00::/8"
+        yield Problem(f"{place}.Subnet", text, "limit")
+    elif ip_range.prefixlen > longest + 96:
+        beside = f" beside {ipv4}" if ipv4 else ""
+        text = f"{ip_range} is too small: at least a /{longest + 96} is needed{beside}"
+        yield Problem(f"{place}.{'IPRange' if config.ip_range else 'Subnet'}", text, "limit")
 
 
 def _of_range(place: str, config: IpamConfig) -> Iterator[Problem]:

@@ -299,7 +299,10 @@ def _of_extensions(extensions: Extensions, name: str, endpoint: EndpointSpec) ->
         port = published.get(numbers_of(settings))
         place = f"{PLACE}.ports[{number}]"
         yield from _of_port_settings(place, settings, port, has_ingress=has_ingress)
-        if settings.allow and sum(numbers_of(o) == numbers_of(settings) for o in extensions.ports) > 1:
+        if (
+            settings.allow
+            and sum(numbers_of(o) == numbers_of(settings) for o in extensions.ports) > 1
+        ):
             yield Problem(place, "another member describes the same port: make one of both")
     for network, membership in extensions.networks.items():
         yield from _of_network_settings(f"{PLACE}.networks.{network}", membership)
@@ -404,12 +407,15 @@ def subnet_problems(spec: ServiceSpec, subnets: Mapping[str, str]) -> Iterator[P
     except InvalidArgument:  # `service_problems` has reported it
         return
     for name, settings in networks.items():
-        address, subnet = settings.ipv4_address, subnets.get(name)
-        if subnet is None or ip_version(address) != 4:
+        subnet = subnets.get(name, "")
+        version, address = (
+            (6, settings.ipv6_address) if ":" in subnet else (4, settings.ipv4_address)
+        )
+        if not subnet or ip_version(address) != version:
             continue
-        if ipaddress.IPv4Address(address) not in ipaddress.IPv4Network(subnet):
+        if ipaddress.ip_address(address) not in ipaddress.ip_network(subnet):
             text = f"{address} is not in {subnet}, the network's subnet; name an address of it"
-            yield Problem(f"{PLACE}.networks.{name}.ipv4_address", text, "limit")
+            yield Problem(f"{PLACE}.networks.{name}.ipv{version}_address", text, "limit")
 
 
 def _of_hooks(extensions: Extensions, template: TaskSpec) -> Iterator[Problem]:

@@ -99,14 +99,22 @@ def _of_addresses(
     networks: Mapping[int, NetworkSpec], services: Mapping[int, ServiceSpec]
 ) -> Found:
     """Check that subnets do not overlap, and that fixed addresses are in them."""
+    yield from _of_subnets(4, networks, services)
+    yield from _of_subnets(6, {n: one for n, one in networks.items() if one.enable_ipv6}, services)
+
+
+def _of_subnets(
+    version: int, networks: Mapping[int, NetworkSpec], services: Mapping[int, ServiceSpec]
+) -> Found:
     import ipaddress  # few stacks name a subnet
 
+    parse = ipaddress.IPv4Network if version == 4 else ipaddress.IPv6Network
     given = []
     for number, network in networks.items():
         for index, config in enumerate(network.ipam.config if network.ipam else ()):
             try:
-                given.append((ipaddress.IPv4Network(config.subnet, strict=False), number, index))
-            except ValueError:  # of IPv6, or reported already
+                given.append((parse(config.subnet, strict=False), number, index))
+            except ValueError:  # of the other version, or reported already
                 continue
             break
     widest = None

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from cluster.model.generic_resources import NO_GENERIC, GenericPool, amounts_of
 from cluster.model.hooks import FEATURE
 from cluster.model.ids import NodeId
+from cluster.model.ipv6 import FEATURE as IPV6
 from cluster.model.node import NETWORK_PLUGIN
 from cluster.model.placement import Platform
 from cluster.model.resources import GenericResource
@@ -131,6 +132,11 @@ def _has_hooks(load: NodeLoad, _: Requirements, __: Allowance) -> bool:
     return load.node.supports(FEATURE)
 
 
+def _has_ipv6(load: NodeLoad, _: Requirements, __: Allowance) -> bool:
+    """The node gives the task its addresses in networks with IPv6."""
+    return load.node.supports(IPV6)
+
+
 def _meets_constraints(load: NodeLoad, requirements: Requirements, _: Allowance) -> bool:
     """The node meets the placement constraints."""
     return all(constraint.matches(load.node) for constraint in requirements.constraints)
@@ -198,6 +204,7 @@ FILTERS = (
         _has_hooks,
         "stackd is too old for pre_start, post_start and pre_stop on {}",
     ),
+    Filter("IPv6", lambda r: r.node.needs_ipv6, _has_ipv6, "stackd is too old for IPv6 on {}"),
     Filter(
         "constraints",
         lambda r: r.constraints,

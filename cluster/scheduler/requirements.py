@@ -13,6 +13,7 @@ from cluster.model.generic_resources import (
 )
 from cluster.model.hooks import has_hooks
 from cluster.model.ids import NetworkId, ServiceId
+from cluster.model.ipv6 import has_ipv6
 from cluster.model.placement import Placement, Platform
 from cluster.model.resources import Resources
 from cluster.model.spec_struct import ObjectStruct
@@ -45,6 +46,7 @@ class NodeRequirements(ObjectStruct, frozen=True, kw_only=True, gc=False):
     needs_networks: bool = False  # cluster networks
     needs_encryption: bool = False
     needs_hooks: bool = False
+    needs_ipv6: bool = False
     needs_disk: bool = True  # False for a task that is no new data there
 
 
@@ -93,6 +95,10 @@ def requirements_of(task: Task, state: ClusterState) -> Requirements:
                 for one in task.networks
             ),
             needs_hooks=has_hooks(task.spec),
+            needs_ipv6=any(
+                (network := state.network(one.network_id)) and has_ipv6(network)
+                for one in task.networks
+            ),
         ),
         constraints=tuple(map(parse, placement.constraints)),
         spread_over=placement.spread_over,

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from stack.compose.types import Compose, Network, Port, RestartPolicy, Service
+from stack.compose.types import Compose, Port, RestartPolicy, Service
 from stack.engine_api.extensions import Dependency
 from stack.errors import ComposeError
 
@@ -112,15 +112,6 @@ def _notes(compose: Compose) -> Iterator[str]:
     for service in compose.services:
         for key, text in _of_service(service):
             yield f"services.{service.name}.{key}: {text}"
-    for network in compose.networks.values():
-        if not network.external:
-            for key, text in _of_network(network):
-                yield f"networks.{network.key}.{key}: {text}"
-
-
-def _of_network(network: Network) -> Iterator[tuple[str, str]]:
-    if network.enable_ipv6:
-        yield "enable_ipv6", "stackd gives containers no IPv6 address"
 
 
 def _of_service(service: Service) -> Iterator[tuple[str, str]]:
@@ -142,9 +133,9 @@ def _of_service(service: Service) -> Iterator[tuple[str, str]]:
             problem = "Docker Engine 28 starts no task with it: write one address without a port"
             yield f"dns[{index}]", f"{server} is no IP address, and {problem}"
     for network in service.networks:
-        if network.settings.ipv4_address and (why := _why_no_address(service)):
-            key = f"networks.{network.name}.ipv4_address"
-            yield key, f"{network.settings.ipv4_address} is not given to tasks: {why}"
+        for key in ("ipv4_address", "ipv6_address"):
+            if (address := getattr(network.settings, key)) and (why := _why_no_address(service)):
+                yield f"networks.{network.name}.{key}", f"{address} is not given to tasks: {why}"
     for index, mount in enumerate(service.mounts):
         if mount.selinux:
             yield f"volumes[{index}]", f"the SELinux label {mount.selinux} is not applied"

@@ -261,10 +261,10 @@ class MemoryNode:
     def containers(self) -> RemoteContainers:
         raise NotManager("this cluster has no other engines")
 
-    async def attach(self, network: str, address: str) -> PlainAttachment:
+    async def attach(self, network: str, address: str, address6: str) -> PlainAttachment:
         if self.memory is None:
             raise NotFound(f"network {network} not found")
-        request = AttachRequest(network=network, address=address)
+        request = AttachRequest(network=network, address=address, address6=address6)
         attachment_id = TaskId("p" * 25)
         await self.memory.update(
             lambda tx: attach(tx, MANAGER_ID, request, attachment_id, AddressCursors())

@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
+from cluster.api.convert.networks import shown_addresses
 from cluster.model.attachment import Attachment
 from cluster.model.endpoint import NetworkAttachment
 from cluster.model.ids import NodeId
+from cluster.model.ipv6 import named_by
 from cluster.model.network import Network
 from cluster.model.service import Service
 from cluster.model.task import Task
@@ -23,11 +25,10 @@ def verbose_network_json(network: Network, state: ClusterState) -> dict[str, Any
     ):
         service = state.services.get(service_id)
         assert service is not None
+        ips = service.endpoint.virtual_ips
+        vip = next((ip.address for ip in ips if ip.network_id == network.id), "")
         members[service.spec.name] = {
-            "VIP": next(
-                (ip.address for ip in service.endpoint.virtual_ips if ip.network_id == network.id),
-                "",
-            ),
+            **_with_ipv6("VIP", shown_addresses(network, vip) if vip else [""]),
             "Ports": _ports(service) if network.spec.ingress else [],
             "LocalLBIndex": 0,
             "Tasks": [],
@@ -63,22 +64,34 @@ def containers_json(network: Network, state: ClusterState, node_id: NodeId) -> d
             continue
         for attachment in task.networks:
             if attachment.network_id == network.id:
-                place = _container(task.container_name, task.id, attachment.address)
-                found[container.container_id] = place
+                addresses = _of_task(task, network)
+                found[container.container_id] = _container(task.container_name, task.id, addresses)
     for plain in state.attachments.find("node", node_id):
         endpoint = plain.endpoint
         if plain.network_id == network.id and endpoint is not None and endpoint.is_running:
-            found[endpoint.container_id] = _container(endpoint.name, plain.id, plain.address)
+            addresses = shown_addresses(network, plain.address, endpoint.address6)
+            found[endpoint.container_id] = _container(endpoint.name, plain.id, addresses)
     return found
 
 
-def _container(name: str, endpoint_id: str, address: str) -> dict[str, Any]:
+def _with_ipv6(member: str, addresses: list[str]) -> dict[str, str]:
+    """Return a member with the first address, and one whose name ends with "v6" for IPv6."""
+    first, last = (addresses[index].partition("/")[0] for index in (0, -1))
+    return {member: first, f"{member}v6": last} if ":" in last else {member: first}
+
+
+def _of_task(task: Task, network: Network) -> list[str]:
+    address = next(a.address for a in task.networks if a.network_id == network.id)
+    return shown_addresses(network, address, named_by(task.spec, network.spec.name))
+
+
+def _container(name: str, endpoint_id: str, addresses: list[str]) -> dict[str, Any]:
     return {
         "Name": name,
         "EndpointID": endpoint_id,
         "MacAddress": "",
-        "IPv4Address": address,
-        "IPv6Address": "",
+        "IPv4Address": next((one for one in addresses if ":" not in one), ""),
+        "IPv6Address": next((one for one in addresses if ":" in one), ""),
     }
 
 
@@ -95,7 +108,9 @@ def _plain(network: Network, state: ClusterState) -> list[dict[str, Any]]:
         {
             "Name": plain.endpoint.name,
             "EndpointID": plain.id,
-            "EndpointIP": plain.address.partition("/")[0],
+            **_with_ipv6(
+                "EndpointIP", shown_addresses(network, plain.address, plain.endpoint.address6)
+            ),
             "Info": {"Host IP": node.address},
         }
         for plain in state.attachments.find("network", network.id)
@@ -115,10 +130,9 @@ def _ports(service: Service) -> list[str]:
 
 def _task(task: Task, network: Network, state: ClusterState) -> dict[str, Any]:
     node = state.node(task.node_id)
-    address = next(a.address for a in task.networks if a.network_id == network.id)
     return {
         "Name": task.container_name,
         "EndpointID": task.id,
-        "EndpointIP": address.partition("/")[0],
+        **_with_ipv6("EndpointIP", _of_task(task, network)),
         "Info": {"Host IP": node.address if node is not None else ""},
     }

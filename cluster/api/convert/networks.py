@@ -6,12 +6,13 @@ from typing import Any
 
 import msgspec
 
-from cluster.allocator.address_allocator import AddressAllocator
+from cluster.allocator.address_allocator import AddressAllocator, with_prefix_length
 from cluster.api.convert.objects import common_members, rfc3339
 from cluster.engine.api_version import ApiVersion
 from cluster.model.encryption import vxlan_id
 from cluster.model.endpoint import NetworkAttachment
 from cluster.model.ids import NetworkId
+from cluster.model.ipv6 import ipv6_subnet
 from cluster.model.meta import Meta
 from cluster.model.network import Network, NetworkSpec
 from cluster.store.state import ClusterState
@@ -25,14 +26,14 @@ VNI_OPTION = "com.docker.network.driver.overlay.vxlanid_list"
 
 def network_json(network: Network, version: ApiVersion) -> dict[str, Any]:
     """Return a cluster network as that version shows it; the same in lists and alone."""
-    spec = network.spec
+    spec, ipv6 = network.spec, ipv6_subnet(network)
     shown: dict[str, Any] = {
         "Name": spec.name,
         "Id": network.id,
         "Created": rfc3339(network.meta.created_at),
         "Scope": "swarm",
         "Driver": spec.driver or DEFAULT_DRIVER,
-        "EnableIPv6": spec.enable_ipv6,
+        "EnableIPv6": ipv6 is not None,
         "IPAM": _ipam(network),
         "Internal": spec.internal,
         "Attachable": spec.attachable,
@@ -46,7 +47,7 @@ def network_json(network: Network, version: ApiVersion) -> dict[str, Any]:
     if network.is_encrypted:
         shown["Encryption"] = ENCRYPTION  # not in Docker's API
     if version >= _IPV4_SINCE:
-        shown["EnableIPv4"] = True  # as in every network
+        shown["EnableIPv4"] = ipv6 is None or not ipv6.is_alone
     return shown
 
 
@@ -56,11 +57,24 @@ def status_json(network: Network, state: ClusterState, version: ApiVersion) -> d
         return {}
     used, free = AddressAllocator(state, {}).counts(network)
     counts = {"IPsInUse": used, "DynamicIPsAvailable": free}
-    return {"Status": {"IPAM": {"Subnets": {network.allocation.subnet: counts}}}}
+    subnets = dict.fromkeys(_subnets(network), counts)
+    return {"Status": {"IPAM": {"Subnets": subnets}}}
 
 
-def attachment_json(network: Network, attachment: NetworkAttachment) -> dict[str, Any]:
+def shown_addresses(network: Network, ipv4: str, named: str = "") -> list[str]:
+    """Return the addresses of a member, IPv4 first; they and `ipv4` have prefix lengths."""
+    ipv6 = ipv6_subnet(network)
+    if ipv6 is None:
+        return [ipv4]
+    address = ipv6.with_length(named or ipv6.address_of(ipv4.partition("/")[0]))
+    return [address] if ipv6.is_alone else [ipv4, address]
+
+
+def attachment_json(
+    network: Network, attachment: NetworkAttachment, named: str = ""
+) -> dict[str, Any]:
     """Return a task's place in a network as the API shows it inside the task."""
+    addresses = shown_addresses(network, attachment.address, named)
     shown: dict[str, Any] = {
         "Network": {
             **common_members(network.id, network.meta),
@@ -68,11 +82,20 @@ def attachment_json(network: Network, attachment: NetworkAttachment) -> dict[str
             "DriverState": {"Name": DEFAULT_DRIVER, "Options": _options(network)},
             "IPAMOptions": {"Driver": {"Name": "default"}, "Configs": _ipam(network)["Config"]},
         },
-        "Addresses": [attachment.address],
+        "Addresses": addresses[:1],  # of several, Traefik takes the last and Prometheus each
     }
+    if ":" in addresses[-1]:
+        shown["IPv6Address"] = addresses[-1]
     if attachment.aliases:
         shown["Aliases"] = list(attachment.aliases)
     return shown
+
+
+def virtual_ip_json(network: Network, ipv4: str) -> dict[str, Any]:
+    """Return a service's virtual address in a network, one entry as for a task."""
+    addresses = shown_addresses(network, with_prefix_length(network, ipv4))
+    shown = {"NetworkID": network.id, "Addr": addresses[0]}
+    return shown | {"IPv6Address": addresses[-1]} if ":" in addresses[-1] else shown
 
 
 def predefined_network_json(name: str, driver: str, version: ApiVersion) -> dict[str, Any]:
@@ -113,14 +136,22 @@ def _options(network: Network) -> dict[str, str]:
     return options
 
 
+def _subnets(network: Network) -> dict[str, str]:
+    """Return the subnets in which members have addresses, with their gateways."""
+    given, ipv6 = network.allocation, ipv6_subnet(network)
+    subnets = {given.subnet: given.gateway} if given and not (ipv6 and ipv6.is_alone) else {}
+    return subnets | ({ipv6.subnet: ipv6.gateway} if ipv6 else {})
+
+
 def _ipam(network: Network) -> dict[str, Any]:
-    ipam, given = network.spec.ipam, network.allocation
+    ipam = network.spec.ipam
     configs = [msgspec.to_builtins(config) for config in ipam.config] if ipam else []
-    if given is not None:
-        # the allocated IPv4 range, beside the user's other settings
-        chosen = {"Subnet": given.subnet, "Gateway": given.gateway}
-        named: dict[str, Any] = next((c for c in configs if ":" not in c.get("Subnet", "")), {})
-        configs = [{**named, **chosen}, *(c for c in configs if c is not named)]
+    for subnet, gateway in reversed(_subnets(network).items()):
+        # the allocated range, beside the user's other settings
+        alike = (c for c in configs if (":" in c.get("Subnet", "")) == (":" in subnet))
+        named: dict[str, Any] = next(alike, {})
+        chosen = {**named, "Subnet": subnet, "Gateway": gateway}
+        configs = [chosen, *(c for c in configs if c is not named)]
     if ipam is None:
         return {"Driver": "default", "Options": None, "Config": configs}
     return {

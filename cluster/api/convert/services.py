@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from cluster.allocator.address_allocator import with_prefix_length
+from cluster.api.convert.networks import virtual_ip_json
 from cluster.api.convert.objects import common_members, rfc3339
 from cluster.model.ids import NodeId
 from cluster.model.service import (
@@ -185,7 +185,7 @@ def _endpoint(service: Service, state: ClusterState) -> dict[str, Any]:
     if given.ports:
         shown["Ports"] = msgspec.to_builtins(given.ports)
     addresses = [
-        {"NetworkID": network.id, "Addr": with_prefix_length(network, ip.address)}
+        virtual_ip_json(network, ip.address)
         for ip in given.virtual_ips
         if (network := state.network(ip.network_id)) is not None
     ]

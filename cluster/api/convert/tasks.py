@@ -12,6 +12,7 @@ from cluster.api.convert.objects import common_members, rfc3339
 from cluster.api.convert.services import job_iteration_json, show_swap, task_spec_json
 from cluster.model.attachment import Attachment
 from cluster.model.endpoint import NetworkAttachment
+from cluster.model.ipv6 import named_by
 from cluster.model.service import NetworkAttachmentConfig, TaskSpec
 from cluster.model.task import ContainerStatus, Task, TaskStatus
 from cluster.model.task_state import TaskState
@@ -38,7 +39,7 @@ def task_json(task: Task, state: ClusterState, *, with_swap: bool = False) -> di
     if task.assigned_generic_resources:
         shown["GenericResources"] = msgspec.to_builtins(task.assigned_generic_resources)
     attachments = [
-        attachment_json(network, attachment)
+        attachment_json(network, attachment, named_by(task.spec, network.spec.name))
         for attachment in task.networks
         if (network := state.network(attachment.network_id)) is not None
     ]
@@ -85,7 +86,8 @@ def attachment_task_json(place: Attachment, state: ClusterState) -> dict[str, An
     shown["DesiredState"] = wanted.spelled
     if network is not None:
         joined = NetworkAttachment(network_id=network.id, address=place.address)
-        shown["NetworksAttachments"] = [attachment_json(network, joined)]
+        named = endpoint.address6 if endpoint is not None else ""
+        shown["NetworksAttachments"] = [attachment_json(network, joined, named)]
     return shown
 
 

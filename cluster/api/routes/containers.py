@@ -22,11 +22,13 @@ from cluster.api.routes.networks import is_local_name
 from cluster.api.routing import NOT_AUDITED, Routes
 from cluster.api.worker_networks import find_worker_network, networks_of_worker
 from cluster.commands.lookup import find_network
+from cluster.engine.api_version import ApiVersion
 from cluster.engine.client import EngineResponse
 from cluster.engine_files import read_engine_resolver
 from cluster.errors import ClusterError, FailedPrecondition, InvalidArgument, NotFound
 from cluster.model.attachment import PlainAttachment
 from cluster.model.dns_search import with_search_domain
+from cluster.model.ipv6_endpoint import ipv6_options, resolver_address
 from cluster.model.network_view import ADDRESS_OPTION, ATTACHMENT_OPTION, OWN_OPTIONS
 from stack.engine_api.well_known import PREDEFINED_NETWORKS
 
@@ -80,7 +82,7 @@ async def create_container(api: RequestContext, request: ApiRequest) -> web.Stre
                 places[name] = place
         if not places:
             return await pass_through(api.engine, request)
-        _insert(body, places)
+        _insert(body, places, (await api.engine.running()).newest)
         path = await api.engine.path_for(request.http.raw_path)
         answer = await api.engine.request("POST", path, content=body, timeout_s=CREATE_TIMEOUT_S)
     except ClusterError:
@@ -104,8 +106,8 @@ async def connect_network(api: RequestContext, request: ApiRequest) -> web.Strea
     place = await _place(api, network, settings)
     if place is None:
         return await pass_through(api.engine, request)
-    body["EndpointConfig"] = _with_place(settings, place)
     try:
+        body["EndpointConfig"] = _with_place(settings, place, (await api.engine.running()).newest)
         path = await api.engine.path_for(f"/networks/{place.network_name}/connect")
         answer = await api.engine.request("POST", path, content=body, timeout_s=CREATE_TIMEOUT_S)
     except ClusterError:
@@ -181,34 +183,36 @@ async def _place(api: RequestContext, network: str, settings: Json) -> PlainAtta
     if await is_local_name(api, network):
         return None
     addresses = settings.get("IPAMConfig") or {}
+    ipv4, ipv6 = (addresses.get(member) or "" for member in ("IPv4Address", "IPv6Address"))
     try:
-        place = await api.node.attachments().attach(network, addresses.get("IPv4Address") or "")
+        place = await api.node.attachments().attach(network, ipv4, ipv6)
     except NotFound:
         return None  # neither has it: the engine reports that
-    if ipv6 := addresses.get("IPv6Address"):
+    if ipv6 and not place.address6:
         await _release(api, [place])
         raise InvalidArgument(
-            f"network {place.network_name}: no address {ipv6}: the cluster's networks have only "
-            "IPv4 addresses; leave it out (--ip6)"
+            f"network {place.network_name}: no address {ipv6}: the leader knows only IPv4 "
+            "addresses; upgrade stackd there, or leave it out (--ip6)"
         )
     return place
 
 
-def _insert(body: Json, places: dict[str, PlainAttachment]) -> None:
+def _insert(body: Json, places: dict[str, PlainAttachment], version: ApiVersion) -> None:
     host = body["HostConfig"] = body.get("HostConfig") or {}
     networking = body.get("NetworkingConfig") or {}
     endpoints = networking.get("EndpointsConfig") or {}
     for name, place in places.items():
-        endpoints[place.network_name] = _with_place(endpoints.pop(name, None) or {}, place)
+        endpoints[place.network_name] = _with_place(endpoints.pop(name, None) or {}, place, version)
         if host.get("NetworkMode") == name:
             host["NetworkMode"] = place.network_name
     body["NetworkingConfig"] = {**networking, "EndpointsConfig": endpoints}
-    resolver = next(iter(places.values())).gateway
+    first = next(iter(places.values()))
+    resolver = resolver_address(first.gateway, first.ipv6, version)
     host["Dns"] = [resolver, *(host.get("Dns") or ())]
     host.update(with_search_domain(host, read_engine_resolver()))
 
 
-def _with_place(settings: Json, place: PlainAttachment) -> Json:
+def _with_place(settings: Json, place: PlainAttachment, version: ApiVersion) -> Json:
     """Return the settings of an endpoint for the engine; only our driver gets the address.
 
     Link-local addresses are left to the engine.
@@ -217,6 +221,7 @@ def _with_place(settings: Json, place: PlainAttachment) -> Json:
     options = {
         **{key: value for key, value in options_given.items() if not key.startswith(OWN_OPTIONS)},
         ADDRESS_OPTION: place.address,
+        **ipv6_options(place.ipv6, place.address, place.address6, version),
         ATTACHMENT_OPTION: place.attachment_id,
     }
     kept = {key: value for key, value in settings.items() if key != "IPAMConfig"}

@@ -1,0 +1,67 @@
+"""What IPv6 adds to the commands `networks` and `service_validation`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from cluster.errors import FailedPrecondition
+from cluster.model.ids import NetworkId
+from cluster.model.ipv6 import FEATURE, NAMED, canonical, has_ipv6
+from cluster.model.network import Network, NetworkSpec
+from cluster.model.service import ServiceSpec, TaskExtensions
+from cluster.rules.extensions import decode_extensions
+from cluster.rules.services import fixed_address_problem
+from cluster.store.state import ClusterState
+from stack.engine_api.well_known import EXTENSION_LABEL
+
+
+def check_managers(state: ClusterState, spec: NetworkSpec) -> None:
+    """Check that every manager could lead a cluster with this network.
+
+    Raises:
+        FailedPrecondition: the network has IPv6, which a manager's views would leave out.
+    """
+    for node in state.nodes if spec.enable_ipv6 and not spec.ingress else ():
+        if node.role == "manager" and node.description and not node.supports(FEATURE):
+            raise FailedPrecondition(
+                f"network {spec.name}: manager {node.shown_name} does not know IPv6 in networks, "
+                "and would turn it off as leader: upgrade stackd there, or leave enable_ipv6 out"
+            ).at("EnableIPv6")
+
+
+def with_named_addresses(state: ClusterState, spec: ServiceSpec) -> ServiceSpec:
+    """Return a spec whose task template has the IPv6 addresses that its only task can get.
+
+    A task has no other record of them, so it is replaced when the service gets more replicas.
+    """
+    named = {
+        network.spec.name + NAMED: canonical(address)
+        for network, address in _named(state, spec)
+        if has_ipv6(network) and not fixed_address_problem(spec)
+    }
+    if not named:
+        return spec
+    extensions = spec.task_template.extensions or TaskExtensions()
+    extensions = replace(extensions, addresses={**extensions.addresses, **named})
+    return replace(spec, task_template=replace(spec.task_template, extensions=extensions))
+
+
+def unused_addresses(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
+    """Yield a sentence for each named IPv6 address that no task gets."""
+    for network, address in _named(state, spec):
+        name = network.spec.name
+        why = fixed_address_problem(spec) if has_ipv6(network) else f"network {name} has no IPv6"
+        if why:
+            place = f'Labels["{EXTENSION_LABEL}"].networks.{name}.ipv6_address'
+            yield f"{place}: {address} is kept but not given to tasks: {why}"
+
+
+def _named(state: ClusterState, spec: ServiceSpec) -> Iterator[tuple[Network, str]]:
+    settings = decode_extensions(spec.labels).networks
+    for joined in spec.task_template.networks if settings else ():
+        network = state.network(NetworkId(joined.target)) or state.network_by_name(joined.target)
+        said = settings.get(network.spec.name) if network is not None else None
+        if network is not None and said is not None and said.ipv6_address:
+            yield network, said.ipv6_address
