@@ -12,12 +12,13 @@ import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Mapping
 
-from cluster.engine.network_process import NetworkProcessClient
-from cluster.errors import ClusterError, Unavailable
+from cluster.engine.network_process import NetworkProcessClient, NetworkProcessFailure
+from cluster.errors import ClusterError, FailedPrecondition, Unavailable
 from cluster.log import log
 from cluster.model.ids import NetworkId, TaskId
 from cluster.model.network_view import NetworkView, NodeView
 from cluster.model.network_view_change import ViewChange, merge, only_adds_backends
+from cluster.model.port_guard import ContainerGuards
 from cluster.model.task import Task
 from cluster.rpc.messages import AssignmentsMessage
 from cluster.task_group import TaskGroup
@@ -151,6 +152,12 @@ class NodeNetworks:
                     await self._progress.wait()
         except TimeoutError:
             raise Unavailable(self._reason_for_delay(task)) from None
+
+    async def guard_ports(self, guards: ContainerGuards) -> None:
+        try:
+            await self._process.put_guards(guards)
+        except NetworkProcessFailure as error:
+            raise FailedPrecondition(f"cannot apply x-allow: {error}") from error
 
     def _missing(self, task: Task) -> list[NetworkId]:
         return [a.network_id for a in task.networks if self.network(a.network_id) is None]

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from cluster.errors import NotFound
 from cluster.model.endpoint import EndpointSpec
 from cluster.model.ids import NetworkId
+from cluster.model.ipv6 import has_ipv6
 from cluster.model.network import Network
 from cluster.model.service import ServiceSpec, TaskSpec
 from cluster.rules.services import fixed_address_problem
@@ -17,6 +18,24 @@ from stack.engine_api.well_known import PREDEFINED_NETWORKS
 def has_ingress_ports(endpoint: EndpointSpec | None) -> bool:
     """Whether a port is published on every node."""
     return any(port.publish_mode != "host" for port in (endpoint.ports if endpoint else ()))
+
+
+def joins_ingress(state: ClusterState, template: TaskSpec, endpoint: EndpointSpec | None) -> bool:
+    """Whether tasks are in the ingress network.
+
+    So are those with IPv6 and only ports in mode host, if ``stack-netd`` can publish these: the
+    engine's proxy would hide their IPv6 clients.
+    """
+    if endpoint is None or not endpoint.ports or has_ingress_ports(endpoint):
+        return has_ingress_ports(endpoint)
+    is_plain = all(port.published_port and port.protocol != "sctp" for port in endpoint.ports)
+    return is_plain and is_in_ipv6_network(state, template) and ingress_network(state) is not None
+
+
+def is_in_ipv6_network(state: ClusterState, template: TaskSpec) -> bool:
+    """Whether tasks are in a network that gives them IPv6 addresses, or is about to."""
+    networks = filter(None, (state.network(NetworkId(one.target)) for one in template.networks))
+    return any(has_ipv6(n) if n.allocation else n.spec.enable_ipv6 for n in networks)
 
 
 def fixed_addresses(spec: ServiceSpec) -> Mapping[str, str]:
@@ -48,7 +67,7 @@ def networks_to_join(
         if network is None:
             raise NotFound(f"network {attachment.target} not found: update the service")
         networks.append(network)
-    if has_ingress_ports(endpoint):
+    if joins_ingress(state, template, endpoint):
         ingress = ingress_network(state)
         if ingress is None:
             raise NotFound(

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from cluster.allocator.service_networks import has_ingress_ports, ingress_network
+from cluster.allocator.service_networks import ingress_network, joins_ingress
 from cluster.allocator.subnets import allocated
 from cluster.commands.ipv6 import check_managers
 from cluster.commands.lookup import find_network
@@ -57,7 +57,11 @@ def remove_network(tx: Transaction, network_text: str) -> Network:
     network = find_network(tx.state, network_text)
     users = tx.state.services.ids("network", network.id)
     if network.spec.ingress:
-        users = [s.id for s in tx.state.services if has_ingress_ports(s.spec.endpoint_spec)]
+        users = [
+            s.id
+            for s in tx.state.services
+            if joins_ingress(tx.state, s.spec.task_template, s.spec.endpoint_spec)
+        ]
     if plain := tx.state.attachments.find("network", network.id):
         raise FailedPrecondition(
             f"network {network.spec.name} is in use by {_container_names(tx.state, plain)}"

@@ -12,12 +12,13 @@ from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
+from cluster.allocator.service_networks import is_in_ipv6_network
 from cluster.model.attachment import Attachment
 from cluster.model.cluster import Cluster
 from cluster.model.encryption import encryption_port
 from cluster.model.endpoint import NetworkAttachment
 from cluster.model.ids import NetworkId, NodeId, ServiceId, TaskId
-from cluster.model.ipv6 import ipv6_subnet, named_by
+from cluster.model.ipv6 import Ipv6Subnet, ipv6_subnet, named_by, unique_local
 from cluster.model.network import MTU_OPTION, Network
 from cluster.model.network_view import (
     DEFAULT_DATA_PORT,
@@ -32,6 +33,7 @@ from cluster.model.network_view import (
     TaskEndpoint,
 )
 from cluster.model.node import Node
+from cluster.model.port_guard import FEATURE as PORTS
 from cluster.model.service import Service, numbers_of
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.stack import stack_of
@@ -39,7 +41,7 @@ from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.store.change import Change, Deleted
 from cluster.store.state import ClusterState
-from stack.engine_api.extensions import port_settings_of
+from stack.engine_api.extensions import EVERY_ADDRESS, PortExtensions, port_settings_of
 
 K = TypeVar("K")
 L = TypeVar("L")
@@ -187,6 +189,8 @@ class NetworkViews:
                 endpoints[one.network_id] = (
                     _endpoint(self.state, task, one, index) if index else None
                 )
+            if step > 0 and task.endpoint_spec is not None and task.endpoint_spec.ports:
+                endpoints = {k: _with_ipv6(self.state, task, k, e) for k, e in endpoints.items()}
         return {key for key, one in endpoints.items() if _put(self._tasks, key, task_id, one)}
 
     def _update_service(self, old: Service | None, new: Service | None) -> set[NetworkId]:
@@ -204,7 +208,10 @@ class NetworkViews:
     def _network(self, state: ClusterState, network: Network) -> NetworkView:
         view = self._networks.get(network.id)
         if view is None:
-            view = self._networks[network.id] = self._built(state, network)
+            view = self._built(state, network)
+            if network.spec.ingress and any(map(attrgetter("address6"), view.tasks)):
+                view = replace(view, ipv6=_ingress_ipv6(network))
+            self._networks[network.id] = view
         return view
 
     def _built(self, state: ClusterState, network: Network) -> NetworkView:
@@ -329,6 +336,23 @@ def _endpoint(
     )
 
 
+def _with_ipv6(
+    state: ClusterState, task: Task, network_id: NetworkId, endpoint: TaskEndpoint | None
+) -> TaskEndpoint | None:
+    """Give a task an IPv6 address in the ingress network, if its service asks for IPv6."""
+    network, node = state.network(network_id), state.node(task.node_id)
+    if not (endpoint and network and network.spec.ingress and node and node.supports(PORTS)):
+        return endpoint
+    named = (a for port in port_settings_of(task.service_labels or {}) for a in port.addresses)
+    if not (is_in_ipv6_network(state, task.spec) or any(":" in a and a != "::1" for a in named)):
+        return endpoint
+    return replace(endpoint, address6=_ingress_ipv6(network).address_of(endpoint.address))
+
+
+def _ingress_ipv6(network: Network) -> Ipv6Subnet:
+    return ipv6_subnet(network) or unique_local(network.id)
+
+
 def _hostnames(task: Task) -> tuple[str, ...]:
     """Return the names by which programs in a task announce themselves to others."""
     container = task.status.container
@@ -432,14 +456,17 @@ def _published_of(service: Service) -> Iterator[PublishedPort]:
         if wanted is None or port.publish_mode == "host":
             continue
         said = settings.get(numbers_of(wanted))
-        addresses = said.host_ips if said is not None else ()
+        said = said or PortExtensions(target=port.target_port)
+        of_ipv4 = tuple(address for address in said.host_ips if ":" not in address)
         yield PublishedPort(
             protocol=port.protocol or "tcp",
             published_port=port.published_port,
             target_port=port.target_port,
             service_id=service.id,
-            host_ips=() if ALL_ADDRESSES in addresses else addresses,
-            keeps_source=said is None or not said.hide_client,
+            host_ips=() if ALL_ADDRESSES in of_ipv4 else of_ipv4 or said.host_ips,
+            keeps_source=not said.hide_client,
+            allow=said.allow,
+            addresses=said.addresses or (EVERY_ADDRESS if said.allow else ()),
         )
 
 

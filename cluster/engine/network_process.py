@@ -22,6 +22,7 @@ from cluster.model.diagnosis import DiagnosisOrder, NetworkDiagnosis
 from cluster.model.encryption import KeyStatus, NodeKey
 from cluster.model.network_counters import NodeCounters
 from cluster.model.network_view import NodeView
+from cluster.model.port_guard import ContainerGuards
 
 T = TypeVar("T")
 
@@ -111,6 +112,14 @@ class NetworkProcessClient:
         """
         body = await self._request("PUT", "/view", view)
         return _decoded(body, _Applied, "response").problems
+
+    async def put_guards(self, guards: ContainerGuards) -> None:
+        """Replace the guards of a container's ports; return when they are in the kernel.
+
+        Raises:
+            ClusterError: they may not be; retry.
+        """
+        await self._request("PUT", "/guards", guards)
 
     async def wait_settled(self) -> None:
         """Wait until no client is still connecting to tasks that the applied views have withdrawn.

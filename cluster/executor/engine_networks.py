@@ -24,6 +24,7 @@ from cluster.executor.shared_calls import SharedCalls
 from cluster.log import log
 from cluster.model.ids import ClusterId, NetworkId
 from cluster.model.network_view import DRIVER_NAME, NETWORK_OPTION, NetworkView
+from cluster.model.port_guard import ContainerGuards
 from cluster.model.task import Task
 from stack.engine_api.well_known import TASK_ID_LABEL
 
@@ -51,6 +52,15 @@ class NetworkSource(Protocol):
 
         Raises:
             Unavailable: that takes too long; the message says which network and why.
+        """
+        ...
+
+    async def guard_ports(self, guards: ContainerGuards) -> None:
+        """Have the node refuse ports of a container to all but their allowed sources.
+
+        Raises:
+            Unavailable: ``stack-netd`` does not respond.
+            FailedPrecondition: it cannot do so, as when another program has a port.
         """
         ...
 

@@ -17,6 +17,7 @@ from cluster.model.endpoint import NetworkAttachment
 from cluster.model.ids import ClusterId
 from cluster.model.ipv6_endpoint import ipv6_options, resolver_address
 from cluster.model.network_view import (
+    ADDRESS6_OPTION,
     ADDRESS_OPTION,
     DRIVER_NAME,
     GATEWAY_OPTION,
@@ -58,6 +59,9 @@ def endpoint_settings(joined: JoinedNetwork) -> Json:
     options = {**joined.options, ADDRESS_OPTION: joined.attachment.address}
     if joined.is_ingress:
         options[GATEWAY_OPTION] = "1"
+        own, subnet = joined.attachment.address.partition("/")[0], joined.network.ipv6
+        if subnet and any(task.address == own and task.address6 for task in joined.network.tasks):
+            options[ADDRESS6_OPTION] = subnet.with_length(subnet.address_of(own))
     else:
         ipv6, ipv4 = joined.network.ipv6, joined.attachment.address
         options |= ipv6_options(ipv6, ipv4, joined.address6, joined.api_version)

@@ -77,6 +77,15 @@ async def firewall_backend(engine_socket: Path) -> str:
     return str((info.get("FirewallBackend") or {}).get("Driver", "iptables"))
 
 
+async def has_ended(engine_socket: Path, container_id: str) -> bool:
+    """Return whether a container has run and ended, or is gone; errors as of `engine_listing`."""
+    try:
+        found = await _get(engine_socket, f"/containers/{quote(container_id)}/json", dict[str, Any])
+    except NotFound:
+        return True
+    return found["State"]["Status"] in {"exited", "dead"}
+
+
 async def engine_listing(engine_socket: Path) -> Listing:
     """Return the engine's endpoints and networks.
 

@@ -2,12 +2,11 @@
 
 `cluster.network.node_network` has one `Ingress` while the node has an ingress network. The host is
 connected to that network's namespace by the uplink, a veth pair; the rules on both sides come from
-`cluster.network.ingress_rules`.
+`cluster.network.ingress_rules`. IPv6 clients come through `cluster.network.port_relay`.
 """
 
 from __future__ import annotations
 
-import errno
 import socket
 from collections.abc import Collection, Mapping
 from contextlib import suppress
@@ -16,6 +15,7 @@ from msgspec.structs import replace
 
 from cluster.errors import InvalidArgument
 from cluster.model.network_view import IngressView, NodeView
+from cluster.model.port_guard import PortGuard
 from cluster.network import namespaces
 from cluster.network.balancer_rules import without_table
 from cluster.network.conntrack import Connection, Conntrack
@@ -37,6 +37,7 @@ from cluster.network.ingress_rules import (
     plan_rules,
     render_host,
     render_ingress,
+    render_ingress6,
     render_ingress_change,
     render_uplink,
     unserved_ports,
@@ -44,15 +45,17 @@ from cluster.network.ingress_rules import (
 from cluster.network.netlink import Netlink
 from cluster.network.nftables import Nftables, RulesError
 from cluster.network.overlay import Overlay
+from cluster.network.port_guards import PortGuards
+from cluster.network.port_relay import PortRelay, Target
+from cluster.network.port_reservations import PortReservations
 from cluster.network.stored_state import EngineEndpoint
+from stack.engine_api.extensions import EVERY_ADDRESS
 
 UPLINK_MAC = "02:4e:ff:00:00:02"
 UPLINK_MTU_BYTES = 65535
 """At least that of any link of the host, so that no packet is too large for the uplink."""
 UDP = socket.IPPROTO_UDP
 PROTOCOLS = {"tcp": socket.IPPROTO_TCP, "udp": UDP}
-FREEBIND = 15  # IP_FREEBIND of linux/in.h
-ALL_ADDRESSES = ("", "0.0.0.0")  # noqa: S104 - as the engine writes it
 
 
 class Ingress:
@@ -67,6 +70,9 @@ class Ingress:
         self._host_rules = host_rules
         self._overlay = overlay
         self._reservations = PortReservations()
+        self._listeners = PortReservations(6)
+        self._relay: PortRelay | None = None
+        self._applied6: str | None = None  # "" while no task has an IPv6 address
         self._rules = Nftables(overlay.name)
         with namespaces.inside(overlay.name):
             self._conntrack = Conntrack()
@@ -112,7 +118,11 @@ class Ingress:
         self.firewall.ensure_forwarding()
 
     def apply(
-        self, ingress: IngressView, view: NodeView, host_mode: Mapping[str, PortRule]
+        self,
+        ingress: IngressView,
+        view: NodeView,
+        host_mode: Mapping[str, PortRule],
+        guards: PortGuards,
     ) -> None:
         """Apply a view to the rules and the reserved ports.
 
@@ -124,6 +134,12 @@ class Ingress:
         wanted = plan_rules(
             ingress, view, {key: rule for key, rule in ports.items() if key not in unavailable}
         )
+        # A guard must be there before its port, and must not close that of another program.
+        guarded = {key: rule for key, rule in wanted.ports.items() if rule.allow}
+        without_ipv6 = self._listeners.check(guarded)
+        self._port_problems += without_ipv6.values()
+        needed = [_guard(rule, has_ipv6=key not in without_ipv6) for key, rule in guarded.items()]
+        guards.follow(view, filter(None, needed), keeps_old=True)
         self._changes += 1
         turn = f"{view.own_index} {self._changes}"
         has_changed = self._applied is None or self._applied.ports != wanted.ports
@@ -144,6 +160,8 @@ class Ingress:
         if may_be_stale := self.half_open.follow(ingress.network.tasks) or has_changed:
             self._delete_stale(ingress, wanted.ports)
         self._delete_unpublished(wanted.ports, has_ended=may_be_stale)
+        self._apply_ipv6(ingress, wanted, without_ipv6)
+        guards.follow(view, filter(None, needed))
 
     def verify(self) -> None:
         """Restore the uplink, and check the rules: if they are gone, `apply` loads them again."""
@@ -151,6 +169,8 @@ class Ingress:
         self._rules.drop_cache()
         if not self._rules.has_table("ip", TABLE):
             self._applied = None
+        if self._applied6 and not self._rules.has_table("ip6", TABLE):
+            self._applied = self._applied6 = None
         if not self._host_rules.has_table("ip", TABLE):
             self._applied_host = None
         self.firewall.verify()
@@ -166,6 +186,10 @@ class Ingress:
 
     def close(self) -> None:
         """Close all sockets and leave links and rules in place."""
+        if self._relay is not None:
+            self._relay.close()
+            self._relay = None
+        self._listeners.close()
         self._rules.close()
         self._conntrack.close()
         self._host_conntrack.close()
@@ -178,6 +202,32 @@ class Ingress:
         self.firewall.remove_rules()
         self._host_conntrack.delete_if(is_to_uplink)
         self.close()
+
+    def _apply_ipv6(
+        self, ingress: IngressView, wanted: IngressRules, taken: Collection[str]
+    ) -> None:
+        """Relay the ports that have tasks; nothing listens on the others, so they are refused."""
+        network = ingress.network
+        text = render_ingress6(wanted.peers) if network.ipv6 is not None else ""
+        if text != self._applied6:
+            self._rules.run(text or without_table("ip6"))
+            self._applied6 = text
+        ports = {
+            key: rule for key, rule in wanted.ports.items() if rule.backends and key not in taken
+        }
+        direct = {task.address: task.address6 for task in network.tasks if text and task.address6}
+
+        def serve() -> None:
+            sockets = self._listeners.sockets(ports)
+            if sockets and self._relay is None:
+                self._relay = PortRelay(self._overlay.name)
+            if self._relay is not None:
+                targets = {listener: _target(rule, direct) for listener, rule in sockets.items()}
+                self._relay.serve(targets, frozenset(direct.values()))
+
+        serve()  # first, as the relay must let go of the sockets that are closed
+        self._port_problems += self._listeners.reserve(ports).values()
+        serve()
 
     def _delete_early_flows(self, ports: Mapping[str, PortRule]) -> None:
         """Delete UDP flows that are older than their published port, so that it applies."""
@@ -224,67 +274,24 @@ class Ingress:
         self._retired -= unused
 
 
-class PortReservations:
-    """Reserves published ports on the host by binding a socket to each.
-
-    The routing mesh does not need the sockets. They prevent that a program of the host listens on a
-    port where nothing would reach it, and detect one that does so already, before the port is
-    redirected.
-    """
-
-    def __init__(self) -> None:
-        self._sockets: dict[tuple[str, str, int], socket.socket] = {}
-
-    def reserve(self, ports: Mapping[str, PortRule]) -> dict[str, str]:
-        """Reserve exactly these ports; return the reason for each that is not available."""
-        wanted = {
-            (p.protocol, address, p.published_port): key
-            for key, p in ports.items()
-            for address in p.host_ips or ("",)
-        }
-        for binding in self._sockets.keys() - wanted.keys():
-            self._sockets.pop(binding).close()
-        problems = {}
-        for binding, key in sorted(wanted.items()):
-            if binding in self._sockets:
-                continue
-            try:
-                self._sockets[binding] = _bind(*binding)
-            except OSError as error:
-                at = f"{binding[1]}:" if binding[1] else ""
-                problems[key] = (
-                    f"port {at}{binding[2]}/{binding[0]} cannot be published on this node:"
-                    f" {error.strerror}; stop what listens there, or publish another port"
-                )
-        return problems
-
-    def close(self) -> None:
-        """Release all ports."""
-        for bound in self._sockets.values():
-            bound.close()
-        self._sockets.clear()
+def _guard(rule: PortRule, *, has_ipv6: bool) -> PortGuard | None:
+    addresses = [one or EVERY_ADDRESS[0] for one in rule.addresses(4)]
+    addresses += [one or "::" for one in rule.addresses(6) if has_ipv6]
+    if not addresses:
+        return None
+    return PortGuard(
+        protocol=rule.protocol,
+        port=rule.published_port,
+        allow=rule.allow,
+        addresses=tuple(addresses),
+    )
 
 
-def _bind(protocol: str, address: str, port: int) -> socket.socket:
-    kind = socket.SOCK_STREAM if protocol == "tcp" else socket.SOCK_DGRAM
-    bound = socket.socket(socket.AF_INET, kind)
-    try:
-        # the node may not have the address yet
-        bound.setsockopt(socket.IPPROTO_IP, FREEBIND, 1)
-        try:
-            bound.bind((address, port))
-        except OSError as error:
-            if protocol != "tcp" or error.errno != errno.EADDRINUSE:
-                raise
-            # The connections of a listener that has ended hold the port for another minute. Only
-            # a listener refuses this attempt; without the option, the socket refuses later ones.
-            bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            bound.bind((address, port))
-            bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 0)
-    except OSError:
-        bound.close()
-        raise
-    return bound
+def _target(rule: PortRule, direct: Mapping[str, str]) -> Target:
+    tasks = tuple(direct.get(address, "") for address in rule.backends) if direct else ()
+    return Target(
+        rule.published_port, rule.target_port, tasks if rule.keeps_source and any(tasks) else ()
+    )
 
 
 def is_to_uplink(connection: Connection) -> bool:
@@ -339,7 +346,7 @@ def host_mode_ports(endpoints: Mapping[str, EngineEndpoint]) -> dict[str, PortRu
                 protocol=port.protocol,
                 published_port=port.published_port,
                 target_port=port.target_port,
-                host_ips=() if port.host_ip in ALL_ADDRESSES else (port.host_ip,),
+                host_ips=(port.host_ip,) if port.host_ip else (),
                 backends=(gateways[endpoint.sandbox],),
             )
             known = rules.get(rule.key)

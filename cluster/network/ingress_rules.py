@@ -13,6 +13,7 @@ keeps these connections apart.
 
 from __future__ import annotations
 
+import ipaddress
 from collections.abc import Iterable, Mapping
 
 import msgspec
@@ -28,6 +29,7 @@ from cluster.network.device_names import (
     UPLINK_SUBNET,
     tunnel_mac,
 )
+from stack.engine_api.extensions import EVERY_ADDRESS
 
 REFUSED = "refused"
 """Counter of packets to the tunnels' port that were not sent by a node of the cluster."""
@@ -48,7 +50,10 @@ HIDING_MARK = 0x10000
 
 
 class PortRule(msgspec.Struct, frozen=True, kw_only=True):
-    """A published port on this node and the tasks behind it."""
+    """A published port on this node and the tasks behind it.
+
+    `host_ips` are of both IP versions, () for all addresses.
+    """
 
     protocol: str
     published_port: int
@@ -56,11 +61,18 @@ class PortRule(msgspec.Struct, frozen=True, kw_only=True):
     backends: tuple[str, ...] = ()
     host_ips: tuple[str, ...] = ()
     keeps_source: bool = True
+    allow: tuple[str, ...] = ()
 
     @property
     def key(self) -> str:
         """Protocol and port, as in "tcp_8080"."""
         return f"{self.protocol}_{self.published_port}"
+
+    def addresses(self, version: int) -> tuple[str, ...]:
+        """Return the host's addresses of an IP version that have the port; ("",) for all."""
+        given = map(ipaddress.ip_address, self.host_ips or EVERY_ADDRESS)
+        found = {"" if one.is_unspecified else str(one) for one in given if one.version == version}
+        return ("",) if "" in found else tuple(sorted(found))
 
 
 class IngressRules(msgspec.Struct, frozen=True, kw_only=True):
@@ -86,8 +98,9 @@ def plan_ports(ingress: IngressView) -> dict[str, PortRule]:
             published_port=port.published_port,
             target_port=port.target_port,
             backends=tuple(sorted(serving.get(port.service_id, ()))),
-            host_ips=port.host_ips,
+            host_ips=port.bound_to,
             keeps_source=port.keeps_source,
+            allow=port.allow,
         )
         rules.setdefault(rule.key, rule)
     return rules
@@ -144,6 +157,10 @@ def render_ingress(wanted: IngressRules, turn: str) -> str:
         "    type nat hook prerouting priority dstnat;",
         f"    {from_host} meta l4proto . th dport vmap @ports",
         "  }",
+        "  chain output {",  # for `port_relay`
+        "    type nat hook output priority -100;",
+        f"    ip daddr {UPLINK_INSIDE_ADDRESS} meta l4proto . th dport vmap @ports",
+        "  }",
         "  chain forward {",
         "    type filter hook forward priority filter;",
         # Tasks of different stacks share this network, but must not reach each other.
@@ -155,11 +172,48 @@ def render_ingress(wanted: IngressRules, turn: str) -> str:
         f"    {to_task} ct mark {HIDING_MARK:#x} snat to {wanted.own_address}",
         f'    iifname != "{TUNNEL}" oifname "{UPLINK_INSIDE}" ct direction original'
         f" snat to {UPLINK_INSIDE_ADDRESS}",
+        f'    ip saddr {UPLINK_INSIDE_ADDRESS} oifname != "lo" snat to {wanted.own_address}',
         "  }",
     )
     lines = [element("add", "entries", f"{tunnel_mac(i)} : {i}") for i in wanted.peers]
     lines += change_chains({}, _chains(wanted), turn)
     return table + "".join(f"{line}\n" for line in lines)
+
+
+def render_ingress6(peers: Iterable[int]) -> str:
+    """Return the commands that replace the namespace's table for tasks with an IPv6 address.
+
+    `port_relay` calls them from the client's address. Responses return to the entry node as those
+    of IPv4 do, and nothing else passes.
+    """
+    entries = ", ".join(f"{tunnel_mac(i)} : {i}" for i in peers)
+    from_node, from_task = f'iifname "{TUNNEL}"', f'iifname != {{ "{TUNNEL}", "lo" }}'
+    return new_table(
+        "ip6",
+        "  chain zones {",
+        "    type filter hook prerouting priority raw;",
+        f"    {from_node} ct original zone set ether saddr map {{ {entries} }}" if entries else "",
+        "  }",
+        "  chain marks {",
+        "    type filter hook prerouting priority mangle;",
+        f"    {from_node} ct state new ct mark set ether saddr map {{ {entries} }}"
+        if entries
+        else "",
+        f"    {from_task} ct direction reply meta mark set ct mark",
+        "  }",
+        "  chain forward {",
+        "    type filter hook forward priority filter;",
+        f"    {from_task} ct state != {{ established, related }} drop",
+        "  }",
+        "  chain input {",  # all other addresses are local here, for the relay
+        "    type filter hook input priority filter;",
+        "    ct state new meta l4proto tcp reject with tcp reset",
+        "    ct state new reject with icmpv6 type no-route",
+        "  }",
+        "  chain postrouting {",  # the kernel changes a client's port that is in use at the task
+        "    type nat hook postrouting priority srcnat;",
+        "  }",
+    )
 
 
 def render_uplink() -> str:
@@ -187,12 +241,12 @@ def render_ingress_change(have: IngressRules, wanted: IngressRules, turn: str) -
 def render_host(ports: Mapping[str, PortRule]) -> str:
     """Return the commands that replace the host's table for published ports."""
     on_all_addresses = _elements(
-        f"{p.protocol} . {p.published_port}" for p in _sorted(ports) if not p.host_ips
+        f"{p.protocol} . {p.published_port}" for p in _sorted(ports) if "" in p.addresses(4)
     )
     on_one_address = _elements(
         f"{address} . {p.protocol} . {p.published_port}"
         for p in _sorted(ports)
-        for address in p.host_ips
+        for address in filter(None, p.addresses(4))
     )
     to_ingress = f"dnat to {UPLINK_INSIDE_ADDRESS}"
     translation = [

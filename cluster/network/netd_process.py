@@ -29,10 +29,12 @@ from cluster.model.diagnosis import DiagnosisOrder, NetworkDiagnosis
 from cluster.model.encryption import NodeKey
 from cluster.model.network_counters import NameCounts, NodeCounters
 from cluster.model.network_view import NodeView
+from cluster.model.port_guard import ContainerGuards
 from cluster.network.engine_listing import (
     Listing,
     engine_listing,
     firewall_backend,
+    has_ended,
     read_engine_state,
 )
 from cluster.network.half_open_connections import POLL_INTERVAL_S
@@ -128,6 +130,14 @@ class NetworkProcess:
                 await self._update_names(network, dns)
                 problems = {**self._name_problems, **problems}
                 return _json({"revision": view.revision, "problems": problems})
+            case "PUT", "/guards":
+                try:
+                    guards = msgspec.json.decode(request.body, type=ContainerGuards)
+                except msgspec.DecodeError as error:
+                    raise InvalidArgument(f"guards: {error}") from None
+                await self._drop_guards(network)
+                await self._call(network.guards.guard, guards)
+                return Response(200, b"{}")
             case "GET", "/settled":
                 await self._wait_settled(network)
                 return Response(200, b"{}")
@@ -179,6 +189,15 @@ class NetworkProcess:
             firewall=firewall,
         )
 
+    async def _drop_guards(self, network: NodeNetwork) -> None:
+        """Drop the guards of containers that have ended by themselves."""
+        with contextlib.suppress(Unavailable):
+            for container_id in network.guards.of_containers:
+                if await has_ended(self._engine_socket, container_id):
+                    await self._call(
+                        network.guards.guard, ContainerGuards(container_id=container_id)
+                    )
+
     async def _wait_settled(self, network: NodeNetwork) -> None:
         """Return once the tasks that are withdrawn now have no half-open connections."""
         waiting = await self._call(network.poll_half_open)
@@ -204,6 +223,7 @@ class NetworkProcess:
             try:
                 await self._call(functools.partial(network.verify, thoroughly=thoroughly))
                 await self._update_names(network, dns)
+                await self._drop_guards(network)
             except FatalStorageError:
                 raise
             except Exception:  # the data plane stays in place, and the next round retries

@@ -66,6 +66,7 @@ from cluster.network.nftables import Nftables
 from cluster.network.orphans import describe_orphans, find_orphans
 from cluster.network.overlay import Overlay, tunnel_end
 from cluster.network.overlay_plan import plan_ingress, plan_overlay, plan_tunnel
+from cluster.network.port_guards import PortGuards
 from cluster.network.probe import ProbeNetwork
 from cluster.network.stored_state import EngineEndpoint, StoredState
 from cluster.network.underlay import Underlay
@@ -97,6 +98,7 @@ class NodeNetwork:
         self._host = Netlink()
         self._host_rules = Nftables()
         self._underlay = Underlay(self._host, directory)
+        self.guards = PortGuards(directory, self._host_rules)
         self._overlays: dict[str, Overlay] = {}
         self._balancers: dict[str, Balancer] = {}
         self._ingress: Ingress | None = None
@@ -180,6 +182,7 @@ class NodeNetwork:
         elif self._ingress is not None:
             self._ingress.remove()
             self._ingress = None
+        self._attempt(HOST, lambda: self.guards.follow(view, None if ingress else ()))
         for network_id in self._overlays.keys() - wanted.keys():
             self._attempt(network_id, lambda i=network_id: self._remove_network(i))
         if problem := self._problems.pop(_UNDERLAY, ""):
@@ -194,6 +197,7 @@ class NodeNetwork:
         With `thoroughly`, routes and addresses are checked too, and orphaned links and namespaces
         removed. That takes some milliseconds for each network with changes.
         """
+        self._attempt(HOST, self.guards.verify)
         if thoroughly:
             for network_id, overlay in self._overlays.items():
                 if not overlay.verify():
@@ -485,7 +489,7 @@ class NodeNetwork:
             strict=False,
             ipv6=ingress.network.ipv6,
         )
-        self._ingress.apply(ingress, view, host_mode)
+        self._ingress.apply(ingress, view, host_mode, self.guards)
 
     def _ensure_overlay(self, network: NetworkView) -> Overlay:
         found = self._overlays.get(network.id)

@@ -90,7 +90,7 @@ def _allowed(service: Service) -> dict[tuple[int, int, str], tuple[str, ...]]:
         return {}
     from stack.engine_api.extensions import port_settings_of  # slow to import
 
-    said = {(p.target, p.published, p.protocol): p.allow for p in port_settings_of(labels)}
+    said = {(p.target, p.published, str(p.protocol)): p.allow for p in port_settings_of(labels)}
     named = set(map(_numbers, (service["Spec"].get("EndpointSpec") or {}).get("Ports") or ()))
     return {  # the cluster has chosen the number of a port that the spec does not name
         key: said.get(key if key in named else (key[0], 0, key[2]), ())

@@ -31,19 +31,20 @@ def bound(host_ip: str = "", published: int = 8080, protocol: str = "tcp") -> En
 @pytest.mark.parametrize(
     ("given", "wanted"),
     [
-        ([""], ()),
-        (["0.0.0.0"], ()),
+        ([""], ("",)),
+        (["0.0.0.0"], ("",)),
         (["127.0.0.1"], ("127.0.0.1",)),
         (["192.0.2.1", "127.0.0.1"], ("127.0.0.1", "192.0.2.1")),
-        (["127.0.0.1", "0.0.0.0"], ()),
-        (["0.0.0.0", "127.0.0.1"], ()),
+        (["127.0.0.1", "0.0.0.0"], ("",)),
+        (["0.0.0.0", "127.0.0.1"], ("",)),
+        (["::"], ()),
     ],
 )
 def test_addresses_of_a_port_are_merged(given: list[str], wanted: tuple[str, ...]) -> None:
     mine = endpoint(*(bound(address) for address in given))
     other = endpoint(address="10.0.1.9", is_gateway=False)
     (rule,) = host_mode_ports({"a": mine, "b": other}).values()
-    assert (rule.host_ips, rule.backends) == (wanted, ("10.255.0.9",))
+    assert (rule.addresses(4), rule.backends) == (wanted, ("10.255.0.9",))
 
 
 @pytest.mark.parametrize("port", [bound(published=0), bound(protocol="sctp")])

@@ -9,8 +9,9 @@ import pytest
 
 from cluster.network.conntrack import Connection
 from cluster.network.device_names import UPLINK_INSIDE_ADDRESS
-from cluster.network.ingress import PortReservations, is_misdirected, is_unpublished
+from cluster.network.ingress import is_misdirected, is_unpublished
 from cluster.network.ingress_rules import PortRule
+from cluster.network.port_reservations import PortReservations
 
 HOST, TASK, OTHER = "192.0.2.1", "10.255.0.7", "10.255.0.8"
 

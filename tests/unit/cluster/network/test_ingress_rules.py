@@ -38,6 +38,10 @@ table ip stackyard {
     type nat hook prerouting priority dstnat;
     iifname "up0" meta l4proto . th dport vmap @ports
   }
+  chain output {
+    type nat hook output priority -100;
+    ip daddr 169.254.90.2 meta l4proto . th dport vmap @ports
+  }
   chain forward {
     type filter hook forward priority filter;
     iifname != { "vx0", "up0" } oifname != "up0" ct state new drop
@@ -47,6 +51,7 @@ table ip stackyard {
     ip saddr 169.254.90.1 oifname != "up0" snat to 10.255.0.1
     oifname != "up0" ct mark 0x10000 snat to 10.255.0.1
     iifname != "vx0" oifname "up0" ct direction original snat to 169.254.90.2
+    ip saddr 169.254.90.2 oifname != "lo" snat to 10.255.0.1
   }
 }
 add element ip stackyard entries { 02:4e:00:00:00:02 : 2 }

@@ -1,0 +1,147 @@
+"""Renders the host's nftables table that refuses published ports to all but their allowed sources.
+
+`port_guards` loads it. The rules see a packet before any translation, so they hold for the routing
+mesh, the relay, and the engine's translation and proxy alike. They judge every packet, in both
+directions, and not only the first: a source that is no longer allowed loses its connections.
+
+A packet that is evaluated while a transaction commits can find a replaced set empty. So the rules
+compare with literals, and the one set, that of the nodes, is changed element by element.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+from collections.abc import Collection, Iterable, Iterator
+from typing import Final, NamedTuple
+
+from cluster.model.port_guard import PortGuard
+from cluster.network.device_names import TABLE, UPLINK_HOST
+from stack.engine_api.extensions import CLUSTER_SOURCE
+
+GUARD_TABLE: Final = f"{TABLE}_ports"
+WITHOUT_GUARDS: Final = f"add table inet {GUARD_TABLE}\ndelete table inet {GUARD_TABLE}\n"
+
+_BRIDGES: Final = ("docker0", "docker_gwbridge")
+"""The engine's bridges through which tasks send; any other may be a bridge of the host."""
+_NODE_SETS: Final = {"ip": "nodes", "ip6": "nodes6"}
+
+
+class _Way(NamedTuple):
+    """The words of one direction: that of the client's packets, or that of the responses."""
+
+    hook: str
+    priority: int  # before the destination is translated, after the source is translated back
+    port: str
+    own: str
+    client: str
+    device: str
+
+
+_IN: Final = _Way("prerouting", -150, "dport", "daddr", "saddr", "iifname")
+_OUT: Final = _Way("postrouting", 150, "sport", "saddr", "daddr", "oifname")
+
+
+def render_guards(
+    guards: Collection[PortGuard], nodes: Collection[str], listing: str, *, can_reject: bool = True
+) -> str:
+    """Return the commands that change the table in one transaction.
+
+    Args:
+        guards: of several for one port each must allow a client.
+        nodes: the addresses of the cluster's nodes.
+        listing: the table as it is, "" if there is none.
+        can_reject: False for a kernel before 5.9, which can only drop before routing.
+    """
+    groups: dict[tuple[tuple[str, ...], tuple[str, ...]], list[PortGuard]] = {}
+    for guard in sorted(guards):
+        groups.setdefault((guard.allow, guard.addresses), []).append(guard)
+    refusal = ["meta l4proto tcp reject with tcp reset", "reject"] if can_reject else ["drop"]
+    chains = {
+        "refuse_prerouting": refusal,
+        "refuse_postrouting": ["tcp flags & rst != 0 accept", "drop"],  # the refusal itself leaves
+        "forward": list(_past_the_port(guards)),
+    }
+    for way in (_IN, _OUT):
+        chains[way.hook] = []
+        for number, ((allow, addresses), members) in enumerate(groups.items()):
+            name = f"{way.hook}_{number}"
+            chains[name] = list(_judge(way, allow, addresses))
+            chains[way.hook] += [
+                f"{protocol} {way.port} {ports} jump {name}" for protocol, ports in _ranges(members)
+            ]
+    table = f"inet {GUARD_TABLE}"
+    hooks = {"forward": -1, _IN.hook: _IN.priority, _OUT.hook: _OUT.priority}
+    lines = [f"add table {table}", f"flush table {table}", *_change_nodes(nodes, listing)]
+    present = re.findall(r"chain (\w+) \{", listing)
+    lines += [f"delete chain {table} {name}" for name in present if name not in chains]
+    for name in chains:
+        base = f" {{ type filter hook {name} priority {hooks[name]}; }}" if name in hooks else ""
+        lines.append(f"add chain {table} {name}{base}")
+    lines += [f"add rule {table} {name} {rule}" for name, rules in chains.items() for rule in rules]
+    return "".join(f"{line}\n" for line in lines)
+
+
+def _judge(way: _Way, allow: Iterable[str], addresses: Iterable[str]) -> Iterator[str]:
+    """Yield the rules that return for allowed packets, and for those of other connections."""
+    yield f"ct direction {'reply' if way is _IN else 'original'} return"
+    yield f'{way.device} "lo" return'
+    yield f"fib {way.own} type unicast return"  # it only passes through this host
+    for source in allow:
+        if source == CLUSTER_SOURCE:
+            yield from (f'{way.device} "{name}" return' for name in (*_BRIDGES, UPLINK_HOST))
+            yield from (f"{kind} {way.client} @{name} return" for kind, name in _NODE_SETS.items())
+        else:
+            yield f"{_family(source)} {way.client} {ipaddress.ip_network(source)} return"
+    refuse = f"goto refuse_{way.hook}"
+    for address in map(ipaddress.ip_address, addresses):
+        if address.is_unspecified:
+            yield f"meta nfproto ipv{address.version} {refuse}"
+        else:
+            yield f"{_family(str(address))} {way.own} {address} {refuse}"
+    if not addresses:
+        yield refuse
+
+
+def _past_the_port(guards: Iterable[PortGuard]) -> Iterator[str]:
+    """Yield the rules against neighbours that route to a container's own address.
+
+    Engines before release 28 accept that for every port that the container publishes.
+    """
+    for protocol, port in sorted({(g.protocol, g.target_port) for g in guards if g.target_port}):
+        for bridge in _BRIDGES:
+            yield (
+                f'{protocol} dport {port} oifname "{bridge}" iifname != "{bridge}"'
+                " ct direction original ct status & dnat == 0 goto refuse_prerouting"
+            )
+
+
+def _ranges(guards: Iterable[PortGuard]) -> Iterator[tuple[str, str]]:
+    """Yield protocol and ports of sorted guards, consecutive ones as a range."""
+    runs: list[tuple[str, int, int]] = []
+    for guard in guards:
+        if runs and runs[-1][0] == guard.protocol and guard.port - runs[-1][2] <= 1:
+            runs[-1] = (guard.protocol, runs[-1][1], guard.port)
+        else:
+            runs.append((guard.protocol, guard.port, guard.port))
+    for protocol, first, last in runs:
+        yield protocol, f"{first}-{last}" if first < last else str(first)
+
+
+def _change_nodes(nodes: Collection[str], listing: str) -> Iterator[str]:
+    for family, name in _NODE_SETS.items():
+        kind = "ipv4_addr" if family == "ip" else "ipv6_addr"
+        yield f"add set inet {GUARD_TABLE} {name} {{ type {kind}; }}"
+        found = re.search(rf"set {name} \{{[^}}]*elements = \{{([^}}]*)\}}", listing)
+        have = (
+            {ipaddress.ip_address(one.strip()) for one in found[1].split(",")} if found else set()
+        )
+        wanted = {ipaddress.ip_address(one) for one in nodes if _family(one) == family}
+        for verb, changed in (("add", wanted - have), ("delete", have - wanted)):
+            if changed:
+                elements = ", ".join(sorted(map(str, changed)))
+                yield f"{verb} element inet {GUARD_TABLE} {name} {{ {elements} }}"
+
+
+def _family(address: str) -> str:
+    return "ip6" if ":" in address else "ip"

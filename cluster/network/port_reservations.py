@@ -1,0 +1,119 @@
+"""Binds the host's sockets of published ports, for `ingress`, and finds ports that are in use."""
+
+from __future__ import annotations
+
+import errno
+import socket
+from collections.abc import Mapping
+from typing import Final
+
+from cluster.network.ingress_rules import PortRule
+
+FREEBIND: Final = 15  # IP_FREEBIND of linux/in.h
+_Binding = tuple[str, str, int]  # protocol, address, port
+
+
+class PortReservations:
+    """Binds a socket of one IP version to each published port on the host.
+
+    The routing mesh does not need those of IPv4. They prevent that a program of the host listens on
+    a port where nothing would reach it, and detect one that does so already, before the port is
+    redirected. Those of IPv6 listen, for the relay.
+    """
+
+    def __init__(self, version: int = 4) -> None:
+        self._version = version
+        self._sockets: dict[_Binding, socket.socket] = {}
+
+    def reserve(self, ports: Mapping[str, PortRule]) -> dict[str, str]:
+        """Reserve exactly these ports; return the reason for each that is not available."""
+        wanted = self._bindings(ports)
+        for binding in self._sockets.keys() - wanted.keys():
+            self._sockets.pop(binding).close()
+        return self._bind_missing(wanted, self._sockets)
+
+    def check(self, ports: Mapping[str, PortRule]) -> dict[str, str]:
+        """Return what `reserve` would, and change nothing."""
+        tried: dict[_Binding, socket.socket] = {}
+        problems = self._bind_missing(self._bindings(ports), tried)
+        for bound in tried.values():
+            bound.close()
+        return problems
+
+    def _bind_missing(
+        self, wanted: Mapping[_Binding, str], into: dict[_Binding, socket.socket]
+    ) -> dict[str, str]:
+        problems = {}
+        for binding, key in sorted(wanted.items()):
+            if binding in self._sockets:
+                continue
+            try:
+                into[binding] = (_bind if self._version == 4 else _listen)(*binding)
+            except OSError as error:
+                if error.errno == errno.EAFNOSUPPORT and not binding[1]:
+                    continue  # a kernel without IPv6
+                at = binding[1] if self._version == 4 else f"[{binding[1] or '::'}]"
+                problems[key] = (
+                    f"port {at and f'{at}:'}{binding[2]}/{binding[0]} cannot be published on this"
+                    f" node: {error.strerror}; stop what listens there, or publish another port"
+                )
+        return problems
+
+    def sockets(self, ports: Mapping[str, PortRule]) -> dict[socket.socket, PortRule]:
+        """Return the sockets that these ports have."""
+        bindings = self._bindings(ports).items()
+        return {self._sockets[one]: ports[key] for one, key in bindings if one in self._sockets}
+
+    def close(self) -> None:
+        """Release all ports."""
+        for bound in self._sockets.values():
+            bound.close()
+        self._sockets.clear()
+
+    def _bindings(self, ports: Mapping[str, PortRule]) -> dict[_Binding, str]:
+        return {
+            (p.protocol, address, p.published_port): key
+            for key, p in ports.items()
+            for address in p.addresses(self._version)
+        }
+
+
+def _bind(protocol: str, address: str, port: int) -> socket.socket:
+    kind = socket.SOCK_STREAM if protocol == "tcp" else socket.SOCK_DGRAM
+    bound = socket.socket(socket.AF_INET, kind)
+    try:
+        # the node may not have the address yet
+        bound.setsockopt(socket.IPPROTO_IP, FREEBIND, 1)
+        try:
+            bound.bind((address, port))
+        except OSError as error:
+            if protocol != "tcp" or error.errno != errno.EADDRINUSE:
+                raise
+            # The connections of a listener that has ended hold the port for another minute. Only
+            # a listener refuses this attempt; without the option, the socket refuses later ones.
+            bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            bound.bind((address, port))
+            bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 0)
+    except OSError:
+        bound.close()
+        raise
+    return bound
+
+
+def _listen(protocol: str, address: str, port: int) -> socket.socket:
+    kind = socket.SOCK_STREAM if protocol == "tcp" else socket.SOCK_DGRAM
+    bound = socket.socket(socket.AF_INET6, kind | socket.SOCK_NONBLOCK)
+    try:
+        bound.setsockopt(socket.IPPROTO_IP, FREEBIND, 1)
+        bound.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+        if protocol == "tcp":
+            bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        else:  # a response must come from the address that was called
+            bound.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO, 1)
+        bound.bind((address, port))
+        if protocol == "tcp":
+            bound.listen(socket.SOMAXCONN)
+    except OSError:
+        bound.close()
+        raise
+    return bound
