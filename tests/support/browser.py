@@ -44,6 +44,16 @@ _FONTS = """<?xml version="1.0"?>
 """
 
 
+_CLIPPED = """() => [...document.body.querySelectorAll("*")].flatMap((one) => {
+  const box = one.getBoundingClientRect();
+  if (!box.width || !box.height || one.closest(".unseen, .skip, .plot *, select")) return [];
+  const isCut = getComputedStyle(one).overflowX !== "visible" && one.scrollWidth > one.clientWidth + 1;
+  const frame = one.parentElement.closest(".card, .tile, dialog") ?? document.documentElement;
+  const isOutside = box.right > frame.getBoundingClientRect().right + 1 || box.left < -1;
+  return isCut || isOutside ? [`${one.localName}.${one.className}: ${one.textContent.slice(0, 60)}`] : [];
+})"""
+
+
 class WatchedPage:
     """A page, and what went wrong on it.
 
@@ -61,6 +71,10 @@ class WatchedPage:
         page.on("pageerror", lambda error: self.wrong.append(f"exception: {error}"))
         page.on("request", self._on_request)
         page.on("dialog", self._on_dialog)
+
+    def clipped(self) -> list[str]:
+        """What is cut off, has to be scrolled sideways, or sticks out of its card or the window."""
+        return list(self.page.evaluate(_CLIPPED))
 
     def _on_console(self, message: ConsoleMessage) -> None:
         # A status that the page handles, such as 503 from a manager without a leader, is printed by

@@ -4,7 +4,7 @@
 import { get, send, session } from "./api.js";
 import { change, html, toast } from "./components.js";
 import { differencesOf, revisionChanges } from "./differences.js";
-import { count, fullTime, image } from "./format.js";
+import { count, fullTime, image, userName } from "./format.js";
 import { refresh } from "./store.js";
 import { Changes } from "./views/changes.js";
 
@@ -73,7 +73,7 @@ export function restartTask(task, name) {
 export async function rollBackService(service) {
   const found = await loaded(`/services/${service.id}`);
   if (!found) return false;
-  const changes = found.PreviousSpec ? differencesOf(found.Spec, found.PreviousSpec) : [];
+  const changes = found.PreviousSpec ? differencesOf(found.Spec, found.PreviousSpec, [], await networksById()) : [];
   return change({
     title: `Roll back ${service.name}?`,
     text: html`
@@ -96,15 +96,16 @@ export async function rollBackStack(name, { Number: number }) {
   const path = `/stacks/${encodeURIComponent(name)}`;
   const revision = await loaded(`${path}/revisions/${number}`, { present: true });
   if (!revision) return false;
+  const networks = await networksById();
   return change({
     title: `Roll ${name} back to revision ${number}?`,
     text: html`
       <p>The stack returns to its services, images, settings, secrets and configs of ${fullTime(new Date(revision.CreatedAt))}. This makes a new revision.</p>
-      <${ChangesOfStack} revision=${revision} />
+      <${ChangesOfStack} revision=${revision} networks=${networks} />
     `,
     button: "Roll back",
     run: async () => {
-      const request = { Revision: number, Author: session.get()?.Name ?? "" };
+      const request = { Revision: number, Author: userName(session.get()?.Name ?? "", session.get()?.Server) };
       const answer = await send("POST", `${path}/rollback`, request);
       refresh("services", "tasks", "stacks");
       return answer;
@@ -123,10 +124,12 @@ async function loaded(path, query) {
   }
 }
 
-function ChangesOfStack({ revision }) {
+const networksById = async () => new Map((await get("/networks").catch(() => [])).map((one) => [one.Id, one]));
+
+function ChangesOfStack({ revision, networks }) {
   // the leader answers deploy tokens, and may have an older release during an upgrade
   if (!revision.PresentSpecs) return html`<p>The leader has an older release of Stackyard, which does not say what this changes.</p>`;
-  const changes = revisionChanges({ Specs: revision.PresentSpecs }, revision);
+  const changes = revisionChanges({ Specs: revision.PresentSpecs }, revision, networks);
   if (!changes.length) return html`<p><b>The stack is as it was then:</b> nothing would change.</p>`;
   return html`<h3>This changes</h3><${Changes} changes=${changes} />`;
 }

@@ -14,7 +14,7 @@ import {
   useState,
   Waiting,
 } from "./components.js";
-import { clockTime } from "./format.js";
+import { clockTime, userName } from "./format.js";
 import { findRoute, ROUTES } from "./routes.js";
 import { leadership } from "./store.js";
 import { Component, render } from "./vendor/preact.js";
@@ -72,17 +72,12 @@ function Navigation({ user }) {
   const { path } = useCell(place);
   const found = findRoute(path)?.route;
   const current = found?.parent ?? found?.path;
-  const links = useRef();
-  useEffect(() => {
-    // narrow screens have the views in a row that scrolls
-    links.current.querySelector("[aria-current]")?.scrollIntoView({ block: "nearest", inline: "center" });
-  }, [current]);
   return html`<header class="bar">
     <a class="brand" href="#/">
       <img src="icon.svg" alt="" width="24" height="24" />
       <span>Stackyard</span>
     </a>
-    <nav aria-label="Views" ref=${links}>
+    <nav aria-label="Views">
       ${ROUTES.filter(({ nav, isWhole }) => nav && !(isWhole && user?.Stacks)).map(
         ({ path: to, nav }) =>
           html`<a key=${to} href=${`#/${to}`} aria-current=${to === current ? "page" : undefined}>${nav}</a>`,
@@ -93,7 +88,7 @@ function Navigation({ user }) {
         user &&
         html`<p class="who">
         <span class="server" title="The manager that serves this page">${user.Server}</span>
-        <span>${user.Name || "you"}${user.CanWrite ? "" : ", read-only"}</span>
+        <span>${userName(user.Name, user.Server) || "you"}${user.CanWrite ? "" : ", read-only"}</span>
         ${user.Stacks && html`<span>for ${user.Stacks.length === 1 ? "stack" : "stacks"} ${user.Stacks.join(", ")}</span>`}
       </p>`
       }
@@ -130,7 +125,7 @@ function Notices() {
       state === "lost" &&
       html`<p class="notice bad">
       <b>Connection lost.</b> ${answeredAt ? `What you see is from ${clockTime(answeredAt)}. ` : ""}Trying again…
-      ${isLocal && html` If <code>stack ui</code> has ended, start it again.`}
+      ${isLocal && html` If <code>stack dashboard</code> has ended, start it again.`}
     </p>`
     }
     ${
@@ -182,7 +177,7 @@ function View() {
   if (stacks && found.route.isWhole) {
     return html`<div class="empty">
       <h1 class="empty-title">This view is of the whole cluster</h1>
-      <p>You are signed in with a token for ${stacks.join(", ")}. Administrators run <code>stack ui</code>.</p>
+      <p>You are signed in with a token for ${stacks.join(", ")}. Administrators run <code>stack dashboard</code>.</p>
     </div>`;
   }
   if (loaded.route !== found.route) return html`<${Waiting} />`;
@@ -219,7 +214,7 @@ function SignIn() {
     <form class="card" onSubmit=${submit}>
       <img src="icon.svg" alt="" width="40" height="40" />
       <h1>Stackyard</h1>
-      <p>Sign in with a token of this cluster, or run <code>stack ui</code> on your computer: it opens this page without one.</p>
+      <p>Sign in with a token of this cluster, or run <code>stack dashboard</code> on your computer: it opens this page without one.</p>
       <label class="field">
         <span>Token</span>
         <input name="token" type="password" autocomplete="current-password" required autofocus />

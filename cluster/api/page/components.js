@@ -76,18 +76,9 @@ export function Card({ title, label = title, aside, children, class: kind = "" }
 const STATE_KINDS = {
   ok: ["running", "ready", "reachable", "completed", "active", "up", "succeeded"],
   busy: ["new", "assigned", "accepted", "preparing", "prepared", "starting", "updating", "rollback_started"],
-  warn: [
-    "pending",
-    "unknown",
-    "drain",
-    "pause",
-    "paused",
-    "rollback_paused",
-    "rollback_completed",
-    "warning",
-  ],
+  warn: ["pending", "unknown", "drain", "pause", "paused", "rollback_paused", "warning"],
   bad: ["failed", "rejected", "orphaned", "down", "disconnected", "unreachable", "error", "lost"],
-  done: ["complete"],
+  done: ["complete", "rollback_completed"],
 };
 const KIND_OF = new Map(
   Object.entries(STATE_KINDS).flatMap(([kind, states]) => states.map((state) => [state, kind])),

@@ -1,74 +1,34 @@
-// Pure: what differs between two specs of a service. Values are shown only of settings that cannot
-// hold a password; of all others the page says just that they differ.
+// Pure: what differs between two specs of a service, by the names and values of `settings.js`.
 
-import { bytes, digestOf, image } from "./format.js";
-
-const IMAGE_LABEL = "com.docker.stack.image";
-
-const SHOWN = {
-  Image: ({ TaskTemplate: { ContainerSpec: container } }) => imageWithDigest(container?.Image ?? ""),
-  Replicas: ({ Mode }) => Mode?.Replicated?.Replicas ?? (Mode?.Replicated || !Mode ? 1 : undefined),
-  "Tasks of the job": ({ Mode }) => Mode?.ReplicatedJob?.TotalCompletions,
-  Mode: ({ Mode }) => Object.keys(Mode ?? { Replicated: 1 })[0],
-  Ports: ({ EndpointSpec }) =>
-    (EndpointSpec?.Ports ?? []).map(
-      (port) => `${port.PublishedPort ?? "any"}→${port.TargetPort}/${port.Protocol ?? "tcp"}`,
-    ),
-  Volumes: ({ TaskTemplate: { ContainerSpec: container } }) =>
-    (container?.Mounts ?? []).map(
-      (mount) => `${mount.Source ?? mount.Type}:${mount.Target}${mount.ReadOnly ? ":ro" : ""}`,
-    ),
-  Constraints: ({ TaskTemplate }) => TaskTemplate.Placement?.Constraints ?? [],
-  "CPU limit": ({ TaskTemplate }) => coresOf(TaskTemplate.Resources?.Limits),
-  "Memory limit": ({ TaskTemplate }) => memoryOf(TaskTemplate.Resources?.Limits),
-  "CPU reserved": ({ TaskTemplate }) => coresOf(TaskTemplate.Resources?.Reservations),
-  "Memory reserved": ({ TaskTemplate }) => memoryOf(TaskTemplate.Resources?.Reservations),
-  User: ({ TaskTemplate: { ContainerSpec: container } }) => container?.User,
-  "Restart policy": ({ TaskTemplate }) => TaskTemplate.RestartPolicy?.Condition,
-  "Restarts by hand": ({ TaskTemplate }) => TaskTemplate.ForceUpdate ?? 0,
-  "Roll-out": ({ UpdateConfig: update }) =>
-    update &&
-    `${update.Parallelism || "all"} at a time, ${update.Order || "stop-first"}, on failure ${update.FailureAction || "pause"}`,
-};
-
-// Names by which to list what was added, removed and changed.
-const NAMED = {
-  Environment: ({ TaskTemplate: { ContainerSpec: container } }) =>
-    new Map((container?.Env ?? []).map((entry) => [entry.split("=", 1)[0], entry])),
-  // the client repeats the image in a label
-  Labels: ({ Labels }) => new Map(Object.entries(Labels ?? {}).filter(([name]) => name !== IMAGE_LABEL)),
-  // a new content is another object under the same name
-  Secrets: ({ TaskTemplate: { ContainerSpec: container } }) =>
-    new Map((container?.Secrets ?? []).map((one) => [one.SecretName, one.SecretID])),
-  Configs: ({ TaskTemplate: { ContainerSpec: container } }) =>
-    new Map((container?.Configs ?? []).map((one) => [one.ConfigName, one.ConfigID])),
-  "Container labels": ({ TaskTemplate: { ContainerSpec: container } }) =>
-    new Map(Object.entries(container?.Labels ?? {})),
-};
+import { settingsOf } from "./settings.js";
 
 // → [{what: "Image", before, after}] with texts, or [{what, note: "+ DEBUG, ~ PASSWORD"}]
 // Values of variables are hidden: `variables` are those whose values the server says have changed.
-export function differencesOf(before, after, variables = []) {
+export function differencesOf(before, after, variables = [], networks = undefined) {
+  const [olds, news] = [settingsOf(before, networks), settingsOf(after, networks)];
   const found = [];
-  for (const [what, read] of Object.entries(SHOWN)) {
-    const [old, now] = [textOf(read(before)), textOf(read(after))];
-    if (old !== now) found.push({ what, before: old, after: now });
+  for (const [what, any] of [...new Map([...olds, ...news])].sort(([, one], [, other]) => one.rank - other.rank)) {
+    const [old, now] = [olds.get(what), news.get(what)];
+    if (any.items) {
+      const note = changedItems(old?.items, now?.items, what === "Environment" ? variables : []);
+      if (note) found.push({ what, note });
+    } else if (old?.whole === now?.whole) continue;
+    else if (old?.text !== now?.text) found.push({ what, before: old?.text ?? "", after: now?.text ?? "" });
+    else found.push({ what, note: old ? (now ? "changed" : "removed") : "added" });
   }
-  for (const [what, read] of Object.entries(NAMED)) {
-    const [old, now] = [read(before), read(after)];
-    const names = [...new Set([...old.keys(), ...now.keys()])].filter(
-      (name) => old.get(name) !== now.get(name) || (what === "Environment" && variables.includes(name)),
-    );
-    const sign = (name) => (old.has(name) ? (now.has(name) ? "~" : "−") : "+");
-    if (names.length) found.push({ what, note: names.map((name) => `${sign(name)} ${name}`).join(", ") });
-  }
-  const others = othersOf(before) !== othersOf(after);
-  if (others) found.push({ what: "Other settings", note: "differ" });
   return found;
 }
 
+function changedItems(old = new Map(), now = new Map(), changed = []) {
+  const sign = (name) => (old.has(name) ? (now.has(name) ? "~" : "−") : "+");
+  return [...new Set([...old.keys(), ...now.keys()])]
+    .filter((name) => old.get(name) !== now.get(name) || changed.includes(name))
+    .map((name) => `${sign(name)} ${name}`)
+    .join(", ");
+}
+
 // Which services of a revision differ from the one before: [{name, state, changes}].
-export function revisionChanges(before, after) {
+export function revisionChanges(before, after, networks) {
   const old = new Map((before?.Specs ?? []).map((spec) => [spec.Name, spec]));
   const found = [];
   for (const spec of after.Specs) {
@@ -76,7 +36,7 @@ export function revisionChanges(before, after) {
     old.delete(spec.Name);
     if (!former) found.push({ name: spec.Name, state: "added", changes: [] });
     else {
-      const changes = differencesOf(former, spec, after.ChangedVariables?.[spec.Name]);
+      const changes = differencesOf(former, spec, after.ChangedVariables?.[spec.Name], networks);
       if (changes.length) found.push({ name: spec.Name, state: "changed", changes });
     }
   }
@@ -84,33 +44,19 @@ export function revisionChanges(before, after) {
   return found;
 }
 
-const textOf = (value) => (Array.isArray(value) ? [...value].sort().join(", ") : String(value ?? ""));
-const coresOf = (resources) => (resources?.NanoCPUs ? `${resources.NanoCPUs / 1e9} cores` : "");
-const memoryOf = (resources) => (resources?.MemoryBytes ? bytes(resources.MemoryBytes) : "");
-
-function imageWithDigest(name) {
-  const digest = digestOf(name);
-  return digest ? `${image(name)} (${digest})` : image(name);
-}
-
-// What the tables above have, by its place; the client adds platforms by itself.
-const COMPARED = {
-  "": "Name Labels Mode UpdateConfig",
-  "EndpointSpec.": "Ports",
-  "TaskTemplate.": "Resources ForceUpdate",
-  "TaskTemplate.RestartPolicy.": "Condition",
-  "TaskTemplate.Placement.": "Constraints Platforms",
-  "TaskTemplate.ContainerSpec.": "Image Env Labels Mounts Secrets Configs User",
-};
-
-// All else of a spec, as one text to compare; empty parts are as good as none.
-function othersOf(value, place = "") {
-  if (Array.isArray(value)) return `[${value.map((one) => othersOf(one, place)).join()}]`;
-  if (value === null || typeof value !== "object") return JSON.stringify(value) ?? "";
-  const members = Object.keys(value)
-    .filter((name) => !COMPARED[place]?.split(" ").includes(name))
-    .sort()
-    .map((name) => [name, othersOf(value[name], `${place}${name}.`)])
-    .filter(([, text]) => text !== "");
-  return members.length ? `{${members.map((one) => one.join(":")).join()}}` : "";
+// The newest revision that is not known to fail, when the update of a service has failed; or 0. It is
+// the one that `stack.deploy.way_back` names. `history` has the newest first, and `newest` is compared
+// with the present.
+export function revisionToReturnTo(name, history, newest) {
+  const templateIn = (specs) => JSON.stringify(specs.find((spec) => spec.Name === name)?.TaskTemplate);
+  const cameLater = templateIn(newest.Specs) !== templateIn(newest.PresentSpecs) || newest.ChangedVariables[name];
+  if (cameLater) return newest.Number;
+  const failed = new Set([newest.Number]);
+  for (const { Number: number, Message: note } of history) {
+    if (!failed.has(number)) return number;
+    if (note === `after ${number - 1} failed`) failed.add(number - 1);
+    const restored = history.find((one) => note === `rollback to ${one.Number}`);
+    for (let given = restored?.Number ?? number; given < number; given += 1) failed.add(given);
+  }
+  return 0;
 }

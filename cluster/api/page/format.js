@@ -33,6 +33,20 @@ export function since(time, now = serverTime()) {
   return `${Math.floor(seconds / 86_400)} days`;
 }
 
+// "500 ms", "90 s", "5 min": a duration of a spec, which is in ns.
+export function duration(nanoseconds) {
+  const units = [[3600e9, "h"], [60e9, "min"], [1e9, "s"]];
+  const [size, unit] = units.find(([one]) => nanoseconds % one === 0) ?? [1e6, "ms"];
+  return nanoseconds ? `${nanoseconds / size} ${unit}` : "0 s";
+}
+
+// One name for a user. Revisions say "root@h1", older ones "uid 0@h1", and the audit log and the session
+// "user root" with the node apart.
+export function userName(name, node) {
+  const [, account] = /^user (.+)/.exec(name) ?? [];
+  return (account ? [account, node].filter(Boolean).join("@") : name).replace(/^uid 0(?=@|$)/, "root");
+}
+
 const DAY = { year: "numeric", month: "short", day: "numeric" };
 const DIGITS = { hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" };
 

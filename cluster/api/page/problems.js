@@ -5,15 +5,16 @@ import { taskName } from "./shape.js";
 
 const LATELY_MS = 60 * 60 * 1000;
 
-// → [{id, kind: "bad" | "warn", title, href, what, why, where, at, times}]
-//   what: in a few words; why: the error in full; where: the node's name; times: how often it failed
+// → [{id, kind: "bad" | "warn" | "busy", title, href, what, why, where, at, times, service?, task?}]
+//   what: in a few words; why: the error in full; where: the node's name; times: how often it failed;
+//   task: the one with the error
 export function findProblems({ nodes, services, tasks }, now = serverTime()) {
   const byService = Map.groupBy(tasks, (task) => task.serviceId);
   const found = [
     ...nodes.map(nodeProblem),
     ...services.map((service) => serviceProblem(service, byService.get(service.id) ?? [], nodes, now)),
   ].filter(Boolean);
-  const weight = { bad: 0, warn: 1 };
+  const weight = { bad: 0, warn: 1, busy: 2 };
   return found.sort((one, other) => weight[one.kind] - weight[other.kind] || other.at - one.at);
 }
 
@@ -34,40 +35,60 @@ function nodeProblem(node) {
 }
 
 function serviceProblem(service, tasks, nodes, now) {
-  const failures = tasks.filter(hasFailed);
-  const last = lastError(tasks);
-  const missing = service.wanted - service.running - service.completed;
-  const isHeld = ["paused", "rollback_paused", "rollback_completed"].includes(service.rollout?.state);
-  const lately = failures.filter((task) => now - task.at < LATELY_MS);
-  const isRollingOut = service.rollout?.state === "updating" || service.rollout?.state === "rollback_started";
-  const isLacking = missing > 0 && (Boolean(last) || !isRollingOut);
-  if (!isLacking && !isHeld && !lately.length) return null;
-  const what = isLacking
-    ? `${service.running} of ${service.wanted - service.completed} running`
-    : isHeld
-      ? ROLLOUTS[service.rollout.state]
-      : "running again after a failure";
+  const { kind, what, task } = conditionOf(service, tasks, now);
+  if (!what) return null;
   return {
     id: service.id,
-    kind: isLacking && (service.running === 0 || last) ? "bad" : "warn",
-    title: last ? taskName(last, { byId: new Map([[service.id, service]]) }, nodes) : service.name,
+    kind,
+    title: task ? taskName(task, { byId: new Map([[service.id, service]]) }, nodes) : service.name,
     href: `#/services/${service.id}`,
     what,
-    why: last ? last.error || last.message : (service.rollout?.message ?? ""),
-    where: (last && nodes.byId.get(last.nodeId)?.name) ?? "",
-    at: last?.at ?? service.rollout?.startedAt ?? service.updatedAt,
-    times: lately.length,
+    why: task ? task.error || task.message : (service.rollout?.message ?? ""),
+    where: (task && nodes.byId.get(task.nodeId)?.name) ?? "",
+    at: task?.at ?? service.rollout?.startedAt ?? service.updatedAt,
+    times: tasks.filter((one) => hasFailed(one) && now - one.at < LATELY_MS).length,
+    service,
+    task,
   };
 }
+
+// How a service is, for all views: {kind, what, task, isLacking}. `what` is "" if nothing is to be
+// said, and `task` has the error or the reason to show.
+export function conditionOf(service, tasks, now = serverTime()) {
+  const state = service.rollout?.state;
+  const missing = service.wanted - service.running - service.completed;
+  const last = lastError(tasks);
+  const recent = last && (!last.isFinished || now - last.at < LATELY_MS) ? last : null;
+  const starting = tasks.filter((task) => task.isWanted && STARTING.includes(task.state));
+  const isRollingOut = state === "updating" || state === "rollback_started";
+  const isStopped = state === "paused" || state === "rollback_paused";
+  if (missing > 0 && !recent && !isStopped && (isRollingOut || starting.length >= missing)) {
+    const task = starting.find(({ error }) => error); // its health check has not passed yet
+    return { kind: "busy", what: task ? "starting" : "", task };
+  }
+  if (missing > 0) {
+    const what = `${service.running} of ${service.wanted - service.completed} running`;
+    const kind = service.running === 0 || last ? "bad" : "warn";
+    return { kind, what: isStopped ? `${what}, ${ROLLOUTS[state]}` : what, task: last, isLacking: true };
+  }
+  if (isStopped) return { kind: "warn", what: ROLLOUTS[state], task: last };
+  if (service.isCompleted || !service.wanted) return { kind: "ok", what: "" };
+  if (state === "rollback_completed" && now - service.rollout.completedAt < LATELY_MS) {
+    return { kind: "warn", what: "running; its last update was rolled back", task: recent };
+  }
+  return recent ? { kind: "warn", what: "running again after a failure", task: recent } : { kind: "ok", what: "" };
+}
+
+const STARTING = ["new", "pending", "assigned", "accepted", "preparing", "prepared", "starting"];
 
 export const hasFailed = (task) => task.state === "failed" || task.state === "rejected";
 
 // The newest task of a service that has an error: one that ended by it, or that cannot be placed.
-export function lastError(tasks) {
+function lastError(tasks) {
   let last = null;
   for (const task of tasks) {
-    const counts = hasFailed(task) || (task.error && task.isWanted && !task.isFinished);
-    if (counts && (!last || task.at > last.at)) last = task;
+    const isHeld = task.error && task.isWanted && !task.isFinished && task.state !== "starting";
+    if ((hasFailed(task) || isHeld) && (!last || task.at > last.at)) last = task;
   }
   return last;
 }

@@ -36,9 +36,9 @@ export function nodeOf(node) {
 
 // {id, name, shortName (without the stack), stack, image, mode: "replicated" | "global" |
 //  "replicated-job" | "global-job", running, completed, wanted (to run or to be complete by now), total
-//  (of a job: all that are to complete), rollout: {state, message, startedAt,
-//  completedAt} | null, canRollBack, ports: ["8080→80/tcp"], networks: [id], secrets: [id], configs: [id],
-//  createdAt, updatedAt}
+//  (of a job: all that are to complete), isCompleted (all have ended well), rollout: {state, message, startedAt,
+//  completedAt} | null, canRollBack, ports: [{published, target, protocol, isOfHost, addresses}],
+//  networks: [id], secrets: [id], configs: [id], createdAt, updatedAt}
 export function serviceOf(service) {
   const spec = service.Spec;
   const template = spec.TaskTemplate;
@@ -50,7 +50,8 @@ export function serviceOf(service) {
   const completed = status.CompletedTasks ?? 0;
   const desired = status.DesiredTasks ?? 0; // of a job: at the same time
   const job = spec.Mode?.ReplicatedJob;
-  const total = job ? (job.TotalCompletions ?? job.MaxConcurrent ?? 1) : desired + completed;
+  // a global service wants no task any more where one has completed
+  const total = job ? (job.TotalCompletions ?? job.MaxConcurrent ?? 1) : desired + (mode ? completed : 0);
   return {
     id: service.ID,
     name: spec.Name,
@@ -62,18 +63,23 @@ export function serviceOf(service) {
     completed,
     wanted: Math.min(desired + completed, total),
     total,
+    isCompleted: total > 0 && completed >= total,
     rollout: update?.State
       ? {
           state: update.State,
-          message: update.Message ?? "",
+          message: withoutTaskId(update.Message ?? ""),
           startedAt: Date.parse(update.StartedAt ?? "") || 0,
           completedAt: Date.parse(update.CompletedAt ?? "") || 0,
         }
       : null,
     canRollBack: Boolean(service.PreviousSpec ?? service.HasPreviousSpec),
-    ports: (service.Endpoint?.Ports ?? []).map(
-      (port) => `${port.PublishedPort ?? "?"}→${port.TargetPort}/${port.Protocol ?? "tcp"}`,
-    ),
+    ports: (service.Endpoint?.Ports ?? []).map((port) => ({
+      published: port.PublishedPort ?? 0,
+      target: port.TargetPort,
+      protocol: port.Protocol ?? "tcp",
+      isOfHost: port.PublishMode === "host",
+      addresses: port.HostIPs ?? [],
+    })),
     networks: (template.Networks ?? spec.Networks ?? []).map((network) => network.Target),
     secrets: (template.ContainerSpec?.Secrets ?? []).map((secret) => secret.SecretID),
     configs: (template.ContainerSpec?.Configs ?? []).map((config) => config.ConfigID),
@@ -133,6 +139,25 @@ export function taskName(task, services, nodes) {
   const place = task.slot || nodes?.byId.get(task.nodeId)?.name || task.nodeId.slice(0, 12);
   return place ? `${service}.${place}` : service;
 }
+
+// The ID in the message of a roll-out says nothing: the task's error stands beside it.
+export const withoutTaskId = (text) => text.replace(/\bof task [0-9a-z]{25}\b/, "of a task");
+
+// Of a service's tasks: those that are wanted or may still run. Where the service neither has nor gets
+// one, as when it has completed, the last one of each place stands for it.
+export function presentTasks(service, tasks) {
+  const present = tasks.filter((task) => task.isWanted || !task.isFinished);
+  const placeOf = (task) => task.slot || task.nodeId;
+  const taken = new Set(present.map(placeOf));
+  const ended = tasks.filter((task) => !taken.has(placeOf(task)) && task.desired !== "remove");
+  const last = [...Map.groupBy(ended, placeOf).values()].map((all) => all.reduce((one, other) => (other.createdAt > one.createdAt ? other : one)));
+  const isShort = service.running < service.wanted;
+  return present.concat(last.filter((task) => isShort && ["complete", "failed", "rejected"].includes(task.state)));
+}
+
+// A text of the audit log or an event with names for the IDs of nodes, as in "shop_agent.<node's ID>".
+export const withNames = (text, nodes) =>
+  text.replace(/\b[0-9a-z]{25}\b/g, (id) => nodes?.byId.get(id)?.name ?? id);
 
 // An array with `byId`, a Map.
 export function makeList(items, id = "id") {

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.support.browser import WatchedPage, chromium, opened
+from tests.support.browser import WIDE, WatchedPage, chromium, opened
 from tests.support.certificates import TestAuthority
 from tests.support.client_host import ClientHost
 from tests.support.cluster import idle, wait_for
@@ -30,6 +30,7 @@ MARKUP = "<img src=x onerror=alert(1)>"
 CANARIES = ("canary-4711", base64.b64encode(b"canary-4711").decode())
 """What no page may have, in any form."""
 
+PHONE = (400, 800)
 PORT = 2376
 QUICK = {"update_config": {"parallelism": 0, "monitor": "1s"}}
 TAG = "shop-db:1"
@@ -53,6 +54,9 @@ class View:
             assert "removed service" not in content, path
         assert page.locator("img[src=x]").count() == 0, path
         assert self.watched.wrong == [], path
+        if page.viewport_size and page.viewport_size["width"] == PHONE[0]:
+            page.locator(".waiting").first.wait_for(state="detached")
+            assert self.watched.clipped() == [], path
 
     def see(self, *texts: str) -> None:
         """Wait until texts are in the view or a message."""
@@ -97,12 +101,12 @@ class Shop:
     browser: Browser
 
     @contextmanager
-    def page_at(self, host: int) -> Iterator[View]:
-        """Open the page of a manager through `stack ui`."""
+    def page_at(self, host: int, size: tuple[int, int] = WIDE) -> Iterator[View]:
+        """Open the page of a manager through `stack dashboard`."""
         socket = self.group.lab.host(host).stackd_socket
         with (
             page_address(socket, self.client.argv()) as address,
-            opened(self.browser, address) as watched,
+            opened(self.browser, address, size=size) as watched,
         ):
             watched.page.locator("h1").wait_for()
             yield View(watched)
@@ -152,8 +156,10 @@ def shop(five_hosts: ManagerGroup) -> Iterator[Shop]:
                 **talking,
                 "secrets": ["pass"],
                 "configs": ["conf"],
+                "ports": ["8471:80"],
             },
             "db": {**idle(**QUICK), "image": image, "volumes": ["data:/data"]},
+            "once": {"image": "stackyard/test:1", "command": ["echo", "done"], "restart": "no"},
             "broken": {
                 "image": "stackyard/test:1",
                 "command": [MARKUP],
@@ -185,15 +191,31 @@ def view(shop: Shop) -> Iterator[View]:
 
 
 def test_every_view_shows_its_data_and_markup_stays_text(shop: Shop, view: View) -> None:
+    visit_all(shop, view)
+
+
+def test_nothing_is_clipped_on_a_phone(shop: Shop) -> None:
+    with shop.page_at(MANAGERS[0], PHONE) as view:
+        visit_all(shop, view)
+        view.watched.page.locator("main p").last.evaluate("one => one.style.width = '500px'")
+        assert view.watched.clipped()
+
+
+def visit_all(shop: Shop, view: View) -> None:
     group, web = shop.group, shop.service("shop_web")
     view.go("", "Overview", "shop_broken", MARKUP)
-    view.go("stacks", "Stacks", "web", "2 of 2", MARKUP)
-    view.go("stacks/shop", "History", "user root")
+    view.go("stacks", "Stacks", "web", "2 of 2", "completed", MARKUP)
+    view.go("stacks/shop", "History", "root@")
+    view.go("stacks/shop?tab=logs", f"web.2{MARKUP}", "once.1done")
+    view.go(shop.service("shop_once"), "once.1", "completed")
     view.go(shop.service("shop_broken"), "0 of 1", MARKUP)
     view.go(web, "web.1", "web.2")
+    link = view.watched.page.get_by_role("link", name="8471→80/tcp").get_attribute("href")
+    assert link in [f"http://{group.address(host)}:8471/" for host in MANAGERS]
     view.go(f"{web}?tab=logs", MARKUP)
+    view.go(f"{web}?tab=settings", "PASSWORD", "shop_pass", "shop_conf", "shop_default")
     view.go(f"{web}?tab=usage", "CPU")
-    view.go(f"{web}?tab=history", "user root")
+    view.go(f"{web}?tab=history", "root@")
     view.go("nodes", "5 nodes, all ready", "leader", "h5")
     view.go(shop.node(5), "h5", f"note={MARKUP}", "Traffic")
     view.go("networks", "shop_default", "ingress")
@@ -204,12 +226,40 @@ def test_every_view_shows_its_data_and_markup_stays_text(shop: Shop, view: View)
     view.see("0 B")
     view.go("images", "stackyard/test:1", "Disk free", "h5")
     view.go("secrets", "shop_pass", "shop_conf", "shop_web")
-    view.go("activity", "stack deploy", "user root")
+    view.go("activity", "stack deploy", "root@h")
+    assert group.node_of(5)["ID"] not in view.watched.page.locator("main").inner_text()
     view.go("activity?tab=events", "shop_web", "created")
     view.go("doctor", "No diagnosis yet")
     view.watched.page.get_by_role("button", name="Look for problems").click()
-    view.see("shop_broken")
-    assert view.watched.wrong == []
+    view.go("doctor", "shop_broken")
+
+
+def test_a_failed_update_shows_its_reason_and_the_way_back(shop: Shop) -> None:
+    def deploy(script: str, check: str) -> None:
+        service = {
+            **idle(update_config={"monitor": "60s"}, restart_policy={"delay": "1s"}),
+            "command": ["sh", "-c", f"{script}; trap exit TERM; sleep infinity & wait"],
+            "healthcheck": {"test": check, "interval": "1s", "retries": 1, "start_period": "1s"},
+        }
+        file = shop.group.compose_file({"services": {"a_service_with_a_long_name": service}})
+        shop.group.stack("deploy", "--detach", "--resolve-image", "never", "-c", file, "blog")
+
+    name = "blog_a_service_with_a_long_name"
+    deploy("true", "true")
+    [good] = shop.group.wait_running(name, 1)
+    try:
+        with shop.page_at(MANAGERS[0], PHONE) as view:
+            deploy("true", "echo no $$((6 * 7)); false")
+            view.go(shop.service(name), "roll-out has stopped", "no 42", "stack rollback blog 1")
+            deploy("echo missing $$((2 * 4)); exit 3", "true")
+            for path in ("", "stacks", "stacks/blog", shop.service(name)):
+                view.go(path, "non-zero exit (3)", "missing 8", "stack rollback blog 1")
+            view.go("stacks/blog", "Revision 3", "Health check", "Command")
+            view.act("Roll back to revision 1", shows=["Command"], said="returns to revision 1")
+            shop.group.wait_running(name, 1, without=[good.id])
+            view.go(shop.service(name), "1 of 1")
+    finally:
+        shop.group.stack("rm", "blog")
 
 
 def test_buttons_change_services_and_nodes(shop: Shop, view: View) -> None:

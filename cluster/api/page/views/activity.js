@@ -1,9 +1,10 @@
 // Who changed what (the audit log), and what happened in the cluster (its events), both live.
 
 import { Ago, Badge, Card, Empty, Filter, html, Page, StateDot, Table, Tabs, useCell, useMemo, useState, Waiting } from "../components.js";
-import { image } from "../format.js";
+import { image, userName } from "../format.js";
 import { usePolled } from "../polled.js";
-import { recentEvents } from "../store.js";
+import { withNames } from "../shape.js";
+import { recentEvents, useLive } from "../store.js";
 
 const MOST_ENTRIES = 300;
 const TABS = [
@@ -28,7 +29,8 @@ export default function Activity({ query }) {
 
 function Changes({ wanted }) {
   const audit = usePolled("/stackyard/audit", { limit: MOST_ENTRIES }, { everyS: 30, follows: recentEvents });
-  const entries = useMemo(() => (audit.data ?? []).map((one) => ({ ...one, text: searchable(one) })), [audit.data]);
+  const { nodes } = useLive("nodes");
+  const entries = useMemo(() => (audit.data ?? []).map((one) => entryOf(one, nodes)), [audit.data, nodes]);
   if (!audit.isReady) return html`<${Waiting} on=${audit} />`;
   const shown = entries.filter((one) => one.text.includes(wanted));
   return html`
@@ -42,6 +44,18 @@ function Changes({ wanted }) {
     ${entries.length === MOST_ENTRIES &&
     html`<p class="note">These are the last ${MOST_ENTRIES}. <code>stack audit --limit 0</code> lists all.</p>`}
   `;
+}
+
+// A node has no name yet when it joins, and tasks of global services have their node's ID in theirs.
+function entryOf(entry, nodes) {
+  const host = entry.Node.Hostname || withNames(entry.Node.ID, nodes);
+  const named = {
+    ...entry,
+    Who: withNames(userName(entry.Who, host), nodes),
+    Node: { Hostname: host },
+    Changes: entry.Changes.map((one) => ({ ...one, Name: withNames(one.Name, nodes), Note: withNames(one.Note, nodes) })),
+  };
+  return { ...named, text: searchable(named) };
 }
 
 const searchable = (one) =>
@@ -89,7 +103,8 @@ function Deeds({ entry }) {
 
 function Events({ wanted }) {
   const all = useCell(recentEvents);
-  const events = useMemo(() => all.map(eventOf), [all]);
+  const { nodes } = useLive("nodes");
+  const events = useMemo(() => all.map((one) => eventOf(one, nodes)), [all, nodes]);
   const shown = events.filter((one) => one.text.toLowerCase().includes(wanted));
   return html`<${Table}
     caption="Events, the newest first"
@@ -99,8 +114,9 @@ function Events({ wanted }) {
   />`;
 }
 
-function eventOf(event) {
-  const { name = event.Actor.ID, ...attributes } = event.Actor.Attributes ?? {};
+function eventOf(event, nodes) {
+  const { name: given, ...attributes } = event.Actor.Attributes ?? {};
+  const name = withNames(given || event.Actor.ID, nodes);
   const details = [...new Set(Object.keys(attributes).map((key) => key.replace(/\.(old|new)$/, "")))].map((key) => ({
     key,
     before: image(attributes[`${key}.old`]),

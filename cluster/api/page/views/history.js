@@ -2,8 +2,10 @@
 
 import { get } from "../api.js";
 import { rollBackStack } from "../actions.js";
-import { Ago, Badge, canWrite, Empty, Failure, html, useEffect, useState, Waiting } from "../components.js";
+import { Ago, Badge, canWrite, Empty, Failure, html, useEffect, useMemo, useState, Waiting } from "../components.js";
 import { revisionChanges } from "../differences.js";
+import { userName } from "../format.js";
+import { useLive } from "../store.js";
 import { Changes } from "./changes.js";
 
 const loaded = new Map(); // revisions never change; those of one stack are held
@@ -21,11 +23,7 @@ async function loadHistory(stack) {
     loaded.set(key, revision);
     whole.push(revision);
   }
-  return whole.map((revision, at) => ({
-    ...revision,
-    changes: revisionChanges(whole[at + 1], revision),
-    isFirst: !whole[at + 1],
-  }));
+  return whole;
 }
 
 export function History({ stack, revision, hasDrifted, service }) {
@@ -38,11 +36,21 @@ export function History({ stack, revision, hasDrifted, service }) {
   useEffect(() => {
     load();
   }, [stack, revision]);
+  const { networks } = useLive("networks");
+  const revisions = useMemo(
+    () =>
+      state.revisions?.map((one, at, all) => ({
+        ...one,
+        changes: revisionChanges(all[at + 1], one, networks?.byId),
+        isFirst: !all[at + 1],
+      })),
+    [state, networks],
+  );
   if (state.error?.status === 404)
     return html`<${Empty} title="No revisions are kept">They begin with the next <code>stack deploy</code>.</${Empty}>`;
   if (state.error) return html`<${Failure} error=${state.error} retry=${load} />`;
-  if (!state.revisions) return html`<${Waiting} />`;
-  const shown = state.revisions
+  if (!revisions) return html`<${Waiting} />`;
+  const shown = revisions
     .map((one) => ({ ...one, changes: one.changes.filter(({ name }) => !service || name === service) }))
     .filter((one) => !service || one.changes.length || one.isFirst);
   if (!shown.length)
@@ -55,7 +63,7 @@ export function History({ stack, revision, hasDrifted, service }) {
         <header>
           <h3>Revision ${one.Number}</h3>
           ${one.Number === present && html`<${Badge} kind="ok">present</${Badge}>`}
-          <span class="muted"><${Ago} time=${Date.parse(one.CreatedAt)} />${one.Author && html` by <b>${one.Author}</b>`}</span>
+          <span class="muted"><${Ago} time=${Date.parse(one.CreatedAt)} />${one.Author && html` by <b>${userName(one.Author)}</b>`}</span>
           ${
             canWrite() &&
             (one.Number !== present || hasDrifted) &&

@@ -1,7 +1,7 @@
 // Images: those that services run, those that were pushed to the cluster, and the disks of nodes.
 
 import { Ago, Badge, Card, Empty, html, Page, Table, useMemo, Waiting } from "../components.js";
-import { bytes, count, image } from "../format.js";
+import { bytes, count, image, userName } from "../format.js";
 import { usePolled } from "../polled.js";
 import { useLive } from "../store.js";
 
@@ -65,7 +65,7 @@ const PUSHED = [
   { title: "Image", cell: (one) => html`<span title=${one.Digest}>${one.Name}</span>`, value: (one) => one.Name },
   { title: "Size", align: "end", value: (one) => one.Size, format: bytes },
   { title: "Pushed", cell: (one) => html`<${Ago} time=${Date.parse(one.PushedAt)} />`, value: (one) => one.PushedAt },
-  { title: "By", minor: true, value: (one) => one.Author },
+  { title: "By", minor: true, value: (one) => userName(one.Author) },
   { title: "For stacks", minor: true, cell: (one) => one.Stacks.join(", "), value: (one) => one.Stacks.join() },
 ];
 

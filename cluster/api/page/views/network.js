@@ -38,6 +38,7 @@ export default function Network({ params }) {
         caption="Members"
         columns=${MEMBERS}
         rows=${services}
+        sortBy=${{ column: "Service" }}
         empty=${html`<${Empty} title="No service uses this network" />`}
       />
     </${Card}>

@@ -21,7 +21,7 @@ export default function Node({ params }) {
   }
   const problems = problemsOf(node, nodes);
   const kind = node.state === "down" ? "bad" : "warn";
-  return html`<${Page} title=${node.name} over=${html`<a href="#/nodes">Nodes</a>`} aside=${canWrite() && seesWhole() && html`<${Actions} node=${node} running=${rows.length} />`}>
+  return html`<${Page} title=${node.name} over=${html`<a href="#/nodes">Nodes</a>`} aside=${canWrite() && seesWhole() && html`<${Actions} node=${node} running=${rows.filter((task) => task.isWanted).length} />`}>
     ${problems.map((text) => html`<p key=${text} class=${`notice ${kind} inside`}>${text}</p>`)}
     <${Card}><${Facts} node=${node} used=${usage?.nodes.get(node.id)} /></${Card}>
     <${NodeUsage} node=${node} />
@@ -42,7 +42,7 @@ export default function Node({ params }) {
 function rowsOf(id, { nodes, services, tasks, usage }) {
   const isDown = nodes.byId.get(id)?.state === "down";
   return tasks
-    .filter((task) => task.nodeId === id && task.isWanted && !task.isFinished)
+    .filter((task) => task.nodeId === id && (task.isWanted || isDown) && !task.isFinished)
     .map((task) => ({
       ...task,
       state: isDown ? "unknown" : task.state,

@@ -55,7 +55,7 @@ const COLUMNS = [
   { title: "Node", value: (node) => node.name },
   { title: "Role", minor: true, cell: (node) => html`<${NodeRole} node=${node} />`, value: (node) => roleOf(node) },
   { title: "State", cell: (node) => html`<${NodeState} node=${node} />`, value: (node) => node.state + node.availability },
-  { title: "Tasks", align: "end", value: (node) => node.running },
+  { title: "Tasks", align: "end", value: (node) => node.running, cell: (node) => (node.state === "down" ? "–" : node.running) },
   usedColumn("CPU", "CpuCores", "Cores", cores),
   usedColumn("Memory", "MemoryBytes", "MemoryTotalBytes", bytes),
   { ...usedColumn("Disk", "DiskBytes", "DiskTotalBytes", bytes), minor: true },

@@ -18,9 +18,11 @@ import {
   Waiting,
 } from "../components.js";
 import { bytes, cores, count, percent, since } from "../format.js";
-import { findProblems } from "../problems.js";
+import { conditionOf, findProblems } from "../problems.js";
 import { taskName } from "../shape.js";
 import { useLive } from "../store.js";
+import { LastLines } from "./last_lines.js";
+import { WayBack } from "./way_back.js";
 
 const PROBLEMS_SHOWN = 6;
 const FIRST_NODES = 16; // what a screen shows; the others follow a moment later
@@ -52,6 +54,10 @@ function Vitals({ nodes, services, tasks, usage }) {
   const whole = services.filter((one) => one.running + one.completed >= one.wanted).length;
   const wanted = services.reduce((sum, one) => sum + one.wanted - one.completed, 0);
   const running = services.reduce((sum, one) => sum + one.running, 0);
+  const isLacking = useMemo(() => {
+    const byService = Map.groupBy(tasks, (task) => task.serviceId);
+    return services.some((one) => conditionOf(one, byService.get(one.id) ?? []).isLacking);
+  }, [services, tasks]);
   const samples = [...(usage?.nodes.values() ?? [])];
   const sum = (member) => samples.reduce((total, sample) => total + sample[member], 0);
   const fullest = samples.reduce((worst, one) => (share(one) > share(worst) ? one : worst), {
@@ -60,7 +66,7 @@ function Vitals({ nodes, services, tasks, usage }) {
   });
   return html`<dl class="vitals">
     <${Vital} title="Nodes up" value=${up} of=${nodes.length} isLacking=${up < nodes.length} />
-    <${Vital} title="Services complete" value=${whole} of=${services.length} isLacking=${whole < services.length} />
+    <${Vital} title="Services as wanted" value=${whole} of=${services.length} isLacking=${isLacking} />
     <${Vital} title="Tasks running" value=${running} of=${wanted} />
     ${
       samples.length > 0 &&
@@ -98,7 +104,7 @@ function Problems({ nodes, services, tasks }) {
   return html`<${Card} title="Needs attention" aside=${html`<span class="muted">${problems.length}</span>`}>
     <ul class="problems rows">
       ${shown.map(
-        ({ id, kind, title, href, what, why, where, at, times }) => html`<li key=${id} class=${kind}>
+        ({ id, kind, title, href, what, why, where, at, times, service, task }) => html`<li key=${id} class=${kind}>
           <i class="dot" aria-hidden="true"></i>
           <div>
             <p class="problem-head">
@@ -108,6 +114,8 @@ function Problems({ nodes, services, tasks }) {
               </span>
             </p>
             ${why && html`<p class="why">${why}</p>`}
+            ${task && html`<${LastLines} task=${task} nodes=${nodes} />`}
+            ${service && html`<${WayBack} service=${service} />`}
           </div>
         </li>`,
       )}
@@ -186,7 +194,7 @@ const LOOKS = [
   ["busy", "starting"],
   ["warn", "waiting"],
   ["bad", "failed"],
-  ["done", "complete"],
+  ["done", "completed"],
   ["off", "stopped or unknown"],
 ];
 

@@ -1,4 +1,4 @@
-// One service: its tasks, logs, usage of the last day, and history, with the actions.
+// One service: its tasks, logs, settings, usage of the last day, and history, with the actions.
 
 import { redeploy, restart, restartTask, rollBackService, scale } from "../actions.js";
 import {
@@ -13,20 +13,21 @@ import {
   StateDot,
   Table,
   Tabs,
-  useMemo,
   useState,
   Waiting,
 } from "../components.js";
 import { bytes, cores, digestOf, image } from "../format.js";
-import { hasFailed, lastError, ROLLOUTS } from "../problems.js";
-import { taskName } from "../shape.js";
+import { conditionOf, hasFailed, ROLLOUTS } from "../problems.js";
+import { presentTasks, taskName } from "../shape.js";
 import { useLive } from "../store.js";
 import { History } from "./history.js";
 import { Logs } from "./logs.js";
-import { Image, LastError, Running } from "./stacks.js";
+import { Settings } from "./settings.js";
+import { Image, LastError, Ports, Running } from "./stacks.js";
 import { Usage } from "./usage.js";
+import { WayBack } from "./way_back.js";
 
-const TABS = { tasks: "Tasks", logs: "Logs", usage: "Usage", history: "History" };
+const TABS = { tasks: "Tasks", logs: "Logs", settings: "Settings", usage: "Usage", history: "History" };
 
 export default function Service({ params: { id }, query }) {
   const live = useLive("nodes", "services", "tasks", "stacks");
@@ -50,11 +51,12 @@ export default function Service({ params: { id }, query }) {
   const stackLink =
     service.stack && html`<a href=${`#/stacks/${encodeURIComponent(service.stack)}`}>${service.stack}</a>`;
   return html`<${Page} title=${service.name} over=${stackLink || html`<a href="#/stacks">Stacks</a>`} aside=${canWrite() && html`<${Actions} service=${service} />`}>
-    <${Facts} service=${service} />
+    <${Facts} service=${service} tasks=${tasks} nodes=${live.nodes} />
     <${Tabs} label="Parts of the service" tabs=${tabs} current=${tab} />
     ${tab === "tasks" && html`<${Troubles} service=${service} tasks=${tasks} nodes=${live.nodes} />`}
     ${tab === "tasks" && html`<${Tasks} service=${service} tasks=${tasks} nodes=${live.nodes} />`}
-    ${tab === "logs" && html`<${Logs} service=${service} tasks=${tasks} nodes=${live.nodes} chosen=${query.task} />`}
+    ${tab === "logs" && html`<${Logs} path=${`/services/${service.id}`} services=${[service]} tasks=${tasks} nodes=${live.nodes} chosen=${query.task} />`}
+    ${tab === "settings" && html`<${Settings} service=${service} />`}
     ${tab === "usage" && html`<${Usage} service=${service} />`}
     ${tab === "history" && html`<${Card} title="Revisions"><${History} stack=${service.stack} revision=${stack?.Revision} hasDrifted=${stack?.HasDrifted} service=${service.name} /></${Card}>`}
   </${Page}>`;
@@ -69,12 +71,12 @@ function Actions({ service }) {
   `;
 }
 
-function Facts({ service }) {
+function Facts({ service, tasks, nodes }) {
   const { rollout } = service;
   return html`<dl class="facts-row">
-      <div><dt>Running</dt><dd><${Running} service=${service} /></dd></div>
+      <div><dt>Running</dt><dd><${Running} service=${service} tasks=${tasks} /></dd></div>
       <div><dt>Image</dt><dd><${Image} name=${service.image} /> <${Digest} name=${service.image} /></dd></div>
-      ${service.ports.length > 0 && html`<div><dt>Ports</dt><dd>${service.ports.join(", ")}</dd></div>`}
+      ${service.ports.length > 0 && html`<div><dt>Ports</dt><dd><${Ports} service=${service} tasks=${tasks} nodes=${nodes} /></dd></div>`}
       <div>
         <dt>Last roll-out</dt>
         <dd>
@@ -94,13 +96,12 @@ function Digest({ name }) {
   return digest && html`<span class="muted small" title=${name}>${digest}</span>`;
 }
 
-// A roll-out on its way or stopped, and the last error in full.
+// A roll-out on its way or stopped, and the last error in full with its task's last lines.
 function Troubles({ service, tasks, nodes }) {
   const { rollout } = service;
   const isRolling = rollout && (rollout.state === "updating" || rollout.state === "rollback_started");
   const isStopped = rollout && (rollout.state === "paused" || rollout.state === "rollback_paused");
-  const last = lastError(tasks);
-  const isLacking = service.running + service.completed < service.wanted;
+  const { kind, task: last } = conditionOf(service, tasks);
   const renewed = tasks.filter(
     (task) => task.isWanted && task.state === "running" && task.createdAt >= rollout?.startedAt,
   );
@@ -112,18 +113,15 @@ function Troubles({ service, tasks, nodes }) {
       <${Meter} part=${renewed.length} whole=${service.wanted} isPlain label="New tasks" text=${`${renewed.length} of ${service.wanted}`} />
     </div>`
     }
-    ${isStopped && html`<p class="notice warn inside"><b>The ${rollout.state === "paused" ? "roll-out" : "roll-back"} has stopped.</b> ${rollout.message}</p>`}
-    ${last && (isLacking || isStopped) && html`<p class="notice bad inside"><b>Last error</b> <${LastError} task=${last} nodes=${nodes} /></p>`}
+    ${isStopped && html`<div class="notice warn inside"><b>The ${rollout.state === "paused" ? "roll-out" : "roll-back"} has stopped.</b> ${rollout.message}<${WayBack} service=${service} /></div>`}
+    ${last && kind !== "busy" && html`<div class=${`notice ${kind} inside`}><${LastError} task=${last} nodes=${nodes} /></div>`}
   `;
 }
 
 function Tasks({ service, tasks, nodes }) {
   const [hasEnded, setEnded] = useState(false);
   const { usage } = useLive(`usage?service=${service.id}`);
-  const shown = useMemo(
-    () => tasks.filter((task) => hasEnded || task.isWanted || !task.isFinished),
-    [tasks, hasEnded],
-  );
+  const shown = hasEnded ? tasks : presentTasks(service, tasks);
   const stateOf = (task) =>
     nodes.byId.get(task.nodeId)?.state === "down" && !task.isFinished ? "unknown" : task.state;
   const named = { byId: new Map([[service.id, { name: service.shortName }]]) };
@@ -134,7 +132,7 @@ function Tasks({ service, tasks, nodes }) {
     {
       title: "State",
       cell: (task) =>
-        html`<${StateDot} state=${stateOf(task)} /> <span class="muted small"><${Ago} time=${task.at} suffix="" /></span>`,
+        html`<${StateDot} state=${stateOf(task)} label=${stateOf(task).replace("complete", "completed")} /> <span class="muted small"><${Ago} time=${task.at} suffix="" /></span>`,
       value: stateOf,
     },
     {
@@ -177,7 +175,7 @@ function Tasks({ service, tasks, nodes }) {
     if (!task.error && !hasFailed(task) && !isOld) return null;
     return html`
       ${isOld && html`<${Badge} kind="busy" title=${task.image}>${tag === newTag ? "earlier image" : tag}</${Badge}> `}
-      ${(task.error || hasFailed(task)) && html`<span class="error-text">${task.error || task.message}</span>`}
+      ${(task.error || hasFailed(task)) && html`<span class=${task.state === "starting" ? "muted" : "error-text"}>${task.error || task.message}</span>`}
     `;
   };
   const toggle = html`<label class="check"><input type="checkbox" checked=${hasEnded} onChange=${(event) => setEnded(event.target.checked)} /><span>Ended tasks too</span></label>`;
@@ -198,6 +196,7 @@ function Tasks({ service, tasks, nodes }) {
 const SORT = { column: "Task", isDown: false };
 
 function whyNone(service) {
+  if (service.isCompleted) return "It has completed.";
   if (service.wanted) return "The first ones are being made.";
   return service.mode === "replicated" ? "The service wants none: scale it to start some." : "No node fits its constraints.";
 }

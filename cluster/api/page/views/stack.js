@@ -1,11 +1,13 @@
-// One stack: its services and its history.
+// One stack: its services and its history, and the log of all of them.
 
-import { Card, Empty, html, Page, Waiting } from "../components.js";
+import { Card, Empty, html, Page, Tabs, Waiting } from "../components.js";
+import { withoutTaskId } from "../shape.js";
 import { useLive } from "../store.js";
 import { History } from "./history.js";
-import { ServiceTable, StackFacts } from "./stacks.js";
+import { Logs } from "./logs.js";
+import { isRolledBack, ServiceTable, StackFacts } from "./stacks.js";
 
-export default function Stack({ params: { name } }) {
+export default function Stack({ params: { name }, query }) {
   const live = useLive("nodes", "services", "tasks", "stacks");
   if (!live.isReady) return html`<${Waiting} on=${live} />`;
   const stack = live.stacks?.byId.get(name);
@@ -14,9 +16,21 @@ export default function Stack({ params: { name } }) {
     return html`<${Page} title=${name}><${Empty} title="There is no such stack"><a href="#/stacks">All stacks</a></${Empty}></${Page}>`;
   }
   const failure = stack?.Rollout?.Failure;
+  const path = `/stacks/${encodeURIComponent(name)}`;
+  const tab = query.tab === "logs" ? "logs" : "services";
+  const tabs = [
+    { id: "services", title: "Services", href: `#${path}` },
+    { id: "logs", title: "Logs", href: `#${path}?tab=logs` },
+  ];
   return html`<${Page} title=${name} over=${html`<a href="#/stacks">Stacks</a>`} aside=${stack && html`<${StackFacts} stack=${stack} />`}>
-    ${failure && html`<p class="notice bad inside"><b>The last deployment failed.</b> ${stack.Rollout.Reason || failure}</p>`}
-    <${Card} title="Services"><${ServiceTable} services=${services} tasks=${live.tasks} nodes=${live.nodes} /></${Card}>
-    <${Card} title="History"><${History} stack=${name} revision=${stack?.Revision} hasDrifted=${stack?.HasDrifted} /></${Card}>
+    <${Tabs} label="Parts of the stack" tabs=${tabs} current=${tab} />
+    ${
+      tab === "logs"
+        ? html`<${Logs} path=${path} services=${services} tasks=${live.tasks} nodes=${live.nodes} />`
+        : html`
+          ${failure && html`<p class=${`notice inside ${isRolledBack(stack) ? "warn" : "bad"}`}><b>The last deployment failed${isRolledBack(stack) && ", and the stack is as it was before"}.</b> ${withoutTaskId(stack.Rollout.Reason || failure)}</p>`}
+          <${Card} label="Services"><${ServiceTable} services=${services} tasks=${live.tasks} nodes=${live.nodes} /></${Card}>
+          <${Card} title="History"><${History} stack=${name} revision=${stack?.Revision} hasDrifted=${stack?.HasDrifted} /></${Card}>`
+    }
   </${Page}>`;
 }

@@ -1,6 +1,6 @@
 // All stacks with their services: what runs of what is wanted, images, errors, roll-outs.
 
-import { serverTime } from "../clock.js";
+import { session } from "../api.js";
 import {
   Ago,
   Badge,
@@ -15,9 +15,12 @@ import {
   useState,
   Waiting,
 } from "../components.js";
-import { compareNames, count, image } from "../format.js";
-import { hasFailed, lastError, ROLLOUTS } from "../problems.js";
+import { compareNames, count, image, userName } from "../format.js";
+import { linkOf } from "../links.js";
+import { conditionOf, hasFailed, ROLLOUTS } from "../problems.js";
 import { useLive } from "../store.js";
+import { LastLines } from "./last_lines.js";
+import { WayBack } from "./way_back.js";
 
 export default function Stacks() {
   const live = useLive("nodes", "services", "tasks", "stacks");
@@ -58,24 +61,27 @@ function groupServices({ services, stacks }, text) {
     .sort((one, other) => !one.name - !other.name || compareNames(one.name, other.name));
 }
 
+export const isRolledBack = (stack) => stack.Rollout?.State === "back";
+
 export function StackFacts({ stack }) {
   const rollout = stack.Rollout;
   return html`
-    ${stack.Lease && html`<${Badge} kind="busy" title=${`Since ${stack.Lease.Since}`}>${stack.Lease.Holder} deploys</${Badge}>`}
+    ${stack.Lease && html`<${Badge} kind="busy" title=${`Since ${stack.Lease.Since}`}>${userName(stack.Lease.Holder)} deploys</${Badge}>`}
     ${stack.HasDrifted && html`<${Badge} kind="warn" title="Somebody has changed services since the last deployment">differs from its revision</${Badge}>`}
-    ${rollout?.Failure && html`<${Badge} kind="bad" title=${rollout.Reason}>deployment failed</${Badge}>`}
+    ${rollout?.Failure && html`<${Badge} kind=${isRolledBack(stack) ? "off" : "bad"} title=${rollout.Reason}>${isRolledBack(stack) ? "last deployment rolled back" : "deployment failed"}</${Badge}>`}
     ${stack.Revision > 0 && html`<span class="muted small">revision ${stack.Revision}</span>`}
   `;
 }
 
 export function ServiceTable({ services, tasks, nodes, isPlain }) {
   const byService = useMemo(() => Map.groupBy(tasks, (task) => task.serviceId), [tasks]);
+  const tasksOf = (service) => byService.get(service.id) ?? [];
   const columns = [
     { title: "Service", value: (one) => one.shortName, class: "main" },
     {
       title: "Running",
-      cell: (one) => html`<${Running} service=${one} />`,
-      value: (one) => one.running - one.wanted,
+      cell: (one) => html`<${Running} service=${one} tasks=${tasksOf(one)} />`,
+      value: (one) => one.running + one.completed - one.wanted,
     },
     {
       title: "Image",
@@ -83,7 +89,7 @@ export function ServiceTable({ services, tasks, nodes, isPlain }) {
       value: (one) => image(one.image),
       class: "image",
     },
-    { title: "Ports", cell: (one) => one.ports.join(", "), minor: true },
+    { title: "Ports", cell: (one) => html`<${Ports} service=${one} tasks=${tasksOf(one)} nodes=${nodes} />`, minor: true },
     {
       title: "Changed",
       cell: (one) => html`<${Ago} time=${one.updatedAt} />`,
@@ -93,15 +99,14 @@ export function ServiceTable({ services, tasks, nodes, isPlain }) {
     },
   ];
   const more = (service) => {
-    const isRolling = service.rollout && service.rollout.state !== "completed";
-    const last = lastError(byService.get(service.id) ?? []);
-    const isPresent =
-      last &&
-      (service.running + service.completed < service.wanted || isRolling || serverTime() - last.at < 3_600_000);
-    if (!isRolling && !isPresent) return null;
+    const { what, task } = conditionOf(service, tasksOf(service));
+    const state = service.rollout?.state;
+    const isRolling = state && state !== "completed" && (state !== "rollback_completed" || what);
+    if (!isRolling && !task) return null;
     return html`
-      ${isRolling && html`<p><${StateDot} state=${service.rollout.state} label=${ROLLOUTS[service.rollout.state]} /> <span class="muted">${service.rollout.message}</span></p>`}
-      ${isPresent && html`<p><span class="muted">Last error:</span> <${LastError} task=${last} nodes=${nodes} /></p>`}
+      ${isRolling && html`<p><${StateDot} state=${state} label=${ROLLOUTS[state]} /> <span class="muted">${service.rollout.message}</span></p>`}
+      ${task && html`<${LastError} task=${task} nodes=${nodes} />`}
+      <${WayBack} service=${service} />
     `;
   };
   // several tables below each other need their headings for screen readers only
@@ -112,18 +117,33 @@ const SORT = { column: "Service", isDown: false };
 
 export function LastError({ task, nodes }) {
   const node = nodes.byId.get(task.nodeId)?.name;
-  return html`<span class="error-text">${task.error || task.message}</span>
-    <span class="muted small"> ${hasFailed(task) ? "" : "since "}<${Ago} time=${task.at} suffix=${hasFailed(task) ? " ago" : ""} />${node && ` on ${node}`}</span>`;
+  const isStarting = task.state === "starting";
+  return html`<p>
+      <span class="muted">${isStarting ? "Starting: " : hasFailed(task) ? "Last error: " : "Waiting: "}</span>
+      <span class=${isStarting ? "" : "error-text"}>${task.error || task.message}</span>
+      <span class="muted small"> ${hasFailed(task) ? "" : "since "}<${Ago} time=${task.at} suffix=${hasFailed(task) ? " ago" : ""} />${node && ` on ${node}`}</span>
+    </p>
+    <${LastLines} task=${task} nodes=${nodes} />`;
 }
 
-export function Running({ service }) {
-  const { running, wanted, completed, total, mode } = service;
+export function Running({ service, tasks }) {
+  const { running, wanted, completed, total, mode, isCompleted } = service;
+  if (isCompleted) return html`<${StateDot} state="complete" label="completed" />`;
   const isJob = mode.endsWith("job");
-  const done = running + completed;
-  const state =
-    done >= wanted ? (isJob && completed >= total ? "complete" : "running") : done ? "pending" : "failed";
-  const label = isJob ? `${completed} of ${total} done` : `${running} of ${wanted}`;
+  const { kind, isLacking } = conditionOf(service, tasks);
+  const state = isLacking ? (running + completed ? "pending" : "failed") : kind === "busy" ? "starting" : "running";
+  const label = isJob ? `${completed} of ${total} done` : `${running} of ${wanted - completed}`;
   return html`<${StateDot} state=${wanted || isJob ? state : "stopped"} label=${label} />`;
+}
+
+// A port that a browser can open is a link to it on a node.
+export function Ports({ service, tasks, nodes }) {
+  const places = { nodes, tasks, server: session.get()?.Server, fallback: location.hostname };
+  return service.ports.map((port, at) => {
+    const text = `${port.published || "?"}→${port.target}/${port.protocol}`;
+    const link = linkOf(port, places);
+    return html`${at > 0 && ", "}${link ? html`<a href=${link} title=${link} target="_blank" rel="noopener noreferrer">${text}</a>` : text}`;
+  });
 }
 
 // The tag stands out, which is what people look for; narrow screens leave the registry out.

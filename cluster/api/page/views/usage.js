@@ -76,6 +76,7 @@ export function NodeUsage({ node }) {
       )}
     </div>`;
   }
+  if (node.state === "down") return null; // it keeps its measurements itself
   return html`<${Card} title="Last day">
     ${found.isReady ? html`<${Nothing} />` : html`<${Waiting} on=${found} />`}
   </${Card}>`;

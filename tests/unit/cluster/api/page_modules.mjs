@@ -10,12 +10,13 @@ Map.groupBy ??= (items, keyOf) => {
 };
 const load = (name) => import(`${process.env.PAGE}/${name}.js`);
 const { serverTime, setClock } = await load("clock");
-const { differencesOf, revisionChanges } = await load("differences");
+const { differencesOf, revisionChanges, revisionToReturnTo } = await load("differences");
 const { KEPT, partsOf, readLog, withLines } = await load("log_lines");
-const { findProblems } = await load("problems");
-const { since } = await load("format");
+const { linkOf } = await load("links");
+const { conditionOf, findProblems } = await load("problems");
+const { since, userName } = await load("format");
 const { findRoute } = await load("routes");
-const { makeList, nodeOf, serviceOf, taskName, taskOf, usageOf } = await load("shape");
+const { makeList, nodeOf, presentTasks, serviceOf, taskName, taskOf, usageOf, withNames } = await load("shape");
 
 const spec = (container = {}, replicas = 1) => ({
   Name: "shop_web",
@@ -30,10 +31,49 @@ test("differences have values only of settings that hold no passwords", () => {
   assert.deepEqual(found, [
     { what: "Image", before: "web:1", after: "web:2" },
     { what: "Replicas", before: "1", after: "3" },
+    { what: "Entrypoint", note: "changed" },
     { what: "Environment", note: "~ PASSWORD, − OLD, + NEW" },
-    { what: "Other settings", note: "differ" },
   ]);
   assert.deepEqual(differencesOf(before, structuredClone(before)), []);
+});
+
+test("every setting that differs is named, also one that the page does not know", () => {
+  const before = spec({ Healthcheck: { Test: ["CMD", "true"], Interval: 5e9 }, Mounts: [{ Source: "data", Target: "/d" }] });
+  const after = spec({
+    Healthcheck: { Test: ["CMD", "true"], Interval: 90e9 },
+    Mounts: [{ Source: "data", Target: "/d", VolumeOptions: { NoCopy: true } }],
+    ReadOnly: true,
+    OfTomorrow: { SomeText: "hush" },
+  });
+  after.TaskTemplate.Networks = [{ Target: "n1" }];
+  after.TaskTemplate.Resources = { Limits: { Pids: 50 } };
+  after.Labels = { "com.stackyard.ext": '{"container":{"privileged":true},"post_start":[{"command":["hush"]}]}' };
+  assert.deepEqual(differencesOf(before, after, [], new Map([["n1", { Name: "shop_back" }]])), [
+    { what: "Mounts", note: "~ data:/d" },
+    { what: "Networks", note: "+ shop_back" },
+    { what: "Health check: interval", before: "5 s", after: "90 s" },
+    { what: "Process limit", before: "", after: "50" },
+    { what: "Of tomorrow: some text", note: "added" },
+    { what: "Read only", before: "", after: "yes" },
+    { what: "Post start", note: "added" },
+    { what: "Privileged", before: "", after: "yes" },
+  ]);
+});
+
+test("the way back passes over revisions that have failed", () => {
+  const note = (name, number) => process.env[name].replace("{}", number);
+  const to = (notes, present = spec(), changed = {}) => {
+    const history = notes.map((Message, at) => ({ Number: at + 1, Message })).reverse();
+    const newest = { Number: notes.length, Specs: [spec()], PresentSpecs: [present], ChangedVariables: changed };
+    return revisionToReturnTo("shop_web", history, newest);
+  };
+  assert.equal(to([""]), 0);
+  assert.equal(to(["", "", ""]), 2);
+  assert.equal(to(["", "", note("AFTER_FAILURE", 2)]), 1);
+  assert.equal(to(["", "", "", note("ROLLBACK_TO", 2)]), 1);
+  assert.equal(to(["", ""], spec({}, 5)), 1, "scaling is no update");
+  assert.equal(to(["", ""], spec({ Image: "web:2" })), 2, "the update came after the deployment");
+  assert.equal(to(["", ""], spec(), { shop_web: ["MODE"] }), 2);
 });
 
 test("a secret with another content differs although its name is the same", () => {
@@ -130,7 +170,7 @@ const task = (id, serviceId, state, minutesAgo, error = "") =>
     ServiceID: serviceId,
     Slot: 1,
     NodeID: "n1",
-    DesiredState: state === "running" ? "running" : "shutdown",
+    DesiredState: ["running", "starting"].includes(state) ? "running" : "shutdown",
     Status: { State: state, Err: error, Timestamp: new Date(NOW - minutesAgo * 60_000).toISOString() },
     Spec: { ContainerSpec: { Image: "web:1", Env: ["PASSWORD=hush"] } },
   });
@@ -162,6 +202,54 @@ test("problems come worst first, each with its reason", () => {
     ],
   );
   assert.equal(taskName({ ...tasks[0], slot: 0 }, services, nodes), "crashing.host-n1");
+});
+
+test("what has completed, starts, or runs after a rollback is no alarm", () => {
+  const said = (one, ...tasks) => {
+    const { kind, what, task: shown } = conditionOf(one, tasks, NOW);
+    return [kind, what, shown?.error];
+  };
+  const counts = (DesiredTasks, CompletedTasks) => ({ ServiceStatus: { DesiredTasks, CompletedTasks } });
+  const once = service("once", 0, 0, counts(1, 1));
+  const tries = [task("t1", "once", "failed", 2, "exit 1"), task("t2", "once", "complete", 1)];
+  tries.forEach((one, at) => Object.assign(one, { createdAt: at }));
+  assert.deepEqual(said(once, ...tries), ["ok", "", undefined]);
+  assert.deepEqual(presentTasks(once, tries), [tries[1]]);
+  assert.ok(service("all", 0, 0, { ...counts(0, 3), Spec: { ...spec(), Mode: { Global: {} } } }).isCompleted);
+  assert.deepEqual(said(service("half", 0, 0, counts(2, 1))), ["bad", "0 of 1 running", undefined]);
+
+  const slow = service("slow", 0, 1);
+  const starts = task("t3", "slow", "starting", 0, "not healthy yet: no socket");
+  assert.deepEqual(said(slow, task("t3", "slow", "starting", 0)), ["busy", "", undefined]);
+  assert.deepEqual(said(slow, starts), ["busy", "starting", starts.error]);
+  assert.deepEqual(said(slow, starts, task("t4", "slow", "failed", 1, "unhealthy")), ["bad", "0 of 1 running", "unhealthy"]);
+
+  const back = (CompletedAt) => service("back", 1, 1, { UpdateStatus: { State: "rollback_completed", CompletedAt } });
+  assert.deepEqual(said(back("2026-01-02T11:50:00Z")), ["warn", "running; its last update was rolled back", undefined]);
+  assert.deepEqual(said(back("2026-01-02T09:00:00Z")), ["ok", "", undefined]);
+});
+
+test("a port is a link to a node on which it is open", () => {
+  const at = (id, address, state) => ({ ...node(id, state), address });
+  const nodes = [at("n0", "10.0.0.9", "down"), at("n1", "10.0.0.1"), at("n2", "2001:db8::2")];
+  const link = (more, places) =>
+    linkOf(
+      { published: 8080, target: 80, protocol: "tcp", addresses: [], ...more },
+      { nodes, tasks: [task("t1", "web", "running", 0)], server: "host-n2", fallback: "127.0.0.1", ...places },
+    );
+  assert.equal(link(), "http://[2001:db8::2]:8080/");
+  assert.equal(link({ isOfHost: true, target: 443 }), "https://10.0.0.1:8080/");
+  assert.equal(link({ addresses: ["192.0.2.7"] }), "http://192.0.2.7:8080/");
+  assert.equal(link({}, { nodes: [at("n2", "")], fallback: "m.example" }), "http://m.example:8080/");
+  assert.equal(link({}, { nodes: [at("n2", "")] }), "");
+  for (const none of [{ addresses: ["127.0.0.1"] }, { protocol: "udp" }, { target: 5432 }]) assert.equal(link(none), "");
+});
+
+test("users and nodes have one name", () => {
+  const names = [userName("user root", "h1"), userName("uid 0@h1"), userName("root@h1"), userName("token ci", "h1")];
+  assert.deepEqual(names, ["root@h1", "root@h1", "root@h1", "token ci"]);
+  const id = "a".repeat(25);
+  assert.equal(withNames(`shop_agent.${id}`, makeList([{ id, name: "h2" }])), "shop_agent.h2");
 });
 
 test("a job lacks nothing while as many of its tasks run as may run at once", () => {

@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from stack.engine_api.rollout_rules import AFTER_FAILURE, ROLLBACK_TO
+
 PAGE = Path(__file__).parents[4] / "cluster/api/page"
 LIMIT_S = 60
 
@@ -17,9 +19,10 @@ LIMIT_S = 60
 def test_pure_modules(tmp_path: Path) -> None:
     shutil.copytree(PAGE, tmp_path / "page")
     (tmp_path / "package.json").write_text('{"type": "module"}')  # as browsers read them
+    notes = {"AFTER_FAILURE": AFTER_FAILURE, "ROLLBACK_TO": ROLLBACK_TO}
     done = subprocess.run(
         ["node", "--test", str(Path(__file__).with_name("page_modules.mjs"))],
-        env={**os.environ, "PAGE": str(tmp_path / "page")},
+        env={**os.environ, "PAGE": str(tmp_path / "page"), **notes},
         capture_output=True,
         text=True,
         timeout=LIMIT_S,
