@@ -186,8 +186,7 @@ def deploy_stack(
             accepted = _deploy_service(tx, one, new_id, released, outgoing)
             ids.append(accepted.service_id)
             warnings += accepted.warnings
-    joined = {*made.networks, *_networks_of(tx.state, ids)}
-    warnings += encryption_warnings(filter(None, map(tx.state.network, sorted(joined))), tx.state)
+    warnings += encryption_warnings(filter(None, map(tx.state.network, made.networks)), tx.state)
     number = record_revision(tx, name, new_id, message=message, author=wanted.author)
     watched = _rollout(tx, name, wanted, former, made, surplus) if is_change else None
     if is_change:
@@ -201,11 +200,6 @@ def deploy_stack(
         is_watched=watched is not None,
         warnings=tuple(dict.fromkeys(warnings)),
     )
-
-
-def _networks_of(state: ClusterState, ids: Iterable[ServiceId]) -> Iterator[NetworkId]:
-    for service in filter(None, map(state.service, ids)):
-        yield from (NetworkId(one.target) for one in service.spec.task_template.networks)
 
 
 def _deploy_service(

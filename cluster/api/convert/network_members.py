@@ -45,6 +45,7 @@ def peers_json(network: Network, state: ClusterState) -> list[dict[str, Any]]:
     """Return the nodes with tasks or containers in the network."""
     return [
         {"Name": node.hostname, "IP": node.address}
+        | ({"WireGuard": node.wireguard.implementation} if network.is_encrypted else {})
         for node in state.nodes
         if is_in(network, node.id, state)
     ]
