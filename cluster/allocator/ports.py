@@ -49,7 +49,8 @@ def with_ports(
     if has_ingress_ports(spec) and ingress_network(state) is None:
         raise FailedPrecondition(
             "service needs ingress network, but no ingress network is present: make one with "
-            "docker network create --driver overlay --ingress NAME, or publish in mode host"
+            "docker -H unix:///run/stackyard/stackd.sock network create --driver overlay "
+            "--ingress NAME, or publish in mode host"
         ).at("EndpointSpec.Ports")
     numbers = range(FIRST_DYNAMIC_PORT, LAST_DYNAMIC_PORT + 1)
     untried: Mapping[str | None, Iterator[int]] = defaultdict(lambda: iter(numbers))

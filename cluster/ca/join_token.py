@@ -61,7 +61,7 @@ def parse_join_token(text: str) -> JoinToken:
     if found is None:
         raise InvalidArgument(
             "invalid join token: it must look like SWMTKN-1-<50 characters>-<25 characters>;"
-            " a manager prints it with `stack cluster token`"
+            " a manager prints it with `stack cluster token worker`"
         )
     return JoinToken(root_digest=found[1], secret=found[2])
 
@@ -101,7 +101,7 @@ def role_for(text: str, *, worker_token: str, manager_token: str) -> Role:
         return "worker"
     raise InvalidArgument(
         "invalid join token: it belongs to another cluster, or was rotated;"
-        " a manager prints the current ones with `stack cluster token`"
+        " a manager prints the current ones with `stack cluster token worker`"
     )
 
 

@@ -33,6 +33,7 @@ from cluster.model.ids import ServiceId
 from cluster.model.image_origin import ImageOrigin, registry_host, repository, tagged_name
 from cluster.model.registry_login import RegistryAuth
 from cluster.model.task import Task
+from stack.engine_api.login_advice import login_advice
 
 _IS_ID: Final = re.compile(r"(sha256:)?[0-9a-f]{64}")
 
@@ -157,7 +158,9 @@ class Images:
         except (Unavailable, NoRoom):
             raise
         except ClusterError as error:
-            raise NotFound(f"No such image: {image} (pull failed: {error})") from error
+            advice = login_advice(str(error), is_sent=auth is not None)
+            text = f"No such image: {image} (pull failed: {error}){advice and f': {advice}'}"
+            raise NotFound(text) from error
         await self._record(image)
         return image
 

@@ -190,7 +190,7 @@ def _network_driver(project: Project) -> Found:
     Severity.NOTE,
     "External network",
     "The deployment fails unless the cluster has it; one of a single engine does not count.",
-    "create it first: docker network create --driver overlay NAME, or remove external",
+    "create it first: stack network create NAME, or remove external",
 )
 def _network_external(project: Project) -> Found:
     for key, network in project.networks.items():

@@ -184,6 +184,13 @@ class Project:
         self.networks = dict(self.root.below("networks").children())
         self.volumes = dict(self.root.below("volumes").children())
 
+    def as_written(self, path: str) -> str:
+        """Return a path that was made absolute as a file has it, if it is in the project."""
+        for directory in self._directories[:1]:
+            if path.startswith(directory):
+                return f"./{path.removeprefix(directory)}"
+        return path
+
     def is_relative(self, path: str, place: Place) -> bool:
         """Whether a path leads into the project's directory or the user's home."""
         is_below = bool(self._directories) and f"{path}/".startswith(self._directories)

@@ -30,7 +30,7 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True):
     instead: str  # the suggested fix
 
 
-Found = Iterator[tuple[Place, str]]  # places and messages
+Found = Iterator[tuple[Place, str] | tuple[Place, str, str]]  # place, message, a fix of its own
 FoundInService = Iterator[tuple[Place | str, str]]  # the same; a key stands for its place
 
 
@@ -44,15 +44,15 @@ class Rule(msgspec.Struct, frozen=True):
     instead: str
     find: Callable[[Project], Found] = lambda _: iter(())
 
-    def finding(self, place: Place, message: str) -> Finding:
-        """Make a finding of the rule."""
+    def finding(self, place: Place, message: str, instead: str = "") -> Finding:
+        """Make a finding of the rule; `instead` replaces the rule's general fix."""
         return Finding(
             rule=self.id,
             severity=self.severity,
             mark=place.mark,
             path=place.path,
             message=message,
-            instead=self.instead,
+            instead=instead or self.instead,
         )
 
 

@@ -2,13 +2,21 @@
 
 from __future__ import annotations
 
+import json
+import re
 from collections.abc import Iterator
 
 from stack.check.project import Part, Project, ServicePart
 from stack.check.rule import Found, RuleTable, Severity
+from stack.errors import ComposeError
 
 _OF_THE_SYSTEM = ("/etc/localtime", "/etc/timezone", "/proc", "/sys", "/dev", "/run/udev")
 _ENGINE_SOCKETS = ("/var/run/docker.sock", "/run/docker.sock")
+_OF_STACKD = "/run/stackyard"  # a mount of only the socket in it is dead after stackd restarts
+_ON_MANAGERS = (
+    f"mount the folder {_OF_STACKD}:{_OF_STACKD}, keep the service on managers "
+    "(deploy.placement.constraints: [node.role == manager]), and"
+)
 _OF_ONE_TASK = (".Task.", ".Node.")  # in templates, such as {{.Task.Slot}}
 
 RULES = RuleTable()
@@ -26,12 +34,33 @@ def _mounts(project: Project, kind: str) -> Iterator[tuple[ServicePart, Part, st
     Severity.ERROR,
     "Bind mount from the project's directory",
     "The path is resolved on the node that runs the task, which has no project directory.",
-    "copy the files into the image, or use a named volume for data",
+    "use a config for a file, a named volume for data, and copy code into the image",
 )
 def _bind_relative(project: Project) -> Found:
     for _, mount, source in _mounts(project, "bind"):
         if project.is_relative(source, mount.place):
-            yield mount.place, f"{source} is a path on this machine, which other nodes do not have"
+            text = f"{source} is a path on this machine, which other nodes do not have"
+            yield mount.place, text, _instead_of_path(project, source, mount.text("target"))
+
+
+def _instead_of_path(project: Project, source: str, target: str) -> str:
+    """Return what takes the place of a mounted file, or else of a folder."""
+    try:
+        content = project.read_file(source)
+    except ComposeError:  # a folder, or too large for a config
+        content = None
+    if not content:
+        return (
+            "for data use a named volume, and fill it: tar -C FOLDER -c . | stack volume load "
+            "--plain --node NODE STACK_VOLUME; copy code into the image, and make a config of "
+            "each file with settings"
+        )
+    name = re.sub(r"[^a-zA-Z0-9]+", "_", source.rpartition("/")[2]).strip("_") or "file"
+    file, target = (json.dumps(path) for path in (project.as_written(source), target))
+    return (
+        f"use a config, which tasks can only read: configs: [{{source: {name}, target: {target}}}] "
+        f"at the service, and configs: {{{name}: {{file: {file}}}}} at the top level"
+    )
 
 
 @RULES.add(
@@ -45,7 +74,10 @@ def _bind_relative(project: Project) -> Found:
 def _bind_absolute(project: Project) -> Found:
     for _, mount, source in _mounts(project, "bind"):
         if not project.is_relative(source, mount.place) and not _is_known(source):
-            yield mount.place, f"{source} must exist on every node that may run a task"
+            text = f"{source} must exist on every node that may run a task"
+            if mount.below("bind").is_true("create_host_path"):
+                text += ": it is not created there, as docker compose does (create_host_path)"
+            yield mount.place, text
     for service, _, source in _mounts(project, "volume"):
         options = _volume(project, source).below("driver_opts")
         device, place = options.text("device"), options.at("device")
@@ -60,7 +92,7 @@ def _volume(project: Project, key: str) -> Part:
 
 
 def _is_known(source: str) -> bool:
-    known = (*_OF_THE_SYSTEM, *_ENGINE_SOCKETS)
+    known = (*_OF_THE_SYSTEM, *_ENGINE_SOCKETS, _OF_STACKD)
     return any(source == path or source.startswith(f"{path}/") for path in known)
 
 
@@ -69,16 +101,26 @@ def _is_known(source: str) -> bool:
     Severity.WARNING,
     "Mount of the engine's socket",
     "An engine has its own containers only. The stackd of a manager serves the whole cluster.",
-    "mount stackd's socket (/run/stackyard/stackd.sock) and keep the service on managers: "
-    "constraints: [node.role == manager]",
+    f"{_ON_MANAGERS} let it ask {_OF_STACKD}/stackd.sock for services and tasks; a program that "
+    "only knows containers needs deploy.mode: global instead",
 )
 def _engine_socket(project: Project) -> Found:
     for service, mount, source in _mounts(project, "bind"):
-        if source in _ENGINE_SOCKETS and not service.is_pinned:
-            text = (
-                f"{source} is the engine of the node that runs the task: it has no services, "
-                "and only the containers of that node"
+        if source not in _ENGINE_SOCKETS:
+            continue
+        text = (
+            f"{source} is the engine of the node that runs the task: it has no services, "
+            "and only the containers of that node"
+        )
+        if re.match(r"(.*/)?traefik($|[:@])", service.text("image")):
+            instead = (
+                f"{_ON_MANAGERS} replace --providers.docker by --providers.swarm.endpoint="
+                f"unix://{_OF_STACKD}/stackd.sock (Traefik 3). Move the traefik labels of all "
+                "services to deploy.labels, each with its port: "
+                "traefik.http.services.NAME.loadbalancer.server.port"
             )
+            yield mount.place, text, instead
+        elif not service.is_pinned and not service.is_global:
             yield mount.place, text
 
 

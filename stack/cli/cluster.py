@@ -101,7 +101,7 @@ def init(
 
 @cluster.command("join")
 @click.argument("managers", nargs=-1, required=True, metavar="ADDRESS[:PORT]...")
-@click.option("--token", metavar="TOKEN", help="Join token from 'stack cluster token'.")
+@click.option("--token", metavar="TOKEN", help="Join token from 'stack cluster token worker'.")
 @click.option(
     "--token-file",
     metavar="FILE",
@@ -224,7 +224,7 @@ def token(client: EngineClient, role: str, *, rotate: bool, quiet: bool) -> None
 def inspect(client: EngineClient, *, form: str) -> None:
     """Show the cluster as JSON.
 
-    Join tokens are omitted: 'stack cluster token' shows them.
+    Join tokens are omitted: 'stack cluster token worker' shows them.
     """
     found = client.cluster()
     found.pop("JoinTokens", None)

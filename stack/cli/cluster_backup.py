@@ -83,7 +83,7 @@ def restore(
         node_id = client.restore(backup.read(), request)
     say(f"Cluster restored: this node ({node_id}) is now its manager.")
     kept = "those of the backup" if keep_root else "new"
-    say(f"The root certificate and the join tokens are {kept}: see 'stack cluster token'.")
+    say(f"The root certificate and the join tokens are {kept}: see 'stack cluster token worker'.")
     _print_restored_access(client, node_id)
     print_address_warnings(node, client.info())
 

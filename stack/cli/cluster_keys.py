@@ -67,7 +67,7 @@ def ca(
         for node in client.nodes()
         if (node.get("Status") or {}).get("State") == "down"
     ]
-    say("Root CA replaced. The join tokens have changed: see 'stack cluster token'.")
+    say("Root CA replaced. The join tokens have changed: see 'stack cluster token worker'.")
     if behind:
         say(f"Nodes that are down, and renew when they come back: {', '.join(sorted(behind))}")
 

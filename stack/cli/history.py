@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Collection
+from itertools import zip_longest
 
 from stack.cli.command_context import pass_client
 from stack.cli.output.deploy_output import Output, output_option
@@ -21,6 +22,7 @@ from stack.deploy.rollout import follow_rollout
 from stack.deploy.rollout_status import last_rollout
 from stack.deploy.way_back import add_way_back
 from stack.engine.client import EngineClient
+from stack.engine.payloads import Json
 from stack.errors import NotFound, StackError
 from stack.translate.object_names import stack_label
 
@@ -30,7 +32,7 @@ _COLUMNS = {
     "Author": "BY",
     "Message": "NOTE",
     "Services": "SERVICES",
-    "Images": "IMAGES",
+    "NewImages": "IMAGES",
 }
 
 
@@ -42,8 +44,9 @@ _COLUMNS = {
 def history(client: EngineClient, stack: str, *, revision: int | None, listing: Listing) -> None:
     """List the revisions of a stack, newest first, or show one REVISION as JSON.
 
-    Each deployment that changes something creates a revision. Contents of secrets and configs are
-    not shown.
+    Each deployment that changes something creates a revision. IMAGES are those that the revision
+    before did not have, with the start of their digests. Contents of secrets and configs are not
+    shown.
     """
     try:
         if revision is not None:
@@ -66,8 +69,9 @@ def history(client: EngineClient, stack: str, *, revision: int | None, listing: 
             "Images": ", ".join(
                 dict.fromkeys(service["Image"].split("@")[0] for service in one["Services"])
             ),
+            "NewImages": _new_images(one, former),
         }
-        for one in found
+        for one, former in zip_longest(found, found[1:])
     ]
     listing.show(rows, _COLUMNS)
     if listing.form == "table" and found and client.stack(stack).get("HasDrifted"):
@@ -76,6 +80,13 @@ def history(client: EngineClient, stack: str, *, revision: int | None, listing: 
             "it, or a failed update was\nrolled back. The next deployment that changes something "
             "saves the current state as a revision."
         )
+
+
+def _new_images(revision: Json, former: Json | None) -> str:
+    known = {(one["Name"], one["Image"]) for one in former["Services"]} if former else set()
+    new = (one["Image"] for one in revision["Services"] if (one["Name"], one["Image"]) not in known)
+    parts = (image.partition("@sha256:") for image in dict.fromkeys(new))
+    return ", ".join(f"{name}@{digest[:7]}" if digest else name for name, _, digest in parts)
 
 
 @click.command()

@@ -32,7 +32,7 @@ ELSEWHERE = {
     "pull": f"nodes pull images themselves; 'stack deploy -c {_FILE}' updates to new ones",
     "push": "'stack image push' pushes images to the cluster, 'stack deploy --build' builds and "
     "pushes those of a file",
-    "port": "'stack ps STACK' shows the node of each task; run 'docker port' there",
+    "port": "'stack services' lists the published ports, on which every node answers",
     "stats": "'stack top' shows what nodes and tasks use",
     "volumes": "'stack volume ls' lists volumes",
     "images": "'stack image ls' lists the images that the cluster keeps, 'stack config --images' "

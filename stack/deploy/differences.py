@@ -19,6 +19,7 @@ from stack.engine_api.redaction import HIDDEN, redacted, redacted_option
 from stack.engine_api.well_known import EXTENSION_LABEL
 
 _ENV = "TaskTemplate.ContainerSpec.Env"
+_FILES = {f"TaskTemplate.ContainerSpec.{kind}s": f"{kind}Name" for kind in ("Secret", "Config")}
 _PLACEMENT = "TaskTemplate.Placement"
 _EXTENSIONS = f"Labels.{EXTENSION_LABEL}"
 _OF_THE_TASK = (
@@ -107,7 +108,9 @@ def text_lines(change: ObjectChange) -> Iterator[str]:
     note = "" if change.is_carried_out else " (only with --prune)"
     yield f"{sign} {change.kind} {change.name}: {change.action}{note}"
     for field in change.fields:
-        if field.before is None:
+        if field.path in _FILES and (lines := list(_file_lines(field))):
+            yield from lines
+        elif field.before is None:
             yield f"    + {field.path}: {_shown(field.after)}"
         elif field.after is None:
             yield f"    - {field.path}: {_shown(field.before)}"
@@ -119,6 +122,25 @@ def text_lines(change: ObjectChange) -> Iterator[str]:
             yield f"    restarts {', '.join(change.restarts)}: {reasons}"
         else:
             yield f"    new tasks when there are any: {reasons}"
+
+
+def _file_lines(field: FieldChange) -> Iterator[str]:
+    """Yield a line for each file of a task whose secret or config changes, not the whole list."""
+    before, after = (
+        {(one.get("File") or {}).get("Name", ""): one for one in files or ()}
+        for files in (field.before, field.after)
+    )
+    for target in sorted({*before, *after}):
+        old, new = before.get(target), after.get(target)
+        if old is None or new is None:
+            sign = "+" if old is None else "-"
+            yield f"    {sign} {field.path}[{target}]: {(old or new or {}).get(_FILES[field.path])}"
+            continue
+        for one in _fields(old, new):
+            member = "" if one.path == _FILES[field.path] else f".{one.path}"
+            if not one.path.endswith("ID") or one.path.startswith("File."):
+                shown = f"{_shown(one.before)} -> {_shown(one.after)}"
+                yield f"    ~ {field.path}[{target}]{member}: {shown}"
 
 
 def _running(service: Step, tasks: Iterable[Task], node_names: Mapping[str, str]) -> Iterator[str]:

@@ -19,6 +19,7 @@ import msgspec
 from stack.deploy.plan import ObservedStack
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, copied
+from stack.engine_api.login_advice import login_advice
 from stack.engine_api.well_known import IMAGE_LABEL
 from stack.errors import EngineError, StackError
 from stack.translate.object_names import full_image, pinned_image
@@ -97,10 +98,12 @@ def resolve_images(
             spec = with_digest(spec, result)  # noqa: PLW2901 - the same service
         elif result is not None:
             known = _known(spec, observed, local)
-            image = image_of(spec)
+            image, has_login = image_of(spec), spec["Name"] in logins
             found = warnings if known.is_enough else refused
             if not known.is_enough and full_image(image) in built:
                 found, text = unbuilt, _unbuilt_error(image, result)
+            elif not known.is_enough and (advice := login_advice(str(result), is_sent=has_login)):
+                text = f"image {image}: its registry gave no digest ({result}): {advice}"
             elif known.text:
                 text = f"image {image}: its registry gave no digest ({result}){known.text}"
             else:

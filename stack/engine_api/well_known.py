@@ -85,6 +85,6 @@ def taken_by_local_network(name: str, node: str) -> str:
     """Return the error for a stack's network whose name is that of a network of one engine."""
     return (
         f"network with name {name} already exists as a local network of {node}, such as docker "
-        f"compose or an earlier deployment with driver: bridge leaves: run 'docker network rm "
-        f"{name}' there, or give this one another name"
+        f"compose or an earlier deployment with driver: bridge leaves: run 'docker compose "
+        f"down' (without -v) or 'docker network rm {name}' there, or give this one another name"
     )

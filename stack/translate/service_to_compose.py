@@ -145,7 +145,7 @@ _MOUNT: _Rows = (
 )
 
 _ELSEWHERE = ("Image", "Mounts", "Secrets", "Configs", "Isolation", "HealthCheck")
-_SAME_IN_FILES = ("post_start", "pre_stop")  # members of Stackyard's label
+_SAME_IN_FILES = ("depends_on", "post_start", "pre_stop", "pull_policy")  # of Stackyard's label
 
 
 def service_entry(spec: Json) -> tuple[Json, list[str]]:

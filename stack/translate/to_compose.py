@@ -8,7 +8,7 @@ file.  A ``$`` in a value is escaped.
 from __future__ import annotations
 
 import base64
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 import msgspec
 
@@ -46,6 +46,8 @@ def to_compose(
         writer.key(spec["Name"]): writer.service(spec)
         for spec in sorted(specs, key=lambda spec: str(spec["Name"]))
     }
+    for name, entry in services.items():
+        writer.rename_dependencies(name, entry, services)
     compose: Json = {"name": stack} if stack else {}
     compose["services"] = services
     for name, section in writer.sections.items():
@@ -90,6 +92,15 @@ class _Writer:
         if mounts:
             entry["volumes"] = mounts
         return entry
+
+    def rename_dependencies(self, name: str, entry: Json, services: Collection[str]) -> None:
+        """Give the services that an entry depends on their names in the file."""
+        for other, how in entry.pop("depends_on", {}).items():
+            if self.key(other) in services:
+                dependency = {"condition": "service_started", **how}
+                entry.setdefault("depends_on", {})[self.key(other)] = dependency
+            else:
+                self.notes.append(f"services.{name}: depends on {other}, which is not in the file")
 
     def _joined(self, spec: Json) -> Json | str:
         joined: Json = {}

@@ -6,6 +6,7 @@ import os
 import re
 import shutil
 import subprocess
+import tarfile
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
@@ -16,9 +17,11 @@ import yaml
 from tests.support.certificates import TestAuthority
 from tests.support.cluster import MANAGER, Cluster, wait_for
 from tests.support.lab_host import ROOT, environment
+from tests.support.small_image import SMALL, import_small
 from tests.support.ssh_server import ssh_server
-from tests.support.typed_commands import blocks, replaced
+from tests.support.typed_commands import INSTALL, blocks, commands, replaced
 
+IMAGE = "stackyard/test:1"
 RUNNER = 2  # the host from which a pipeline reaches the manager
 SWARM = 3  # the host whose engine is a Docker Swarm by itself
 PASSWORD = "canary-of-the-documents"
@@ -250,8 +253,7 @@ def test_a_stack_moves_from_a_real_docker_swarm(swarm: Cluster, desk: Desk, tmp_
     local = {"DOCKER_HOST": "unix:///var/run/docker.sock"}
     deploy = "docker stack deploy -c docker-compose.yml --resolve-image never shop"
     desk.run_in(SWARM, f"{deploy} 2>&1", local, source)
-    compose, reading, creating = blocks("docs/migrate.md", "sh")
-    assert "stack check" in compose
+    *_, reading, creating = blocks("docs/migrate.md", "sh")
     said = desk.run_in(SWARM, script(reading), {}, desk.folder)
     assert "shop_pass" in said
     written = (desk.folder / "shop" / "docker-compose.yml").read_text()
@@ -274,7 +276,109 @@ def test_a_stack_moves_from_a_real_docker_swarm(swarm: Cluster, desk: Desk, tmp_
     assert "shop_front" in [one["Name"] for one in swarm.api("GET", "/networks")]
 
 
-def test_a_compose_project_of_one_host_can_be_deployed(desk: Desk) -> None:
-    compose, *_ = blocks("docs/migrate.md", "sh")
-    desk.run(script(compose))
-    assert desk.shown_edition() == "EDITION=1"
+PROJECT = """
+services:
+  db:
+    image: shop-store:1
+    volumes: [data:/data]
+    healthcheck: {test: [CMD, cat, /data/rows], interval: 1s}
+  migrate:
+    image: shop-store:1
+    command: [sh, -c, "echo migrated >>/data/rows; cat /data/rows"]
+    volumes: [data:/data]
+    restart: "no"
+    depends_on: {db: {condition: service_healthy}}
+  web:
+    build: .
+    depends_on: {migrate: {condition: service_completed_successfully}}
+volumes: {data: }
+"""
+DOCKER = "docker -H unix:///var/run/docker.sock"
+
+
+def moving(word: str) -> str:
+    """The block of the page on moving that has a word, for a host of the lab."""
+    block = next(one for one in blocks("docs/migrate.md", "sh") if word in one)
+    return script(replaced(block, {"sudo docker": DOCKER, "sudo ": ""}))
+
+
+def test_moving_begins_with_the_commands_of_the_installation() -> None:
+    """`test_typed_commands` types those."""
+    first = commands("docs/migrate.md")[:6]
+    assert first[-1] == "stack cluster doctor"
+    assert set(first) <= set(commands(INSTALL))
+
+
+def test_a_compose_project_moves_in_with_its_data(desk: Desk) -> None:
+    cluster, folder = desk.cluster, desk.folder
+    env = {
+        "DOCKER_HOST": f"unix://{cluster.lab.host(MANAGER).stackd_socket}",
+        "STACK_BUILD_HOST": "unix:///var/run/docker.sock",
+    }
+
+    def run(text: str) -> str:
+        return desk.run_in(MANAGER, text, env, folder)
+
+    [adapted] = blocks("docs/migrate.md", "yaml")
+    (folder / "docker-compose.yml").write_text(PROJECT)
+    (folder / "docker-compose.override.yml").write_text(adapted)
+    (folder / "Dockerfile").write_text("FROM shop-store:1\nCOPY Dockerfile /\n")
+    (folder / "site.conf").write_text("settings\n")
+    (folder / "uploads").mkdir()
+    (folder / "uploads/picture").write_text("picture\n")
+    import_small(cluster.lab, MANAGER)
+    # what `docker compose up` makes, and `docker compose down` removes
+    label = "--label com.docker.compose.project=shop"
+    run(f"""set -e
+        {DOCKER} tag {SMALL} shop-store:1
+        {DOCKER} volume create {label} shop_data
+        {DOCKER} run -d {label} --name shop-db-1 --network none -v shop_data:/data {SMALL}
+        {DOCKER} exec shop-db-1 sh -c 'echo old >/data/rows'""")
+    try:
+        wait_for("the volume to be reported", lambda: cluster.rows("volume", "ls"))
+        run(moving("stack check"))
+        run(moving("stack build"))
+        switching = moving("compose down").splitlines()
+        run(f"{switching[2]}\n{switching[3]} --detach")  # the first command was forgotten
+        why = "waiting: container shop-db-1 still writes to volume shop_data: run `docker stop shop-db-1` on h1"
+        wait_for("it to wait", lambda: [one.error for one in cluster.tasks("shop_db")] == [why])
+        assert not cluster.containers("shop_db")
+        refused = run(f"{moving('docker.sock volume save')} 2>&1 || true")
+        assert "stop it first with 'docker stop shop-db-1'" in refused
+        run(f"{DOCKER} stop shop-db-1")
+        run(switching[3])
+        assert "shop_migrate.1@h1 | old\nshop_migrate.1@h1 | migrated\n" in run(moving("stack logs"))
+        assert run("stack exec shop_web cat /etc/site.conf /uploads/picture") == "settings\npicture\n"
+
+        run(f"{DOCKER} start shop-db-1")  # as after a reboot: it still counts
+        run("stack service update --force --detach shop_db")
+        wait_for("it to wait again", lambda: why in [t.error for t in cluster.tasks("shop_db")])
+        run(f"{DOCKER} stop shop-db-1")
+        run(f"{DOCKER} run -d --name backup --network none -v shop_data:/data {SMALL}")
+        run("stack service update --force shop_db")  # one that has joined later does not
+        run(f"{DOCKER} rm -f backup")
+
+        run(moving("stack volume move").replace("stack node promote h2 h3", ""))
+        assert cluster.wait_running("shop_db", 1)[0].host == 2
+        run("stack rm shop")
+        for blocks_of_one_way in (("docker.sock volume save", "-i shop_data.tar"), ("docker cp",)):
+            cluster.docker("run", "--rm", "-v", "shop_data:/d", IMAGE, "rm", "/d/rows", host=2)
+            run("\n".join(map(moving, blocks_of_one_way)).replace(".tar --node", ".tar --yes --node"))
+            read = cluster.docker("run", "--rm", "-v", "shop_data:/d", IMAGE, "cat", "/d/rows", host=2)
+            assert read.stdout == "old\nmigrated\n"
+        assert "stack-volume-save" not in run(f"{DOCKER} ps -a; {DOCKER} images")
+    finally:
+        run(f"{DOCKER} rm -f shop-db-1 backup; {DOCKER} rmi shop-store:1 shop-web; true")
+
+
+def test_a_refused_archive_leaves_no_volume(desk: Desk, tmp_path: Path) -> None:
+    with tarfile.open(desk.folder / "out.tar", "w") as tar:
+        link = tarfile.TarInfo("out")
+        link.type, link.linkname = tarfile.SYMTYPE, str(tmp_path)
+        for member in (link, tarfile.TarInfo("out/escaped"), tarfile.TarInfo("../escaped")):
+            tar.addfile(member)
+    for option, reason in (("", "with --plain"), ("--plain", "tar cannot write the volume")):
+        said = desk.run(f"cat out.tar | stack volume load {option} --node h2 fresh 2>&1 || true")
+        assert reason in said
+        wait_for("it to go", lambda: not desk.cluster.lab.engine(2, "GET", "/volumes")["Volumes"])
+    assert not (tmp_path / "escaped").exists()

@@ -45,8 +45,8 @@ def time_to_restart(socket: Path) -> Iterator[None]:
             seconds = (usual_ns or DEFAULT_HEARTBEAT_PERIOD_NS) / SECOND_NS
             click.echo(
                 "warning: the heartbeat period may still be long, so that failed nodes are noticed"
-                " late: on a manager, run"
-                f" 'docker swarm update --dispatcher-heartbeat {seconds:g}s'",
+                " late: on a manager, run 'docker -H unix:///run/stackyard/stackd.sock"
+                f" swarm update --dispatcher-heartbeat {seconds:g}s'",
                 err=True,
             )
 

@@ -8,7 +8,7 @@ import click
 import pytest
 
 from stack.cli.root_command import cli as root
-from stack.cli.suggestions import ELSEWHERE, suggest
+from stack.cli.suggestions import ELSEWHERE, IN_GROUPS, suggest
 from tests.unit.stack.cli.command_line import Cli
 
 
@@ -24,7 +24,7 @@ from tests.unit.stack.cli.command_line import Cli
         ("scale", "'stack service scale SERVICE=REPLICAS'"),
         ("restart", "'stack service update --force SERVICE'"),
         ("restrat", "'stack service update --force SERVICE'"),
-        ("port", "run 'docker port' there"),
+        ("port", "'stack services' lists the published ports"),
         ("start", "'stack deploy -c docker-compose.yml' starts"),
         ("stop", "'stack service scale SERVICE=0' stops"),
         ("pull", "Nodes pull images themselves"),
@@ -46,7 +46,7 @@ def test_nothing_similar_is_suggested_for_nonsense() -> None:
 def test_suggested_commands_and_options_exist() -> None:
     context = click.Context(root)
     assert not set(ELSEWHERE) & set(root.list_commands(context))
-    for hint in ELSEWHERE.values():
+    for hint in (*ELSEWHERE.values(), *IN_GROUPS.values()):
         for line in re.findall(r"'stack ([^']+)'", hint):
             command: click.Command = root
             for word in line.split():
@@ -67,3 +67,8 @@ def test_help_begins_with_the_first_steps_and_groups_the_commands(cli: Cli) -> N
     assert places == sorted(places)
     listed = re.findall(r"^  ([a-z]+)  ", text.partition("\nStacks:\n")[2], re.MULTILINE)
     assert listed == root.list_commands(click.Context(root))
+
+
+def test_a_missing_command_of_a_group_gets_what_does_its_work(cli: Cli) -> None:
+    cli("service", "restart", "shop_web", code=2)
+    assert "'stack service update --force SERVICE'" in cli.err
