@@ -65,6 +65,8 @@ def create_device(host: Netlink, inside: Netlink, mtu: int) -> None:
     time.sleep(_POLL_S)  # wireguard-go pads packets up to the MTU, which it can read only here
     host.move_link(DEVICE, inside.namespace)
     inside.set_up(DEVICE)
+    if _is_program_running():
+        ProgramDevice().wait_up()
 
 
 def remove_device(host: Netlink, inside: Netlink) -> None:
@@ -84,17 +86,20 @@ def open_device(namespace: str) -> KernelDevice | ProgramDevice:
 class ProgramDevice:
     """The device of `wireguard-go`; methods raise `OSError` if it refuses."""
 
+    def wait_up(self) -> None:
+        """Wait up to a second until it notices that; only then it reports a port that is in use."""
+        for _ in _attempts(f"{USER_SPACE} did not open a port"):
+            if self._values("listen_port"):
+                return
+
     def peers(self) -> set[bytes]:
         """Return the public keys of the peers."""
         return set(map(bytes.fromhex, self._values("public_key")))
 
     def set_own(self, private_key: bytes, port: int) -> None:
         """Set this node's key and port; what it has already disturbs no session."""
-        # It notices within a second that its device is up, and reports a port in use only then.
-        attempts = _attempts(f"{USER_SPACE} did not open a port")
-        ports = next(filter(None, (self._values("listen_port") for _ in attempts)))
         self._request("set=1", f"private_key={private_key.hex()}")
-        if ports != [str(port)]:
+        if self._values("listen_port") != [str(port)]:
             self._request("set=1", f"listen_port={port}")
 
     def set_peers(self, peers: Mapping[bytes, Peer | None]) -> None:

@@ -1,16 +1,18 @@
 """``stack cluster``: initialize, join, leave and inspect a cluster.
 
-`stack.cli.cluster_backup` and `cluster_keys` have the other commands.
+`stack.cli.cluster_backup`, `cluster_encryption` and `cluster_keys` have the other commands.
 """
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import shlex
 from pathlib import Path, PurePosixPath
 
 from stack.cli.cluster_backup import backup, restore
+from stack.cli.cluster_encryption import encryption, init_labels, require_encryption, summary
 from stack.cli.cluster_keys import ca, lock, print_unlock_key, unlock, unlock_key
 from stack.cli.command_context import api_client, context_of, pass_client, say
 from stack.cli.confirmation import confirm, yes_option
@@ -22,6 +24,7 @@ from stack.engine.client import EngineClient
 from stack.engine.daemon_start import wait_for_daemon
 from stack.engine.endpoint import STACKD_SOCKET, add_context_note
 from stack.engine.payloads import Json
+from stack.engine_api.well_known import DEFAULT_ENCRYPTION_PORT
 from stack.errors import StackError, UsageError
 
 _FORCE_QUESTION = (
@@ -44,13 +47,24 @@ def cluster() -> None:
     """Manage the cluster."""
 
 
-for _command in (ca, lock, unlock, unlock_key, backup, restore):
+for _command in (ca, encryption, lock, unlock, unlock_key, backup, restore):
     cluster.add_command(_command)
 
 
 @cluster.command("init")
 @node_options
 @click.option("--autolock", is_flag=True, help="Require an unlock key when managers restart.")
+@click.option(
+    "--encrypt",
+    is_flag=True,
+    help="Encrypt all networks between nodes with WireGuard, that of published ports too.",
+)
+@click.option(
+    "--encryption-port",
+    type=click.IntRange(1024, 65535),
+    metavar="PORT",
+    help=f"UDP port of encrypted networks on all nodes. Default: {DEFAULT_ENCRYPTION_PORT}.",
+)
 @click.option(
     "--force-new-cluster",
     is_flag=True,
@@ -70,6 +84,8 @@ def init(
     *,
     node: Json,
     autolock: bool,
+    encrypt: bool,
+    encryption_port: int | None,
     force_new_cluster: bool,
     depose_managers: bool,
     yes: bool,
@@ -77,6 +93,11 @@ def init(
     """Initialize a cluster with this node as its first manager."""
     if depose_managers and not force_new_cluster:
         raise UsageError("--depose-managers requires --force-new-cluster")
+    labels = init_labels(encrypt=encrypt, port=encryption_port)
+    if labels and force_new_cluster:
+        raise UsageError(
+            "--force-new-cluster keeps the cluster's encryption: leave its options out"
+        )
     client = _node_of(ctx)
     if force_new_cluster:
         confirm(_FORCE_QUESTION, yes=yes)
@@ -84,11 +105,13 @@ def init(
         **node,
         "AutoLockManagers": autolock,
         "ForceNewCluster": force_new_cluster,
-        "Spec": {},
+        "Spec": {"Labels": labels} if labels else {},
     }
     if depose_managers:
         request["DeposeManagers"] = True  # unknown to earlier releases
     node_id = client.init_cluster(request)
+    if encrypt:
+        require_encryption(client)
     say(f"Cluster initialized: this node ({node_id}) is now a manager.\n")
     say("To add a worker, run this command on the other node:\n")
     say(f"    {_join_command(client, 'Worker')}\n")
@@ -242,20 +265,27 @@ def doctor(client: EngineClient, *, listing: Listing) -> None:
 
     Takes about five seconds. Finds nodes that are down, engines that do not respond, full disks,
     services whose tasks fail or find no node, managers that lag behind the leader, different
-    releases of stackd, closed ports (2377, 4789), MTU problems, firewalls that are open or block
+    releases of stackd, closed ports (2377, 4788, 4789), MTU problems, firewalls that are open or block
     published ports, clocks that differ, certificates that were not renewed, leftovers of networks,
     nodes without stack-netd, and published ports that are in use by other programs. The content of
     volumes is not checked.
+
+    If networks are encrypted, it says which and with what, and finds nodes that cannot encrypt.
 
     Without a leader, and on a locked manager, only the managers are checked.
 
     Exit codes: 0 no errors; 1 errors found, or the cluster cannot be reached.
     """
     found = client.diagnose()
-    if listing.form == "table" and not listing.quiet and not found:
+    is_for_people = listing.form == "table" and not listing.quiet
+    if is_for_people and not found:
         say("No problems found.")
-        return
-    listing.show(found, _FINDING_COLUMNS, "Node")
+    else:
+        listing.show(found, _FINDING_COLUMNS, "Node")
+    if is_for_people and not any(one["Check"] == "managers" for one in found):  # or no state
+        with contextlib.suppress(StackError):
+            for line in summary(client):
+                say(line)
     errors = sum(1 for one in found if one["Severity"] == "error")
     if errors:
         raise StackError(f"{errors} {'error' if errors == 1 else 'errors'} found")
