@@ -347,8 +347,12 @@ def test_a_compose_project_moves_in_with_its_data(desk: Desk) -> None:
         assert "stop it first with 'docker stop shop-db-1'" in refused
         run(f"{DOCKER} stop shop-db-1")
         run(switching[3])
-        assert "shop_migrate.1@h1 | old\nshop_migrate.1@h1 | migrated\n" in run(moving("stack logs"))
-        assert run("stack exec shop_web cat /etc/site.conf /uploads/picture") == "settings\npicture\n"
+        assert "shop_migrate.1@h1 | old\nshop_migrate.1@h1 | migrated\n" in run(
+            moving("stack logs")
+        )
+        assert (
+            run("stack exec shop_web cat /etc/site.conf /uploads/picture") == "settings\npicture\n"
+        )
 
         run(f"{DOCKER} start shop-db-1")  # as after a reboot: it still counts
         run("stack service update --force --detach shop_db")
@@ -363,8 +367,14 @@ def test_a_compose_project_moves_in_with_its_data(desk: Desk) -> None:
         run("stack rm shop")
         for blocks_of_one_way in (("docker.sock volume save", "-i shop_data.tar"), ("docker cp",)):
             cluster.docker("run", "--rm", "-v", "shop_data:/d", IMAGE, "rm", "/d/rows", host=2)
-            run("\n".join(map(moving, blocks_of_one_way)).replace(".tar --node", ".tar --yes --node"))
-            read = cluster.docker("run", "--rm", "-v", "shop_data:/d", IMAGE, "cat", "/d/rows", host=2)
+            run(
+                "\n".join(map(moving, blocks_of_one_way)).replace(
+                    ".tar --node", ".tar --yes --node"
+                )
+            )
+            read = cluster.docker(
+                "run", "--rm", "-v", "shop_data:/d", IMAGE, "cat", "/d/rows", host=2
+            )
             assert read.stdout == "old\nmigrated\n"
         assert "stack-volume-save" not in run(f"{DOCKER} ps -a; {DOCKER} images")
     finally:

@@ -159,6 +159,33 @@ def test_an_upgrade_restarts_no_container_and_only_work_on_volumes_waits_for_its
     wait_for("the data", lambda: cluster.enter(database, "cat", "/data/hosts").stdout == expected)
 
 
+def test_only_networks_and_nodes_of_the_new_release_get_ipv6(last_release: Cluster) -> None:
+    cluster = last_release
+
+    def deploy(stack: str, *options: str) -> str:
+        networks = {"default": {"enable_ipv6": True}}
+        file = cluster.compose_file({"services": {"web": idle(replicas=2)}, "networks": networks})
+        return cluster.stack(
+            "deploy", "-c", file, "--resolve-image", "never", *options, stack
+        ).stderr
+
+    def with_ipv6(service: str) -> list[int]:
+        tasks = cluster.wait_running(service, 2)
+        return [
+            t.host for t in tasks if "eth" in cluster.enter(t, "cat", "/proc/net/if_inet6").stdout
+        ]
+
+    cluster.stack("cluster", "init", "--advertise-addr", cluster.address(1))
+    cluster.join(2)
+    deploy("before")
+    with cluster.unchanged("before_web"):
+        upgrade(cluster, 1)
+        assert "network before_default stays not for IPv6" in deploy("before")
+    assert with_ipv6("before_web") == []
+    deploy("after")
+    assert with_ipv6("after_web") == [1, 1]
+
+
 def test_slow_managers_keep_their_containers_under_an_earlier_leader(last_release: Cluster) -> None:
     cluster = last_release
     cluster.stack("cluster", "init", "--advertise-addr", cluster.address(1))

@@ -19,6 +19,8 @@ import msgspec
 from cluster.ca.wireguard_key import new_node_key
 from cluster.model.encryption import NodeKey, is_encrypted
 from cluster.model.ids import NetworkId, NodeId, ServiceId, TaskId
+from cluster.model.ipv6 import Ipv6Subnet
+from cluster.model.ipv6_endpoint import ipv6_options
 from cluster.model.network_view import (
     ADDRESS_OPTION,
     DRIVER_NAME,
@@ -68,6 +70,7 @@ class Net:
     prefix: str  # first three bytes of a /24
     is_internal: bool = False
     mtu: int = 0
+    ipv6: Ipv6Subnet | None = None
     services: list[ServiceEndpoint] = field(default_factory=list)
     tasks: dict[str, TaskEndpoint] = field(default_factory=dict)
 
@@ -79,6 +82,7 @@ class Net:
             subnet=f"{self.prefix}.0/24",
             gateway=self.gateway,
             mtu=self.mtu,
+            ipv6=self.ipv6,
             is_internal=self.is_internal,
             services=tuple(self.services),
             tasks=tuple(self.tasks.values()),
@@ -110,6 +114,13 @@ class DataPlane:
             for host in range(1, self.count + 1):
                 self.give_key(host)
         return net
+
+    def remove_network(self, net: Net) -> None:
+        """Remove a network without containers from the engines; `send` tells the hosts."""
+        del self.nets[net.id]
+        for host in range(1, self.count + 1):
+            with contextlib.suppress(LabError):
+                self.lab.engine(host, "DELETE", f"/networks/{self._engine_name(net)}")
 
     def give_key(self, host: int) -> None:
         """Give a host a new key for WireGuard, as its stackd would; `send` tells the others."""
@@ -216,7 +227,8 @@ class DataPlane:
         pid = self.lab.engine(host, "GET", f"/containers/{made['Id']}/json")["State"]["Pid"]
         container = Container(host, name, made["Id"], pid, dict(where))
         self.containers[name] = container
-        container.server = self.start_in(name, "serve", name, str(PORT))
+        both = ["both"] if any(self.nets[net_id].ipv6 for net_id in plain) else []
+        container.server = self.start_in(name, "serve", name, str(PORT), *both)
         assert container.server.stdout
         assert container.server.stdout.readline() == "ready\n"
         return container
@@ -243,6 +255,8 @@ class DataPlane:
         options = {ADDRESS_OPTION: f"{address}/{length}"}
         if net_id == INGRESS:
             options[GATEWAY_OPTION] = "1"
+        else:
+            options |= ipv6_options(net.ipv6, address, "", (1, 48))
         return {self._engine_name(net): {"DriverOpts": options}}
 
     def _engine_network(self, host: int, net: Net) -> None:

@@ -165,6 +165,15 @@ REFUSED = [
     Slip("networks.b.name", "invalid network name", "--\n  api: {image: i, networks: [b]}\nnetworks:\n  b:\n    name: a b #!"),
     subnet("[0].subnet", "invalid subnet", "subnet: 172.28.0.0/33"),
     subnet("[0].subnet", "too small", "subnet: 172.28.0.0/30"),
+    *(
+        network(f"ipam.config{place}", words, f"enable_ipv6: true\n    ipam:\n      config: [{config}] #!")
+        for place, words, config in (
+            ("[1].subnet", "one IPv6 subnet", "{subnet: 'fd00::/64'}, {subnet: 'fd01::/64'}"),
+            ("[0].subnet", "cannot be routed", "{subnet: 'fe80::/64'}"),
+            ("[0].subnet", "at least a /112 is needed", "{subnet: 'fd00::/120'}, {subnet: 10.1.0.0/16}"),
+        )
+    ),
+    network("driver_opts.com.docker.network.driver.mtu", "from 1280 to", "enable_ipv6: true\n    driver_opts:\n      com.docker.network.driver.mtu: 1200 #!"),
     subnet("[1].subnet", "one IPv4 subnet", "subnet: 172.28.0.0/24", "subnet: 172.29.0.0/24"),
     subnet("[0]", "required beside a gateway", "gateway: 172.28.0.1"),
     subnet("[0].gateway", "is not in the subnet", "{subnet: 172.28.0.0/24, gateway: 172.29.0.1}"),

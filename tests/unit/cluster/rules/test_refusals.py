@@ -178,7 +178,7 @@ async def test_what_some_engine_can_run_is_deployed(shop: Shop, text: str) -> No
 
 OTHER = """
 services: {proxy: {image: i, ports: [8080:80], networks: [inner], secrets: [key]}}
-networks: {inner: {ipam: {config: [{subnet: 10.9.0.0/24}]}}}
+networks: {inner: {enable_ipv6: true, ipam: {config: [{subnet: 10.9.0.0/24}, {subnet: 'fd09::/64'}]}}}
 secrets: {key: {file: compose.yaml}}
 """
 EXTERNAL = "--\n{0}s:\n  e: #!\n    external: true"
@@ -187,6 +187,7 @@ EXTERNAL = "--\n{0}s:\n  e: #!\n    external: true"
 IN_USE = [
     web("ports[1].published", "already in use by service 'other_proxy'", "ports:\n- 9090:80\n- 8080:80 #!"),
     network("ipam.config", "overlaps 10.9.0.0/24 of network other_inner", "ipam:\n      config: [{subnet: 10.9.0.0/16}] #!"),
+    network("ipam.config", "overlaps fd09::/64 of network other_inner", "enable_ipv6: true\n    ipam:\n      config: [{subnet: 'fd09::/48'}] #!"),
 ]
 OF_THE_STATE = [
     *IN_USE,
@@ -253,12 +254,14 @@ async def test_a_dry_run_tells_a_token_its_limits_and_nothing_of_others(
 ) -> None:
     shop = beside_other
     manager = shop.state.node(MANAGER_ID)
-    upgraded = replace(manager, description=replace(manager.description, features=("hooks",)))
+    upgraded = replace(
+        manager, description=replace(manager.description, features=("hooks", "ipv6"))
+    )
     await shop.node.store().update(lambda tx: tx.update(upgraded))
     monkeypatch.setenv("STACK_TOKEN", await shop.token())
     err = await shop(*DRY_RUN, code=1, file=slip.file)
     assert_told(err, slip)
-    assert not re.search("other_proxy|other_inner|10.9.0.0/24", err)
+    assert not re.search("other_proxy|other_inner|10.9.0.0/24|fd09::/64", err)
     await shop(*DEPLOY, code=1)
 
 
