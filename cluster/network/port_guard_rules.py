@@ -11,7 +11,6 @@ compare with literals, and the one set, that of the nodes, is changed element by
 from __future__ import annotations
 
 import ipaddress
-import re
 from collections.abc import Collection, Iterable, Iterator
 from typing import Final, NamedTuple
 
@@ -73,7 +72,7 @@ def render_guards(
     table = f"inet {GUARD_TABLE}"
     hooks = {"forward": -1, _IN.hook: _IN.priority, _OUT.hook: _OUT.priority}
     lines = [f"add table {table}", f"flush table {table}", *_change_nodes(nodes, listing)]
-    present = re.findall(r"chain (\w+) \{", listing)
+    present = [line.split()[1] for line in listing.splitlines() if line.startswith("\tchain ")]
     lines += [f"delete chain {table} {name}" for name in present if name not in chains]
     for name in chains:
         base = f" {{ type filter hook {name} priority {hooks[name]}; }}" if name in hooks else ""
@@ -132,10 +131,8 @@ def _change_nodes(nodes: Collection[str], listing: str) -> Iterator[str]:
     for family, name in _NODE_SETS.items():
         kind = "ipv4_addr" if family == "ip" else "ipv6_addr"
         yield f"add set inet {GUARD_TABLE} {name} {{ type {kind}; }}"
-        found = re.search(rf"set {name} \{{[^}}]*elements = \{{([^}}]*)\}}", listing)
-        have = (
-            {ipaddress.ip_address(one.strip()) for one in found[1].split(",")} if found else set()
-        )
+        listed = listing.partition(f"set {name} {{")[2].partition("}")[0].partition("{")[2]
+        have = set(map(ipaddress.ip_address, listed.replace(",", " ").split()))
         wanted = {ipaddress.ip_address(one) for one in nodes if _family(one) == family}
         for verb, changed in (("add", wanted - have), ("delete", have - wanted)):
             if changed:

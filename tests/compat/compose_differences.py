@@ -66,7 +66,7 @@ EVERYWHERE = (
     'the profiles of a service end with "", so that the output has it when no profile is named',
     "create_host_path: true is printed, as docker-compose 2 needs it",
     "label_file is not printed beside its labels, nor the service's image in a pre_start step",
-    "x-stack and x-hide-client are printed",
+    "x-stack, x-allow and x-hide-client are printed",
 )
 """Differences that `comparable` takes away, as they would hide others in many cases."""
 

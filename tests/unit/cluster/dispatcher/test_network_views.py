@@ -346,3 +346,19 @@ def _random_items(rng: random.Random, number: int, state: ClusterState) -> list[
     joined = rng.choice([("front",), ("back",), ("front", "back"), ("ingress",)])
     places = tuple((n, f"10.0.9.{number % 250}/24") for n in joined)
     return [task(f"t{number}", WEB, rng.choice("abc"), *places, state=S.ASSIGNED)]
+
+
+def test_a_port_with_allowed_sources_is_on_the_loopback_for_older_nodes() -> None:
+    guarded = {"host_ips": ["127.0.0.1"], "allow": ["cluster"]}
+    settings = [
+        {"target": 80, "published": 80, **guarded},
+        {"target": 81, "published": 81, **guarded, "allow_at": ["192.0.2.9"]},
+        {"target": 82, "published": 82, "host_ips": ["::1", "127.0.0.1"]},
+    ]
+    labels = {EXTENSION_LABEL: json.dumps({"ports": settings})}
+    shop = service("shop", ingress_ports=(80, 81, 82), labels=labels)
+    assert [(p.host_ips, p.bound_to, p.allow) for p in published(shop)] == [
+        (("127.0.0.1",), ("0.0.0.0", "::"), ("cluster",)),
+        (("127.0.0.1",), ("192.0.2.9",), ("cluster",)),
+        (("127.0.0.1",), ("::1", "127.0.0.1"), ()),
+    ]
