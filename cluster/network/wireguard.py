@@ -223,6 +223,7 @@ def _start_program() -> None:
     if done.returncode:
         reason = (done.stderr + done.stdout).strip().rpartition("\n")[2]
         raise Unavailable(f"{USER_SPACE} did not start: {reason}")
+    ProgramDevice().peers()  # it responds once it has set an MTU of its own
 
 
 def _is_program_running() -> bool:

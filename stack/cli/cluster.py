@@ -265,10 +265,10 @@ def doctor(client: EngineClient, *, listing: Listing) -> None:
 
     Takes about five seconds. Finds nodes that are down, engines that do not respond, full disks,
     services whose tasks fail or find no node, managers that lag behind the leader, different
-    releases of stackd, closed ports (2377, 4788, 4789), MTU problems, firewalls that are open or block
-    published ports, clocks that differ, certificates that were not renewed, leftovers of networks,
-    nodes without stack-netd, and published ports that are in use by other programs. The content of
-    volumes is not checked.
+    releases of stackd, closed ports (2377, 4788, 4789), MTU problems, firewalls that are open or
+    block published ports, clocks that differ, certificates that were not renewed, leftovers of
+    networks, nodes without stack-netd, and published ports that are in use by other programs. The
+    content of volumes is not checked.
 
     If networks are encrypted, it says which and with what, and finds nodes that cannot encrypt.
 
