@@ -16,7 +16,9 @@ from msgspec.structs import replace
 
 from cluster.dispatcher import node_status
 from cluster.dispatcher.encryption_findings import encryption_findings
+from cluster.dispatcher.network_views import mtu_of
 from cluster.dispatcher.node_queries import Response
+from cluster.dispatcher.open_ports import firewall_findings, open_ports
 from cluster.dispatcher.service_findings import mount_findings, service_findings, volume_findings
 from cluster.model.address_family import ONE_FAMILY, family_of
 from cluster.model.diagnosis import (
@@ -109,7 +111,9 @@ def orders_for(state: ClusterState, order_id: str) -> dict[NodeId, DiagnosisOrde
             sorted(node.manager_status.addr for node in state.nodes if node.manager_status)
         ),
         data_port=cluster.data_port if cluster is not None else DEFAULT_DATA_PORT,
+        mtu=max((mtu_of(one) for one in state.networks if not one.is_encrypted), default=0),
     )
+    ports = open_ports(state)
     has_encryption = any(network.is_encrypted for network in state.networks)
     return {
         node.id: replace(
@@ -117,6 +121,7 @@ def orders_for(state: ClusterState, order_id: str) -> dict[NodeId, DiagnosisOrde
             has_encryption=has_encryption and node.encrypts,
             own_index=node.network_index,
             own_address=node.status.addr,
+            ports=tuple(ports[node.id]),
         )
         for node in state.nodes
     }
@@ -149,6 +154,8 @@ def findings(
     found += volume_findings(state)
     found += mount_findings(state)
     found += encryption_findings(state)
+    networks = {node_id: one.content.network for node_id, one in responses.items()}
+    found += firewall_findings(state, {key: one.bypassed for key, one in networks.items() if one})
     found += dict.fromkeys(_between(state, responses))
     return tuple(sorted(found, key=lambda f: (CHECKS.index(f.check), f.node, f.text)))
 

@@ -230,7 +230,7 @@ class NetworkViews:
             subnet=network.allocation.subnet,
             gateway=network.allocation.gateway,
             ipv6=ipv6,
-            mtu=_mtu(network),
+            mtu=mtu_of(network),
             is_internal=network.spec.internal,
             is_attachable=network.spec.attachable,
             labels=network.spec.labels or {},
@@ -259,7 +259,7 @@ class NetworkViews:
         if network is None or network.allocation is None or not node.ingress_address:
             return None
         if self._ports is None:
-            self._ports = tuple(_published(state))
+            self._ports = tuple(published_ports(state))
         if not self._ports and not state.tasks.count("network", network.id):
             return None
         return IngressView(
@@ -435,7 +435,8 @@ def _aliases(service: Service, network_id: NetworkId) -> tuple[str, ...]:
     return tuple(sorted(aliases, key=lambda alias: alias == own))
 
 
-def _published(state: ClusterState) -> list[PublishedPort]:
+def published_ports(state: ClusterState) -> list[PublishedPort]:
+    """Return the ports that every node publishes."""
     services = (service for service in state.services if service.endpoint.ports)
     ports = [port for service in services for port in _published_of(service)]
     return sorted(ports, key=lambda p: (p.protocol, p.published_port))
@@ -470,6 +471,7 @@ def _published_of(service: Service) -> Iterator[PublishedPort]:
         )
 
 
-def _mtu(network: Network) -> int:
+def mtu_of(network: Network) -> int:
+    """Return the MTU in bytes that the options of a network ask for, 0 for none."""
     text = (network.spec.options or {}).get(MTU_OPTION, "")
     return int(text) if text.isdecimal() else 0

@@ -1,4 +1,4 @@
-"""Tells what a host's firewall does with the first packet of a stranger, from listings of its rules.
+"""Tells what the listed rules of a host's firewall do with the first packet of a stranger.
 
 `cluster.network.firewall_bypass` reads the listings. Rules of iptables and of nftables become the
 same values. A condition that is not understood may hold or not, and both ways are followed: so a
@@ -148,7 +148,7 @@ def iptables_chains(listing: str) -> Iterator[BaseChain]:
 
 def _iptables_rules(words: list[str], chains: Mapping[str, str]) -> Iterator[Rule]:
     """Yield the rule, unless its target lets packets go on, as LOG does."""
-    conditions = []
+    conditions: list[Condition] = []
     words = ["", *words, "", ""]
     for at, word in enumerate(words):
         if word in {"-j", "-g"}:

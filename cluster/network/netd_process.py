@@ -37,6 +37,7 @@ from cluster.network.engine_listing import (
     has_ended,
     read_engine_state,
 )
+from cluster.network.firewall_bypass import bypassed_firewalls
 from cluster.network.half_open_connections import POLL_INTERVAL_S
 from cluster.network.http_socket import Request, Response, serving
 from cluster.network.names.dns_server import DnsServer
@@ -171,6 +172,7 @@ class NetworkProcess:
         probes = await self._call(network.open_probe, order)
         try:
             async with TaskGroup() as group:
+                bypassed = group.create_task(asyncio.to_thread(bypassed_firewalls, order))
                 tried = [group.create_task(try_peers(probe, order)) for probe in probes]
             status = await self._call(network.status)
         finally:
@@ -187,6 +189,7 @@ class NetworkProcess:
             problems=problems,
             ports=tuple(status["ports"]),
             firewall=firewall,
+            bypassed=bypassed.result(),
         )
 
     async def _drop_guards(self, network: NodeNetwork) -> None:

@@ -208,6 +208,12 @@ class Netlink:
         listed = self._dump(RTM_ADDR, IFADDRMSG, family)
         return frozenset(_local(has) for (found, _, _), has in listed if found == family)
 
+    def devices_by_address(self) -> dict[str, str]:
+        """Return the name of the device that has each address, of both families."""
+        names = {link.index: name for name, link in self.links().items()}
+        listed = self._dump(RTM_ADDR, IFADDRMSG, 0)
+        return {_local(has): names.get(at, "") for (f, _, at), has in listed if f in _ANY_ADDRESS}
+
     def add_container_route(self, address: str, device: str, mac: str) -> None:
         """Add the route to a local container."""
         index = self._known(device)

@@ -26,7 +26,7 @@ from cluster.network.device_names import (
     task_mac,
 )
 from cluster.network.netlink import KernelChanges, Netlink
-from cluster.network.overlay_plan import OverlayPlan, Tunnel, difference
+from cluster.network.overlay_plan import OverlayPlan, Tunnel, difference, reachable
 
 DEFAULT_MTU_BYTES: Final = 1500
 
@@ -39,16 +39,18 @@ ROUTER_SYSCTLS: dict[tuple[str, ...], int] = {
 }
 
 
-def tunnel_end(host: Netlink, address: str) -> tuple[str, int]:
+def tunnel_end(host: Netlink, address: str, wanted_mtu: int = 0) -> tuple[str, int]:
     """Return the address from which this node's tunnels send, and their MTU in bytes.
 
-    Other nodes send to `address`; with 1:1 NAT it is on another machine.
+    Other nodes send to `address`; with 1:1 NAT it is on another machine. A link of more than 1500
+    bytes counts only as far as `wanted_mtu` needs it: the path to other nodes may carry less.
     """
     source, size = address, host.mtu_at(address) if address else None
     if address and size is None and (own := host.source_address_to(address)):
         source, size = own, host.mtu_at(own)
     overhead = VXLAN_OVERHEAD_V6_BYTES if ":" in source else VXLAN_OVERHEAD_V4_BYTES
-    return source, min(size or DEFAULT_MTU_BYTES, 65535) - overhead
+    largest = max(DEFAULT_MTU_BYTES, wanted_mtu + overhead)
+    return source, min(size or DEFAULT_MTU_BYTES, largest, 65535) - overhead
 
 
 def with_ipv6(device: str) -> dict[tuple[str, ...], int]:
@@ -95,6 +97,7 @@ class Overlay:
             self._forward(ipv6, strict=strict)
             self._applied = self.netlink.read(with_ipv6=bool(ipv6 or self._ipv6))
             self._ipv6 = ipv6
+        plan = reachable(plan, tunnel)
         if plan != self._applied:
             add, remove = difference(self._applied, plan)
             self._applied = None  # until the change has succeeded

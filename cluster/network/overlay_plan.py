@@ -11,6 +11,7 @@ from collections.abc import Mapping
 import msgspec
 
 from cluster.model.encryption import is_encrypted, vxlan_id
+from cluster.model.network import MIN_IPV6_MTU
 from cluster.model.network_view import IngressView, NetworkView, NodeView, by_family
 from cluster.network.device_names import (
     TUNNEL,
@@ -86,15 +87,19 @@ class Tunnel(msgspec.Struct, frozen=True, kw_only=True):
 def plan_tunnel(network: NetworkView, view: NodeView, mtu: int) -> Tunnel:
     """Return the tunnel device of a network; `mtu` is the default for networks of its kind.
 
-    An encrypted network gets no larger packets than WireGuard carries.
+    An encrypted network gets no larger packets than WireGuard carries. One with IPv6 gets the 1280
+    bytes that this needs even so, if the tunnel uses IPv4 and can be fragmented.
     """
     wanted = network.mtu or mtu
+    size = min(wanted, mtu) if is_encrypted(network.vni) else wanted
+    if network.ipv6 is not None and ":" not in view.own_address:
+        size = max(size, MIN_IPV6_MTU)
     return Tunnel(
         vni=vxlan_id(network.vni),
         own_address=view.own_address,
         port=view.data_port,
         mac=tunnel_mac(view.own_index),
-        mtu=min(wanted, mtu) if is_encrypted(network.vni) else wanted,
+        mtu=size,
     )
 
 
@@ -153,6 +158,13 @@ def tunnel_ends(own_index: int, peers: Mapping[int, str]) -> OverlayPlan:
             *(TunnelEntry(tunnel_mac(index), address) for index, address in peers.items()),
         }
     )
+
+
+def reachable(plan: OverlayPlan, tunnel: Tunnel) -> OverlayPlan:
+    """Return a plan without the entries of nodes in the other family, which the kernel refuses."""
+    is_ipv6 = ":" in tunnel.own_address
+    apart = {s for s in plan if isinstance(s, TunnelEntry) and (":" in s.node_address) != is_ipv6}
+    return plan - apart if apart else plan
 
 
 def difference(have: OverlayPlan, want: OverlayPlan) -> tuple[list[Setting], list[Setting]]:

@@ -16,7 +16,7 @@ from cluster.model.diagnosis import DiagnosisOrder, PeerReach
 from cluster.network import namespaces
 from cluster.network.device_names import TUNNEL, tunnel_address, tunnel_mac
 from cluster.network.netlink import Netlink
-from cluster.network.overlay import Overlay
+from cluster.network.overlay import Overlay, tunnel_end
 from cluster.network.overlay_plan import Address, OverlayPlan, Route, Tunnel, tunnel_ends
 
 PROBE_NETWORKS: Final = ("doctor00", "doctor01")
@@ -64,6 +64,8 @@ class ProbeNetwork:
         Raises:
             OSError: the kernel refused.
         """
+        if underlay is None:  # plain networks may ask for more than the default
+            _, mtu = tunnel_end(host, order.own_address, order.mtu)
         self.mtu = mtu
         self._overlay = Overlay(host, PROBE_NETWORKS[underlay is not None], underlay)
         try:

@@ -38,6 +38,10 @@ _MAX_CONNECTIONS: Final = 16384
 """Thousands of nodes have two each, and may connect again before their old ones are known to be
 dead."""
 
+_SEGMENT_BYTES: Final = 1220
+"""The most in one packet, in both directions: what every path of IPv6 carries. So nodes stay
+connected, and can be diagnosed, where a path silently drops packets that their links allow."""
+
 _BACKLOG: Final = 1024
 """A thousand nodes may connect at once, as after an election; those that do not fit into the queue
 would retry after seconds."""
@@ -88,6 +92,7 @@ def _listen(host: str, port: int) -> socket.socket:
             f"cannot listen on {host} port {port}: {error.strerror or error};"
             " free the port or choose another listen address"
         ) from error
+    listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, _SEGMENT_BYTES)
     listener.setblocking(False)  # noqa: FBT003 - the socket module's own signature
     return listener
 

@@ -30,7 +30,7 @@ def links_of(plane: DataPlane, size: int) -> Iterator[None]:
             networks = [n for h in hosts for n in plane.lab.netd(h, "GET", "/status")["networks"]]
             return {n["mtu"] for n in networks if n["name"] == "ingress"}
 
-        eventually(lambda: tunnels() == {size - 50}, "the tunnels follow", limit_s=90)
+        eventually(lambda: tunnels() == {min(size, 1500) - 50}, "the tunnels follow", limit_s=90)
 
     set_all(size)
     try:

@@ -1,0 +1,84 @@
+"""Lists the ports that are open to everybody, and names those that bypass a host's firewall; pure.
+
+`diagnosis` puts the ports into its orders. Each node compares them with its firewall
+(`cluster.network.firewall_bypass`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from cluster.dispatcher.network_views import published_ports
+from cluster.model.diagnosis import BypassedFirewall, Finding, OpenPort
+from cluster.model.ids import NodeId, ServiceId
+from cluster.model.service import numbers_of
+from cluster.store.state import ClusterState
+from stack.engine_api.extensions import port_settings_of
+
+_OPENING: Final = {
+    "ufw": "ufw allow {}",
+    "firewalld": "firewall-cmd --permanent --add-port {}; firewall-cmd --reload",
+}
+_NAMED_NODES: Final = 3
+
+
+def open_ports(state: ClusterState) -> dict[NodeId, dict[OpenPort, ServiceId]]:
+    """Return the ports without allowed sources that each node publishes, with their services."""
+    everywhere = {
+        OpenPort(
+            protocol=one.protocol, port=one.published_port, addresses=one.bound_to
+        ): one.service_id
+        for one in published_ports(state)
+        if not one.allow
+    }
+    return {node.id: everywhere | dict(_in_host_mode(state, node.id)) for node in state.nodes}
+
+
+def firewall_findings(
+    state: ClusterState, reports: Mapping[NodeId, tuple[BypassedFirewall, ...]]
+) -> Iterator[Finding]:
+    """Yield one finding for each port and kind of firewall, however many nodes report it."""
+    if not any(reports.values()):
+        return
+    found: dict[tuple[str, str, str], dict[NodeId, set[str]]] = {}
+    for node_id, ports in open_ports(state).items():
+        services = {(port.protocol, port.port): service for port, service in ports.items()}
+        for one in reports.get(node_id, ()):
+            if service := state.service(services.get((one.protocol, one.port), ServiceId(""))):
+                key = service.spec.name, f"{one.port}/{one.protocol}", one.firewall
+                found.setdefault(key, {}).setdefault(node_id, set()).add(one.family)
+    for (name, port, firewall), families in found.items():
+        first, *others = sorted((n.shown_name, n.id) for n in state.nodes if n.id in families)
+        also = ", ".join(other for other, _ in others[:_NAMED_NODES])
+        if len(others) > _NAMED_NODES:
+            also += f" and {len(others) - _NAMED_NODES} more"
+        over = " and ".join(sorted(set().union(*families.values())))
+        opening = _OPENING.get(firewall, "open {} in the firewall").format(port)
+        yield Finding(
+            severity="warning",
+            check="firewall",
+            node_id=first[1],
+            node=first[0],
+            text=f"port {port} of {name} is open to everybody over {over}, although {firewall}"
+            f" closes it{also and f'; also on {also}'}",
+            remedy=f"close it with 'x-allow: cluster' at the port; if it is for all: {opening}",
+        )
+
+
+def _in_host_mode(state: ClusterState, node_id: NodeId) -> Iterator[tuple[OpenPort, ServiceId]]:
+    for task in state.tasks.find("node", node_id):
+        if not task.status.ports or not task.is_wanted:
+            continue
+        settings = {numbers_of(one): one for one in port_settings_of(task.service_labels)}
+        networks = (state.network(one.network_id) for one in task.networks)
+        is_routed = any(network is not None and network.spec.ingress for network in networks)
+        for port in task.status.ports:
+            target, number, protocol = numbers_of(port)
+            said = settings.get((target, number, protocol)) or settings.get((target, 0, protocol))
+            if said is None or not said.allow:
+                addresses = said.addresses if said is not None else ()
+                one = OpenPort(
+                    protocol=protocol, port=number, addresses=addresses, is_routed=is_routed
+                )
+                yield one, task.service_id

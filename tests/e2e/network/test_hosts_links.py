@@ -1,0 +1,214 @@
+"""Clusters on hosts that have one family of addresses, and on links of several sizes."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.support.cluster import Cluster, idle, wait_for
+from tests.support.lab import Lab
+from tests.support.lab_host import run
+from tests.support.probe_service import health
+from tests.support.small_image import SMALL, import_small
+from tests.support.warm_start import WarmStarts
+
+NODES, OUTSIDER = (1, 2), 3
+
+ECHO = """
+import socket, threading
+datagrams = socket.socket(socket.AF_INET6, socket.SOCK_DGRAM)
+datagrams.bind(("", 8000))
+def answer():
+    while True:
+        datagrams.sendto(*datagrams.recvfrom(1 << 16))
+threading.Thread(target=answer, daemon=True).start()
+server = socket.create_server(("", 8000), family=socket.AF_INET6, dualstack_ipv6=True)
+while True:
+    with server.accept()[0] as connection:
+        connection.sendall(connection.makefile("rb").read())
+"""
+
+SEND = """
+import os, socket, sys
+sent = os.urandom(1_000_000)
+for name in sys.argv[1:]:
+    for family, *_, place in socket.getaddrinfo(name, 8000, type=socket.SOCK_STREAM):
+        print(place, file=sys.stderr)
+        with socket.create_connection(place[:2], 20) as connection:
+            connection.sendall(sent)
+            connection.shutdown(socket.SHUT_WR)
+            assert connection.makefile("rb").read() == sent, place
+        with socket.socket(family, socket.SOCK_DGRAM) as datagrams:
+            datagrams.settimeout(20)
+            datagrams.connect(place)
+            for at in range(0, len(sent), 50_000):
+                datagrams.send(sent[at : at + 50_000])
+                assert datagrams.recv(1 << 16) == sent[at : at + 50_000], place
+        print(name, family.name)
+"""
+
+
+@pytest.fixture(scope="module", params=["ipv4", "ipv6"])
+def pair(request: pytest.FixtureRequest) -> Iterator[Cluster]:
+    """Two managers with one family of addresses, formed as told, and a host that has both."""
+    with (
+        WarmStarts() as starts,
+        Lab("links", subnet="10.72.0.0/24") as lab,
+        tempfile.TemporaryDirectory(prefix="sy-e2e-") as folder,
+    ):
+        lab.warm_starts = starts
+        lab.down()  # what a run that was killed has left
+        lab.up(OUTSIDER, stackd=True, families=(request.param, request.param, "both"))
+        cluster = Cluster(lab, Path(folder), NODES)
+        cluster.stack("cluster", "init")
+        cluster.docker("swarm", "update", "--dispatcher-heartbeat", "10s")
+        said = cluster.stack("cluster", "token", "manager").stdout
+        [command] = (line for line in said.splitlines() if "stack cluster join" in line)
+        lab.enter(2, "sh", "-c", f"DOCKER_HOST=unix://{lab.host(2).stackd_socket} {command}")
+        cluster.wait_for_node(2, "ready")
+        yield cluster
+
+
+@contextlib.contextmanager
+def links(cluster: Cluster, size: int, path: int) -> Iterator[None]:
+    """Give the hosts links of a size, and have the switch silently drop what exceeds `path`."""
+
+    def set_all(size: int, path: int) -> None:
+        for host in NODES:
+            cluster.lab.enter(host, "ip", "link", "set", "eth0", "mtu", str(size))
+            # Whole segments of TCP would pass a switch of any size.
+            cluster.lab.enter(host, "ip", "link", "set", "eth0", "gso_max_segs", "1")
+            run("ip", "-n", cluster.lab.switch.name, "link", "set", f"h{host}", "mtu", str(path))
+
+    set_all(size, path)
+    try:
+        yield
+    finally:
+        set_all(1500, 1500)
+
+
+def on(host: int) -> dict[str, object]:
+    return {"constraints": [f"node.hostname == h{host}"]}
+
+
+@pytest.mark.parametrize(("size", "path"), [(1500, 1500), (1450, 1450), (1400, 1400), (9000, 1500)])
+def test_containers_send_a_megabyte_in_both_families_plain_and_encrypted(
+    pair: Cluster, size: int, path: int
+) -> None:
+    networks = {
+        "plain": {"enable_ipv6": True},
+        "secret": {"enable_ipv6": True, "driver_opts": {"encrypted": ""}},
+    }
+    echo = {
+        "command": ["python3", "-c", ECHO],
+        "healthcheck": health("grep -q :1F40 /proc/net/tcp6"),
+        "stop_signal": "SIGKILL",
+    }
+    services = {
+        "echo": {**idle(placement=on(1)), **echo, "networks": list(networks)},
+        "client": {**idle(placement=on(2)), "networks": list(networks)},
+    }
+    file = pair.compose_file({"services": services, "networks": networks})
+    with links(pair, size, path):
+        try:
+            pair.stack(
+                "deploy",
+                "-c",
+                file,
+                "--stable",
+                "0",
+                "--resolve-image",
+                "never",
+                "--timeout",
+                "120s",
+                "shop",
+            )
+            [client] = pair.wait_running("shop_client", 1)
+            names = [f"echo.shop_{network}" for network in networks]
+            for name in names:
+                wait_for(name, lambda n=name: pair.enter(client, "python3", "-c", RESOLVE, n))
+            said = pair.enter(client, "python3", "-c", SEND, *names).stdout.splitlines()
+            assert set(said) == {f"{n} {kind}" for n in names for kind in ("AF_INET", "AF_INET6")}
+        finally:
+            pair.remove_services()
+            wait_for("the containers to go", lambda: not pair.containers(all_states=True))
+
+
+RESOLVE = "import socket, sys; socket.create_connection((sys.argv[1], 8000), 5)"
+
+
+def test_the_doctor_names_a_pair_whose_path_is_too_small_and_its_remedy_helps(
+    pair: Cluster,
+) -> None:
+    with links(pair, 1500, 1400):
+        found = json.loads(pair.stack("cluster", "doctor", "--format", "json", code=1).stdout)
+    assert {(one["Check"], one["Node"], one["Text"][:6]) for one in found} == {
+        ("mtu", "h1", "and h2")
+    }
+    assert "ip link set DEVICE mtu 1400" in found[0]["Remedy"]
+    with links(pair, 1400, 1400):
+        assert pair.rows("cluster", "doctor") == []
+
+
+def test_images_and_volumes_travel_between_hosts(pair: Cluster) -> None:
+    import_small(pair.lab, 1)
+    pair.lab.enter(
+        1, "stack", "-H", f"unix://{pair.lab.host(1).stackd_socket}", "image", "push", SMALL
+    )
+    keeper = {
+        "image": SMALL,
+        "command": ["sh", "-c", "echo started >>/data/log; exec sleep 1000"],
+        "volumes": ["data:/data"],
+        "stop_signal": "SIGKILL",
+    }
+    file = pair.compose_file({"services": {"keeper": keeper}, "volumes": {"data": {}}})
+    try:
+        pair.stack("deploy", "-c", file, "--stable", "0", "shop", host=2)
+        [first] = pair.wait_running("shop_keeper", 1)
+        wait_for("its line", lambda: pair.enter(first, "cat", "/data/log").stdout)
+        pair.stack("volume", "move", "shop_data", f"h{3 - first.host}")
+        [second] = pair.wait_running("shop_keeper", 1, without=[first.id])
+        assert second.host != first.host
+        twice = "started\n" * 2
+        wait_for("both lines", lambda: pair.enter(second, "cat", "/data/log").stdout == twice)
+    finally:
+        pair.remove_services()
+
+
+def test_only_nodes_can_send_to_the_tunnels(pair: Cluster) -> None:
+    def refused() -> int:
+        return int(pair.lab.netd(1, "GET", "/counters")["refused_tunnel_packets"])
+
+    before = refused()
+    pair.lab.enter(OUTSIDER, "bash", "-c", f"echo stranger >/dev/udp/{pair.address(1)}/4789")
+    wait_for("the packet to be counted", lambda: refused() == before + 1)
+
+
+def test_a_node_of_the_other_family_is_refused_and_one_that_changes_harms_no_other(
+    pair: Cluster,
+) -> None:
+    host = pair.lab.host(OUTSIDER)
+    other = host.address4 if ":" in pair.address(1) else host.address6
+    join = ("cluster", "join", "--token", pair.token(), pair.address(1))
+    said = pair.stack(*join, "--advertise-addr", other, host=OUTSIDER, code=1).stderr
+    assert "all by IPv4 or all by IPv6" in said
+    assert len(pair.rows("node", "ls")) == len(NODES)
+
+    pair.stack(*join, host=OUTSIDER)
+    try:
+        pair.lab.kill_stackd(OUTSIDER)
+        pair.lab.start_stackd(OUTSIDER, "--advertise-addr", other)
+        wait_for("its address", lambda: pair.node(OUTSIDER)["Status"]["Addr"] == other)
+        pair.deploy("shop", {"one": idle(placement=on(1))}, "--timeout", "120s")
+        found = json.loads(pair.stack("cluster", "doctor", "--format", "json", code=1).stdout)
+        assert [one["Node"] for one in found] == ["h1", "h2"]
+        assert all("and h3 IPv" in one["Text"] for one in found)
+    finally:
+        pair.remove_services()
+        pair.stack("cluster", "leave", host=OUTSIDER)
+        pair.stack("node", "rm", "--force", "h3")
