@@ -93,6 +93,7 @@ def next_step(
     container: ObservedContainer | None,
     *,
     has_hooks: bool = False,
+    has_time: bool = False,
 ) -> Step:
     """Look up what to do for a task.
 
@@ -101,8 +102,11 @@ def next_step(
         desired: the task's desired state.
         container: the task's container, None if there is none.
         has_hooks: whether `post_start` hooks have not run yet; the task is running after them.
+        has_time: whether failed health checks do not count yet; see `first_start`.
     """
     step = TABLE[_observed_state(state), _desired_state(desired), _container_state(container)]
+    if has_time and step is Step.STOP_UNHEALTHY:
+        step = Step.AWAIT_HEALTH
     return Step.POST_START if has_hooks and step in _AFTER_START else step
 
 

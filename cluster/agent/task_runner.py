@@ -7,12 +7,14 @@ which controls the task's container.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any
 
 import msgspec
 
 from cluster.agent.executor import Executor
+from cluster.agent.first_start import FIRST_LOOK_S, pause_s, starting_s, time_left_s, with_advice
 from cluster.agent.task_hooks import TaskHooks, has_post_start
 from cluster.agent.task_machine import (
     Report,
@@ -31,6 +33,7 @@ from cluster.model.ids import TaskId
 from cluster.model.task import ContainerStatus, Task, TaskStatus
 from cluster.model.task_state import TaskState
 from cluster.task_group import TaskGroup
+from stack.engine_api.rollout_rules import NOT_HEALTHY_YET
 
 RETRY_PAUSE_S = 1.0  # before a failed step is repeated
 
@@ -154,6 +157,7 @@ class TaskRunner:
             self._task.desired_state,
             self._controller.container,
             has_hooks=has_post_start(self._task, self._status.hooks_done),
+            has_time=time_left_s(self._status, self._controller.container, self._clock.now()) > 0,
         )
 
     async def _take(self, step: Step) -> None:
@@ -164,6 +168,10 @@ class TaskRunner:
         if step is Step.STOP_UNHEALTHY:
             self._report_unhealthy()
             output = await self._controller.check_output()  # later checks fail for the stop
+            output = with_advice(output, self._task, self._status)
+        if step is Step.AWAIT_HEALTH:
+            await self._await_health()
+            return
         if is_waiting(step):
             await self._wake.wait()
             return
@@ -177,6 +185,17 @@ class TaskRunner:
                 await self._pause(step.value, error)
         if result is not None:
             self._report(result, output)
+
+    async def _await_health(self) -> None:
+        """Report why a slow start is not healthy yet, and wait for a change or the next look."""
+        if starting_s(self._status, self._clock.now()) >= FIRST_LOOK_S:
+            output = await self._controller.check_output()
+            if output and (text := NOT_HEALTHY_YET + output) != self._status.error:
+                self._report_hook(self._status.hooks_done, text)
+        pause = pause_s(self._status, self._controller.container, self._clock.now())
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(pause):
+                await self._wake.wait()
 
     async def _act(self, step: Step) -> ClusterError | None:
         try:

@@ -20,14 +20,19 @@ from cluster.orchestrator.rollout_outcome import service_facts
 from cluster.store.mount_conflicts import other_options, other_writers
 from cluster.store.state import ClusterState
 from cluster.store.volume_homes import homes_of
-from stack.engine_api.rollout_rules import MOST_CRASHES, ServiceFacts, TaskFacts
+from stack.engine_api.rollout_rules import (
+    MOST_CRASHES,
+    NOT_HEALTHY_YET,
+    PAUSED,
+    ServiceFacts,
+    TaskFacts,
+)
 from stack.engine_api.volume_options import way_out
 from stack.engine_api.well_known import FREE_SPACE
 
 MINUTES: Final = 10
 """Failures of tasks that run again count for so long."""
 
-_PAUSED: Final = ("paused", "rollback_paused")
 _REMEDIES: Final = (
     ("no room for image", ""),  # the error has the remedy
     ("keeps the options", ""),
@@ -46,7 +51,7 @@ def service_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
     recent = Rollout(revision=0, former=0, began_at=began_at, timeout_ns=0, stable_ns=0)
     for service in state.services:
         update = service.update_status
-        is_paused = update is not None and update.state in _PAUSED
+        is_paused = update is not None and update.state in PAUSED
         facts = service_facts(state, service, recent, now)._replace(
             update=update.state if update is not None and is_paused else "",
             update_message=update.message if update is not None and is_paused else "",
@@ -126,6 +131,7 @@ def _not_running(state: ClusterState, facts: ServiceFacts) -> Iterator[Finding]:
 
 def _is_starting(task: TaskFacts) -> bool:
     is_free_of_errors = not task.error or task.error.endswith(IS_RUNNING)
+    is_free_of_errors |= task.error.startswith(NOT_HEALTHY_YET)
     return task.is_present and task.is_wanted and task.is_new and is_free_of_errors
 
 

@@ -51,11 +51,11 @@ from cluster.executor.mounted_files import TaskSource, mounted_files
 from cluster.executor.network_payload import JoinedNetwork, further_endpoints, join_first
 from cluster.executor.node_policy import check_policy
 from cluster.executor.node_volumes import check_volumes
-from cluster.executor.observed_container import failed_check
+from cluster.executor.observed_container import failed_check, without_secrets
 from cluster.executor.task_files import TaskFiles
 from cluster.log import log
 from cluster.model.hooks import HookResult, extensions_of, step_task
-from cluster.model.ids import ClusterId
+from cluster.model.ids import ClusterId, SecretId
 from cluster.model.node import NodeDescription
 from cluster.model.observed_container import ObservedContainer
 from cluster.model.registry_login import RegistryAuth
@@ -245,11 +245,18 @@ class ContainerController:
         return code, shown_lines(output) if code else ""
 
     async def check_output(self) -> str:
+        spec = self._task.spec.container_spec
         try:
             inspected = await self._engine.inspect(self._id())
+            secrets = [
+                self._node.source.secret(SecretId(one.secret_id), one.secret_name).data
+                for one in (spec.secrets if spec else ())
+            ]
         except ClusterError:
             return ""
-        return shown_lines(failed_check(inspected).encode(errors="replace"))
+        variables = inspected["Config"].get("Env") or ()
+        output = without_secrets(failed_check(inspected), variables, secrets)
+        return shown_lines(output.encode(errors="replace"))
 
     async def wait_end(self) -> None:
         """Wait until the container does not run."""

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any, get_args
 
 from cluster.model.endpoint import PortConfig, Protocol
 from cluster.model.network_view import GATEWAY_OPTION
 from cluster.model.observed_container import Health, ObservedContainer, Phase
+from stack.engine_api.redaction import HIDDEN, redacted
 
 _PHASES: dict[str, Phase] = {
     "created": "created",
@@ -20,6 +22,7 @@ _PHASES: dict[str, Phase] = {
 _PROTOCOLS: dict[str, Protocol] = {"tcp": "tcp", "udp": "udp", "sctp": "sctp"}
 _HEALTH: dict[str, Health] = {one: one for one in get_args(Health)}
 _RETRIES = 3  # the engine's default
+_SHORTEST_SECRET = 4  # shorter values are part of any text
 OUT_OF_MEMORY = "out of memory"
 
 
@@ -28,6 +31,7 @@ def inspected_container(response: dict[str, Any]) -> ObservedContainer:
     state = response["State"]
     phase = _PHASES[state["Status"]]
     health = _health(response)
+    config, mounts = response.get("Config", {}), response.get("Mounts") or ()
     has_ended = phase == "ended"
     exit_code = int(state.get("ExitCode") or 0)
     has_code = has_ended or (phase == "created" and exit_code != 0)
@@ -35,12 +39,15 @@ def inspected_container(response: dict[str, Any]) -> ObservedContainer:
         container_id=response["Id"],
         phase=phase,
         health=_HEALTH.get(health, "none"),
+        has_start_period=bool((config.get("Healthcheck") or {}).get("StartPeriod")),
+        has_volume=bool(config.get("Volumes"))
+        or any(one.get("Type") == "volume" and one.get("RW") for one in mounts),
         pid=state.get("Pid") or 0,
         exit_code=exit_code if has_code else None,
         cause=_cause(state) if has_ended else "",
         ports=ports_of(_published(response)) if phase == "running" else (),
-        stop_signal=response.get("Config", {}).get("StopSignal") or "",
-        hostname=response.get("Config", {}).get("Hostname") or "",
+        stop_signal=config.get("StopSignal") or "",
+        hostname=config.get("Hostname") or "",
     )
 
 
@@ -58,8 +65,30 @@ def _health(response: dict[str, Any]) -> str:
 def failed_check(response: dict[str, Any]) -> str:
     """Return what the newest failed health check in ``GET /containers/ID/json`` has printed."""
     checks = (response["State"].get("Health") or {}).get("Log") or ()
-    outputs = [str(check.get("Output") or "") for check in checks if check.get("ExitCode")]
-    return outputs[-1] if outputs else ""
+    failed = [check for check in checks if check.get("ExitCode")]
+    if not failed:
+        return ""
+    output = str(failed[-1].get("Output") or "")
+    return (
+        output
+        if output.strip()
+        else f"the check exited with {failed[-1]['ExitCode']}, without output"
+    )
+
+
+def without_secrets(output: str, variables: Iterable[str], contents: Iterable[bytes]) -> str:
+    """Return the output of a check without the container's secrets, as managers store errors.
+
+    These are the lines of `contents`, and the values of `variables` with names like ``PASSWORD``.
+    """
+    pairs = (one.partition("=") for one in variables)
+    hidden = {value for name, _, value in pairs if redacted("x", name) == HIDDEN}
+    for content in contents:
+        hidden.update(line.strip() for line in content.decode(errors="replace").splitlines())
+    for value in sorted(hidden, key=len, reverse=True):
+        if len(value) >= _SHORTEST_SECRET:
+            output = output.replace(value, HIDDEN)
+    return str(redacted(output))
 
 
 def listed_container(entry: dict[str, Any]) -> ObservedContainer:

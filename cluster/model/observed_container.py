@@ -21,6 +21,8 @@ class ObservedContainer(ObjectStruct, frozen=True, kw_only=True, gc=False):
     container_id: str
     phase: Phase = "created"
     health: Health = "none"  # without a health check
+    has_start_period: bool = False  # of its health check, from the spec or from the image
+    has_volume: bool = False  # that it writes to, or that its image declares
     pid: int = 0  # of its first process, 0 unless it runs
     exit_code: int | None = None
     cause: str = ""  # why it ended, beyond the exit code

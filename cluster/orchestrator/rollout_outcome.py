@@ -157,7 +157,8 @@ def _steady(
 def _line(service: ServiceFacts) -> str:
     wanted = "?" if service.wanted is None else service.wanted
     counts = f"{service.name}: {service.filled}/{wanted} running"
-    errors = [task.error for task in (*service.failed, *service.unplaced)]
+    starting = [task for task in service.tasks if task.state == "starting" and task.error]
+    errors = [task.error for task in (*starting, *service.failed, *service.unplaced)]
     return f"{counts}: {errors[-1]}" if any(errors) else counts
 
 

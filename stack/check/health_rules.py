@@ -14,9 +14,10 @@ from typing import Final
 from stack.check.project import Part, Project, ServicePart
 from stack.check.rule import Found, FoundInService, RuleTable, Severity
 from stack.compose.quantities import duration_ns
+from stack.engine_api.rollout_rules import FIRST_START_S
 from stack.errors import ComposeError
 
-_FIRST_START_S: Final = 60  # what a database may need to create or recover its files
+_SHORT_START_S: Final = 60  # what a database may need to create or recover its files
 _INTERVAL_S, _RETRIES = 30, 3  # the engine's defaults
 _DATABASES: Final = frozenset((
     "cassandra", "clickhouse-server", "elasticsearch", "mariadb", "mongo", "mysql", "mysql-server",
@@ -29,20 +30,48 @@ _WORD: Final = re.compile(r"[\w-]+")
 RULES = RuleTable()
 
 
-@RULES.add_for_services(
+@RULES.add(
     "healthcheck",
     Severity.NOTE,
     "Published port without a healthcheck",
     "An update continues as soon as a task is running; without a check, it may not be ready.",
     "add healthcheck: {test: [CMD, ...]}",
 )
-def _healthcheck(service: ServicePart) -> FoundInService:
-    if service.has("ports") and not service.has("healthcheck"):
-        text = (
-            f"{service.name} has no healthcheck: unless the image has one, a task counts "
-            "as running as soon as its container has started"
-        )
-        yield service.place, text
+def _healthcheck(project: Project) -> Found:
+    for service in project.services:
+        is_checked = service.has("healthcheck") or _builds_check(project, service.below("build"))
+        if service.has("ports") and not is_checked:
+            text = (
+                f"{service.name} has no healthcheck: unless the image has one, a task counts "
+                "as running as soon as its container has started"
+            )
+            yield service.place, text
+
+
+@RULES.add(
+    "healthcheck-replaces",
+    Severity.NOTE,
+    "Health check without a start period",
+    "An unhealthy container is stopped and replaced, where docker compose leaves it running. "
+    "Failures count from its start; only a container with a volume has "
+    f"{FIRST_START_S // 60} minutes for its first success.",
+    "set healthcheck.start_period to the longest time that a start may take",
+)
+def _replaces(project: Project) -> Found:
+    found = [one for one in project.services if _lacks_start_period(project, one)]
+    if found:  # one note says it for all
+        names = ", ".join(service.name for service in found)
+        text = f"a container of {names} is stopped and replaced when it is unhealthy"
+        yield found[0].at("healthcheck" if found[0].has("healthcheck") else "build"), text
+
+
+def _lacks_start_period(project: Project, service: ServicePart) -> bool:
+    check = service.below("healthcheck")
+    test = [text for text, _ in check.texts("test")]
+    if check.has("start_period") or check.is_true("disable") or test == ["NONE"]:
+        return False
+    inherited = _builds_check(project, service.below("build"))
+    return bool(test or inherited) and "--START-PERIOD" not in inherited
 
 
 @RULES.add_for_services(
@@ -75,11 +104,16 @@ def _short_start(service: ServicePart) -> FoundInService:
     words = {word for text, _ in check.texts("test") for word in _WORD.findall(text)}
     if not words or "NONE" in words or check.is_true("disable"):
         return
+    has_volume = any(mount.text("type") == "volume" for mount in service.items("volumes"))
+    if has_volume and not _seconds(check, "start_period"):
+        return  # it has `FIRST_START_S`
     image = service.text("image").partition("@")[0].rpartition("/")[2].partition(":")[0]
     failing_s = (check.number("retries") or _RETRIES) * (_seconds(check, "interval") or _INTERVAL_S)
     limit_s = _seconds(check, "start_period") + failing_s
-    if limit_s < _FIRST_START_S and (image in _DATABASES or words & _THEIR_CHECKS):
+    if limit_s < _SHORT_START_S and (image in _DATABASES or words & _THEIR_CHECKS):
         text = f"{service.name} is replaced if it is not healthy after about {limit_s:g} s"
+        if not _seconds(check, "start_period"):
+            text += ", unless its image declares a volume"
         yield "healthcheck", text
 
 
@@ -139,10 +173,17 @@ def _may_have_check(project: Project, server: ServicePart, services: list[Servic
     if build is None:  # Docker's official images have none, and a server that has one needs no test
         name = server.text("image").removeprefix("docker.io/").removeprefix("library/")
         return "/" in name and not server.below("healthcheck").has("test")
+    return bool(_builds_check(project, build))
+
+
+def _builds_check(project: Project, build: Part) -> str:
+    """Return the last HEALTHCHECK of a build's Dockerfile in upper case; "" if it has no check."""
+    if not build.has("context") and not build.has("dockerfile_inline"):
+        return ""
     text = build.text("dockerfile_inline") or _dockerfile(project, build)
-    lines = [line.upper().split()[:2] for line in text.splitlines()]
+    lines = [line.upper().split() for line in text.replace("\\\n", " ").splitlines()]
     checks = [words for words in lines if words[:1] == ["HEALTHCHECK"]]
-    return bool(checks) and checks[-1] != ["HEALTHCHECK", "NONE"]
+    return " ".join(checks[-1]) if checks and checks[-1][1:2] != ["NONE"] else ""
 
 
 def _dockerfile(project: Project, build: Part) -> str:

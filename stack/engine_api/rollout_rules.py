@@ -38,6 +38,15 @@ STEADY_AFTER_FAILURE_S: Final = 5.0
 MOST_CRASHES: Final = 3
 """Failures in one slot after which a service is not waited for."""
 
+FIRST_START_S: Final = 240
+"""How long a container with a volume and no start period may fail its first health checks.
+
+That is less than a deployment waits by default, which so ends with the task's error.
+"""
+
+NOT_HEALTHY_YET: Final = "not healthy yet: "
+"""Begins the error of a task that is starting, before the output of its last failed check."""
+
 UPDATING: Final = ("updating", "rollback_started")
 """States of an update that has not ended."""
 

@@ -31,6 +31,8 @@ class FakeContainer:
     cause: str = ""
     ports: tuple[PortConfig, ...] = ()
     hostname: str = ""
+    has_start_period: bool = False
+    has_volume: bool = False
 
 
 class FakeExecutor:

@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+import pytest
 from msgspec.structs import replace
 
 from cluster.agent.task_dependencies import TaskDependencies
@@ -162,7 +163,10 @@ async def test_a_container_is_running_only_once_it_is_healthy(tmp_path: Path) ->
         assert bench.state() is S.RUNNING
         bench.executor.is_away = False
         await bench.until_state(S.FAILED)
-        assert bench.error() == "task: non-zero exit (137): dockerexec: unhealthy container"
+        assert bench.error() == (
+            "task: non-zero exit (137): dockerexec: unhealthy container: "
+            "(the check is the image's HEALTHCHECK: healthcheck.disable turns it off)"
+        )
         assert ("shutdown", ONE) in bench.executor.calls
 
 
@@ -175,9 +179,25 @@ async def test_the_output_of_a_failed_check_is_in_the_error_but_not_in_the_log(
         with captured_logs() as events:
             bench.assign(a_task("one"))
             await bench.until_state(S.FAILED)
-        assert bench.error().endswith("unhealthy container: no reply for hush")
+        assert "unhealthy container: no reply for hush (" in bench.error()
+        assert bench.error().endswith("a slow start needs a longer healthcheck.start_period)")
         assert "unhealthy container" in str(events)
         assert "hush" not in str(events)
+
+
+@pytest.mark.parametrize(("limit_s", "has_start_period"), [(1, False), (3600, True)])
+async def test_a_container_with_a_volume_is_stopped_when_its_time_to_start_is_over(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, limit_s: int, has_start_period: bool
+) -> None:
+    monkeypatch.setattr("cluster.agent.first_start.FIRST_START_S", limit_s)
+    async with at_work(tmp_path) as bench:
+        bench.executor.health_after_start = "starting"
+        bench.assign(a_task("one"))
+        await until(lambda: ("start", ONE) in bench.executor.calls)
+        bench.executor.change(
+            ONE, health="unhealthy", has_volume=True, has_start_period=has_start_period
+        )
+        await bench.until_state(S.FAILED)
 
 
 async def test_shutdown_keeps_the_container_and_remove_deletes_it(tmp_path: Path) -> None:

@@ -5,11 +5,14 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from cluster.allocator.allocate import Allocator
 from cluster.commands.services import remove_service
 from cluster.commands.stacks import WantedService
 from cluster.errors import InvalidArgument
 from cluster.model.ids import ServiceId
-from cluster.model.service import GlobalMode, ServiceMode, ServiceSpec
+from cluster.model.service import GlobalMode, Service, ServiceMode, ServiceSpec
+from cluster.model.units import Timestamp
+from cluster.store.change import Updated
 from tests.support.builders import make_network, make_service
 from tests.unit.cluster.commands.stack_steps import Cluster, publishing
 
@@ -98,6 +101,48 @@ def test_a_renamed_service_keeps_its_port_if_the_old_one_is_removed_in_the_same_
     assert cluster.numbers() == [1, 2]
     cluster.roll_back()
     assert ports(cluster) == {A: [8080]}
+
+
+def renamed(cluster: Cluster, old: str, new: str) -> None:
+    cluster.deploy(*made(publishing(old, 8080)))
+    cluster.deploy(*made(publishing(new, 8080, 8081)), outgoing=(old,))
+
+
+@pytest.mark.parametrize(("old", "new"), [(A, B), (B, A)])
+def test_a_renamed_service_waits_for_its_port_until_the_old_one_is_removed(
+    cluster: Cluster, old: str, new: str
+) -> None:
+    renamed(cluster, old, new)
+    changed(cluster, publishing(new, 8080, 8081, image="i:2"))
+    assert ports(cluster) == {old: [8080], new: [8081]}
+    cluster(remove_service, old)
+    assert ports(cluster) == {new: [8080, 8081]}
+    cluster.deploy()  # as `stack deploy --prune` ends
+    cluster.roll_back()
+    assert ports(cluster) == {old: [8080]}, "the revisions with both are passed over"
+    cluster.roll_back(2)
+    assert ports(cluster) == {old: [8080], new: [8081]}
+
+
+def test_a_waiting_service_gets_the_port_that_the_old_one_gives_up(cluster: Cluster) -> None:
+    renamed(cluster, A, B)
+    changed(cluster, publishing(A))
+    key = f"service {cluster.service(B).id}"
+    assert key in Allocator().keys_of(Updated(cluster.service(A)), cluster.state)
+    (given,) = Allocator().reconcile(cluster.state, key, Timestamp(0), lambda: "x").update
+    assert isinstance(given, Service)
+    assert [port.published_port for port in given.endpoint.ports] == [8080, 8081]
+
+
+def test_no_service_waits_for_a_port_of_another_stack_or_of_one_that_stays(
+    cluster: Cluster,
+) -> None:
+    renamed(cluster, A, B)
+    cluster(lambda tx: tx.create(make_service("other")))
+    with pytest.raises(InvalidArgument, match="service other: its label says"):
+        cluster.deploy(outgoing=("other",))
+    with pytest.raises(InvalidArgument, match="port '8080' is already in use"):
+        cluster.deploy(*made(publishing("shop_z", 8080)))
 
 
 def test_only_unchanged_services_of_the_stack_can_be_removed_in_the_same_step(

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from cluster.api.convert.services import service_json, service_spec_json, service_status
 from cluster.api.payloads.decoding import convert_tree
 from cluster.model.container import ContainerSpec
-from cluster.model.endpoint import ServiceEndpoint, VirtualIp
+from cluster.model.endpoint import EndpointSpec, PortConfig, ServiceEndpoint, VirtualIp
 from cluster.model.ids import NodeId, ServiceId, TaskId
 from cluster.model.meta import Meta
 from cluster.model.service import (
@@ -17,6 +17,7 @@ from cluster.model.service import (
     GlobalMode,
     ReplicatedJobMode,
     ReplicatedMode,
+    RestartPolicy,
     Service,
     ServiceMode,
     ServiceSpec,
@@ -138,6 +139,27 @@ def test_running_tasks_are_counted_once_a_slot_on_existing_nodes() -> None:
     ]
     counts = service_status(service, tasks, frozenset({NodeId("gone")}))
     assert counts == {"RunningTasks": 1, "DesiredTasks": 3, "CompletedTasks": 0}
+
+
+def test_slots_of_a_one_shot_are_completed_unless_it_publishes_a_port() -> None:
+    once = TaskSpec(restart_policy=RestartPolicy(condition="none"))
+    service = _service(ServiceMode(replicated=ReplicatedMode(replicas=2)))
+    service = replace(service, spec=replace(service.spec, task_template=once))
+    ends = (
+        (TaskState.COMPLETE, TaskState.SHUTDOWN),
+        (TaskState.FAILED, TaskState.SHUTDOWN),
+        (TaskState.COMPLETE, TaskState.REMOVE),  # scaled down
+    )
+    tasks = [
+        replace(_task(n, slot=n), spec=once, status=TaskStatus(state=end), desired_state=desired)
+        for n, (end, desired) in enumerate(ends, 1)
+    ]
+    counts = service_status(service, tasks, frozenset())
+    assert counts == {"RunningTasks": 0, "DesiredTasks": 2, "CompletedTasks": 1}
+    published = replace(service.spec, endpoint_spec=EndpointSpec(ports=(PortConfig(),)))
+    assert not service_status(replace(service, spec=published), tasks, frozenset())[
+        "CompletedTasks"
+    ]
 
 
 def test_surplus_tasks_of_a_service_that_was_scaled_down_are_not_counted() -> None:

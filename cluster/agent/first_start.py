@@ -1,0 +1,52 @@
+"""Decides how long a task may take to pass its first health check, and words why it has not; pure.
+
+Docker Compose leaves an unhealthy container running, so files seldom have a `start_period`. A
+database that is stopped while it creates or recovers its files may never start, so `task_runner`
+waits longer for a container with a volume.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.model.observed_container import ObservedContainer
+from cluster.model.task import Task, TaskStatus
+from cluster.model.task_state import TaskState
+from cluster.model.units import SECOND_NS, Timestamp
+from stack.engine_api.rollout_rules import FIRST_START_S
+
+FIRST_LOOK_S: Final = 5.0
+"""How long a start may take before the output of its checks is reported."""
+
+_LONGEST_PAUSE_S: Final = 60.0
+
+
+def time_left_s(status: TaskStatus, container: ObservedContainer | None, now: Timestamp) -> float:
+    """Return for how long failed checks do not count yet; 0 if the engine's verdict stands."""
+    if container is None or container.has_start_period or not container.has_volume:
+        return 0
+    if status.state is not TaskState.STARTING:
+        return 0
+    return max(0, FIRST_START_S - starting_s(status, now))
+
+
+def starting_s(status: TaskStatus, now: Timestamp) -> float:
+    """Return for how long a task has been starting."""
+    return (now - status.timestamp) / SECOND_NS
+
+
+def pause_s(status: TaskStatus, container: ObservedContainer | None, now: Timestamp) -> float:
+    """Return when to look at the checks again: ever more rarely, as managers store each report."""
+    pause = min(max(FIRST_LOOK_S, starting_s(status, now) / 2), _LONGEST_PAUSE_S)
+    return min(pause, time_left_s(status, container, now) or pause)
+
+
+def with_advice(output: str, task: Task, status: TaskStatus) -> str:
+    """Return the output of the check that has ended a task, and what its user may not know."""
+    spec = task.spec.container_spec
+    advice = []
+    if spec is None or spec.health_check is None or not spec.health_check.test:
+        advice.append("the check is the image's HEALTHCHECK: healthcheck.disable turns it off")
+    if status.state < TaskState.RUNNING:
+        advice.append("it never passed: a slow start needs a longer healthcheck.start_period")
+    return f"{output} ({'; '.join(advice)})".lstrip() if advice else output
