@@ -13,7 +13,7 @@ from cluster.model.diagnosis import Finding, Severity
 from cluster.model.hooks import IS_RUNNING
 from cluster.model.ids import NodeId, TaskId
 from cluster.model.node import Node
-from cluster.model.stack import Rollout
+from cluster.model.stack import Rollout, stack_of
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume_mounts import volumes_of_service
 from cluster.orchestrator.rollout_outcome import service_facts
@@ -58,6 +58,8 @@ def service_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
         )
         if facts.stopped:
             remedy = f"deploy again, or 'stack service rollback {facts.name}'"
+            if stack := stack_of(service.spec.labels):  # its previous spec may have failed too
+                remedy = f"deploy again, or go back as 'stack status {stack}' says"
             yield _finding(state, facts, "warning", facts.stopped, remedy, facts.culprits)
         elif not facts.is_done:
             yield from _not_running(state, facts)

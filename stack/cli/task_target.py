@@ -10,6 +10,7 @@ from stack.cli.output.listings import natural_order, node_name
 from stack.cli.service_names import services_called
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Service, Task
+from stack.engine_api.rollout_rules import NOT_HEALTHY_YET
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.errors import NotFound, StackError
 from stack.translate.object_names import stack_label
@@ -34,9 +35,9 @@ def find_target(client: EngineClient, text: str) -> Target:
 
     Args:
         client: the API.
-        text: a service (then its first running task is meant), a task such as ``shop_web.2``, for
-            global services ``agent.NODE``, or a container. Names without their stack do if only one
-            stack has them.
+        text: a service (then its first running task is meant, or one that is not healthy yet), a
+            task such as ``shop_web.2``, for global services ``agent.NODE``, or a container. Names
+            without their stack do if only one stack has them.
 
     Raises:
         NotFound: there is no such task, or it does not run.
@@ -56,7 +57,8 @@ def find_target(client: EngineClient, text: str) -> Target:
     full_name = service["Spec"]["Name"]
     tasks = client.tasks({"service": service["ID"], "desired-state": "running"})
     running = [one for one in tasks if one["Status"]["State"] == "running"]
-    for task in sorted(running, key=lambda one: one.get("Slot") or 0):
+    starting = [one for one in tasks if one["Status"].get("Err", "").startswith(NOT_HEALTHY_YET)]
+    for task in (*sorted(running, key=lambda one: one.get("Slot") or 0), *starting):
         if not place or place in _places(client, task):
             container = (task["Status"].get("ContainerStatus") or {}).get("ContainerID")
             shown = f"{full_name}.{task.get('Slot') or task['NodeID']}"

@@ -170,6 +170,30 @@ def test_a_service_can_publish_host_mode_and_ingress_ports(
                 assert said[0].startswith("error")
 
 
+def test_a_renamed_service_gets_its_port_only_once_it_runs(
+    cluster: Cluster, client: ClientHost
+) -> None:
+    def named(name: str) -> dict[str, object]:
+        service = server(f"8080:{PORT}", replicas=1)
+        return {**service, "environment": {**service["environment"], "NAME": name}}
+
+    cluster.deploy("shop", {"web": named("old")})
+    answers_everywhere(cluster, client, 8080, {"old"})
+    with load(client.argv(*probe("load", 8080, *map(cluster.address, HOSTS)))) as tally:
+        broken = {**named("new"), "command": ["no-such-program"]}
+        said = cluster.deploy("shop", {"front": broken}, "--prune", code=1).stderr
+        assert "`stack rollback shop 1`" in said
+        answers_everywhere(cluster, client, 8080, {"old"})
+        for name, options in (("front", ()), ("last", ("--atomic",))):
+            cluster.deploy("shop", {name: named(name)}, "--prune", *options)
+            answers_everywhere(cluster, client, 8080, {name})
+    assert tally.good > 100
+    assert tally.bad <= 1 + tally.good // 1000, tally.errors
+    cluster.stack("rollback", "--stable", "0", "shop")
+    assert cluster.service_names() == {"shop_front"}
+    answers_everywhere(cluster, client, 8080, {"front"})
+
+
 def test_a_port_follows_its_tasks(cluster: Cluster, client: ClientHost) -> None:
     cluster.deploy("shop", {"web": server(f"8080:{PORT}")})
     cluster.wait_running("shop_web", 2)

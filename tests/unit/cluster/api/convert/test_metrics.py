@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from cluster.api.convert.metrics import cluster_metrics
 from cluster.model.ids import NodeId, StackId
 from cluster.model.meta import Meta
-from cluster.model.service import ReplicatedJobMode, UpdateStatus
+from cluster.model.service import ReplicatedJobMode, RestartPolicy, UpdateStatus
 from cluster.model.stack import Stack, archived_name
 from cluster.model.task_state import TaskState
 from cluster.model.volume import NodeVolume, VolumeHome
@@ -35,6 +35,18 @@ def test_replica_counts_equal_those_of_the_service_list() -> None:
     assert 'swarm_manager_nodes{state="down"} 1' in shown
     assert 'swarm_manager_nodes{state="disconnected"} 0' in shown
     assert 'stackyard_node_ready{node_id="n2",node_name="n2"} 0' in shown
+
+
+def test_a_one_shot_wants_only_the_tasks_that_have_not_ended_well() -> None:
+    once = make_service("once", replicas=3, restart_policy=RestartPolicy(condition="none"))
+    ends = (TaskState.COMPLETE, TaskState.COMPLETE, TaskState.FAILED)
+    tasks = [
+        make_task(f"t{slot}", once, slot=slot, state=end, desired=TaskState.SHUTDOWN)
+        for slot, end in enumerate(ends, 1)
+    ]
+    shown = lines(make_state(once, *tasks))
+    for name, count in (("wanted", 1), ("running", 0), ("completed", 2)):
+        assert f'stackyard_service_replicas_{name}{{service="once",stack=""}} {count}' in shown
 
 
 def test_a_completed_job_has_no_replica_metrics() -> None:
