@@ -45,7 +45,13 @@ from cluster.executor.create_payload import (
 )
 from cluster.executor.engine_networks import EngineNetworks, NetworkSource
 from cluster.executor.former_writers import check_former_writers
-from cluster.executor.hooks import check_hooks, exec_payload, last_lines, shown_lines
+from cluster.executor.hooks import (
+    check_hooks,
+    exec_payload,
+    first_and_last_lines,
+    last_lines,
+    shown_lines,
+)
 from cluster.executor.images import Images, has_same_registry, image_user
 from cluster.executor.mounted_files import TaskSource, mounted_files
 from cluster.executor.network_payload import JoinedNetwork, further_endpoints, join_first
@@ -255,8 +261,7 @@ class ContainerController:
         except ClusterError:
             return ""
         variables = inspected["Config"].get("Env") or ()
-        output = without_secrets(failed_check(inspected), variables, secrets)
-        return shown_lines(output.encode(errors="replace"))
+        return first_and_last_lines(without_secrets(failed_check(inspected), variables, secrets))
 
     async def wait_end(self) -> None:
         """Wait until the container does not run."""

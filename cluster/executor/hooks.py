@@ -18,6 +18,7 @@ from stack.engine_api.extensions import Hook
 
 _SHOWN_LINES: Final = 5
 _SHOWN_CHARACTERS: Final = 1000
+_FIRST_LINE: Final = 300
 _READ_BYTES: Final = 16 * 1024
 _TERMINAL_CODE: Final = re.compile(r"\x1b\[[0-9;?]*+[A-Za-z]")
 
@@ -71,6 +72,13 @@ def shown_lines(output: bytes) -> str:
     text = _TERMINAL_CODE.sub("", output[-_READ_BYTES:].decode(errors="replace"))
     lines = [_printable(line) for line in text.splitlines()]
     return " | ".join([line for line in lines if line][-_SHOWN_LINES:])[-_SHOWN_CHARACTERS:]
+
+
+def first_and_last_lines(output: str) -> str:
+    """Return `shown_lines` after the first line: a program's complaint precedes its usage text."""
+    first, _, rest = output.lstrip().partition("\n")
+    parts = (shown_lines(part.encode(errors="replace")) for part in (first[:_FIRST_LINE], rest))
+    return " | ".join(filter(None, parts))
 
 
 def _printable(line: str) -> str:

@@ -72,7 +72,10 @@ def test_a_slow_start_with_a_volume_gets_time_and_says_why_it_waits(
 def test_the_command_named_after_failed_updates_brings_the_service_back(cluster: Cluster) -> None:
     cluster.deploy("shop", {"web": running("sleep 1000")})
     flood = "head -c 100000 /dev/zero | tr '\\0' '\\033' >&2; exit 1"
-    for test, output in (("exit 7", "the check exited with 7"), (f"echo oh no; {flood}", "oh no")):
+    for test, output in (
+        ("exit 7", "the check exited with 7"),
+        (f"echo oh no; seq 20; {flood}", "oh no"),
+    ):
         check = {"test": test, "interval": "500ms", "retries": 1}
         failed = cluster.deploy("shop", {"web": running("sleep 1000", healthcheck=check)}, code=1)
         assert f"unhealthy container: {output}" in failed.stderr

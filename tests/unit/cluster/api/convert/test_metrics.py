@@ -38,7 +38,7 @@ def test_replica_counts_equal_those_of_the_service_list() -> None:
 
 
 def test_a_one_shot_wants_only_the_tasks_that_have_not_ended_well() -> None:
-    once = make_service("once", replicas=3, restart_policy=RestartPolicy(condition="none"))
+    once = make_service("once", replicas=3, restart=RestartPolicy(condition="none"))
     ends = (TaskState.COMPLETE, TaskState.COMPLETE, TaskState.FAILED)
     tasks = [
         make_task(f"t{slot}", once, slot=slot, state=end, desired=TaskState.SHUTDOWN)
