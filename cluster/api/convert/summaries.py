@@ -41,14 +41,13 @@ def service_overview_json(service: Service, state: ClusterState) -> dict[str, An
     """Return a service without the settings of its containers.
 
     `HasPreviousSpec` says whether it can be rolled back. A port that is published on some addresses
-    only has them in `HostIPs`.
+    only has them in `HostIPs`, and one that is open to some sources only has these in `Allow`.
     """
     whole = service_json(service, state)
     shown: dict[str, Any] = {name: whole[name] for name in _SERVICE_MEMBERS if name in whole}
     shown["Endpoint"].pop("Spec", None)
     for port in shown["Endpoint"].get("Ports", ()):
-        if addresses := _host_ips(service, port):
-            port["HostIPs"] = addresses
+        port.update(_limits(service, port))
     stack, template = stack_of(service.spec.labels), service.spec.task_template
     container = template.container_spec or ContainerSpec()
     shown["Spec"] = {
@@ -68,13 +67,14 @@ def service_overview_json(service: Service, state: ClusterState) -> dict[str, An
     return shown
 
 
-def _host_ips(service: Service, port: dict[str, Any]) -> tuple[str, ...]:
+def _limits(service: Service, port: dict[str, Any]) -> dict[str, tuple[str, ...]]:
     settings = port_settings_of(service.spec.labels)
     for published in (port.get("PublishedPort", 0), 0):  # 0: the cluster has chosen the number
         for one in settings:
             if numbers_of(one) == (port.get("TargetPort"), published, port.get("Protocol", "tcp")):
-                return one.host_ips
-    return ()
+                limits = {"HostIPs": one.addresses, "Allow": one.allow}
+                return {name: values for name, values in limits.items() if values}
+    return {}
 
 
 def task_overview_json(task: Task) -> dict[str, Any]:

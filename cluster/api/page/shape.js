@@ -37,7 +37,7 @@ export function nodeOf(node) {
 // {id, name, shortName (without the stack), stack, image, mode: "replicated" | "global" |
 //  "replicated-job" | "global-job", running, completed, wanted (to run or to be complete by now), total
 //  (of a job: all that are to complete), isCompleted (all have ended well), rollout: {state, message, startedAt,
-//  completedAt} | null, canRollBack, ports: [{published, target, protocol, isOfHost, addresses}],
+//  completedAt} | null, canRollBack, ports: [{published, target, protocol, isOfHost, addresses, allow}],
 //  networks: [id], secrets: [id], configs: [id], createdAt, updatedAt}
 export function serviceOf(service) {
   const spec = service.Spec;
@@ -79,6 +79,7 @@ export function serviceOf(service) {
       protocol: port.Protocol ?? "tcp",
       isOfHost: port.PublishMode === "host",
       addresses: port.HostIPs ?? [],
+      allow: port.Allow ?? [],
     })),
     networks: (template.Networks ?? spec.Networks ?? []).map((network) => network.Target),
     secrets: (template.ContainerSpec?.Secrets ?? []).map((secret) => secret.SecretID),
@@ -103,7 +104,7 @@ export function taskOf(task) {
     isFinished: FINISHED.has(status.State),
     at: Date.parse(status.Timestamp),
     message: status.Message ?? "",
-    error: status.Err ?? "",
+    error: (status.Err ?? "").replace(UNHEALTHY, "health check failed"),
     exitCode: status.ContainerStatus?.ExitCode ?? 0,
     image: task.Spec.ContainerSpec?.Image ?? "",
     containerId: status.ContainerStatus?.ContainerID ?? "",
@@ -111,6 +112,8 @@ export function taskOf(task) {
   };
 }
 
+// Docker Swarm's words, with the exit code of a container that was only told to stop.
+const UNHEALTHY = /^task: non-zero exit \(\d+\): dockerexec: unhealthy container/;
 const FINISHED = new Set(["complete", "shutdown", "failed", "rejected", "remove", "orphaned"]);
 
 // {nodes: Map, tasks: Map, missing: [{NodeID, Hostname, Reason}]}: the newest samples by ID, with the

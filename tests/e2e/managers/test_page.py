@@ -221,6 +221,7 @@ def visit_all(shop: Shop, view: View) -> None:
     view.go("networks", "shop_default", "ingress")
     network = next(one for one in group.api("GET", "/networks") if one["Name"] == "shop_default")
     view.go(f"networks/{network['Id']}", "Members", "shop_web", "Traffic by node", "Connections")
+    view.see("not encrypted")
     view.go("volumes", "shop_data", "shop_db")
     view.watched.page.get_by_role("button", name="Measure sizes").click()
     view.see("0 B")
@@ -250,7 +251,7 @@ def test_a_failed_update_shows_its_reason_and_the_way_back(shop: Shop) -> None:
     try:
         with shop.page_at(MANAGERS[0], PHONE) as view:
             deploy("true", "echo no $$((6 * 7)); false")
-            view.go(shop.service(name), "roll-out has stopped", "no 42", "stack rollback blog 1")
+            view.go(shop.service(name), "health check failed", "no 42", "stack rollback blog 1")
             deploy("echo missing $$((2 * 4)); exit 3", "true")
             for path in ("", "stacks", "stacks/blog", shop.service(name)):
                 view.go(path, "non-zero exit (3)", "missing 8", "stack rollback blog 1")
@@ -356,6 +357,8 @@ def test_tokens_sign_in_with_their_permissions(shop: Shop) -> None:
         assert page.get_by_role("link", name="Activity").count() == 0
         view.go("activity", "signed in with a token for shop")
         view.go("volumes", "shop_data")
+        view.go("stacks/shop?tab=logs", MARKUP)
+        view.go(f"{shop.service('shop_web')}?tab=settings", "PASSWORD", "shop_default")
         view.go(shop.node(WORKERS[0]), f"h{WORKERS[0]}")
         assert not view.buttons() & {"Drain", "Promote to manager"}
         view.go(shop.service("shop_broken"), "0 of 1")

@@ -44,7 +44,7 @@ function usedOf(services) {
 }
 
 const USED = [
-  { title: "Image", cell: (one) => html`<span title=${one.id}>${image(one.id)}</span>`, value: (one) => image(one.id) },
+  { title: "Image", cell: (one) => html`<span title=${one.id}>${image(one.id)}</span>`, value: (one) => image(one.id), class: "name" },
   { title: "Services", cell: (one) => one.services.join(", "), value: (one) => one.services.join() },
   { title: "Tasks", align: "end", value: (one) => one.running },
 ];

@@ -8,7 +8,7 @@ import { DoctorButton, Findings, lastDiagnosis } from "./findings.js";
 import { useCell } from "../cell.js";
 import { kindsOf, subnetOf } from "./networks.js";
 
-const CHECKS = ["stack-netd", "data port", "mtu", "firewall", "leftovers", "networks"];
+const CHECKS = ["stack-netd", "data port", "encryption", "mtu", "firewall", "leftovers", "networks"];
 
 export default function Network({ params }) {
   const path = `/networks/${encodeURIComponent(params.id)}`;
@@ -29,6 +29,8 @@ export default function Network({ params }) {
         <dd class="number">${subnetOf(network)}</dd>
         <dt>Nodes</dt>
         <dd>${(network.Peers ?? []).map((one) => one.Name).sort().join(", ") || "none"}</dd>
+        <dt>Between nodes</dt>
+        <dd>${encryptionOf(network)}</dd>
         ${kindsOf(network).length > 0 && html`<dt>Kind</dt><dd>${kindsOf(network).join(", ")}</dd>`}
       </dl>
     </${Card}>
@@ -47,6 +49,14 @@ export default function Network({ params }) {
       ${counters.isReady ? html`<${Counters} counted=${counters.data} />` : html`<${Waiting} on=${counters} />`}
     </${Card}>`}
   </${Page}>`;
+}
+
+// "encrypted with WireGuard: kernel on h1, h2"
+function encryptionOf({ Encryption: encryption, Peers: peers }) {
+  if (!encryption) return "not encrypted";
+  const kinds = [...Map.groupBy(peers ?? [], (one) => one.WireGuard || "missing")];
+  const where = kinds.map(([kind, nodes]) => `${kind} on ${nodes.map((one) => one.Name).sort().join(", ")}`);
+  return `encrypted with ${encryption}${where.length ? `: ${where.join("; ")}` : ""}`;
 }
 
 // The last diagnosis, reduced to what concerns networks.

@@ -42,7 +42,7 @@ function rowsOf({ networks, services }) {
 }
 
 const COLUMNS = [
-  { title: "Network", value: (one) => one.Name },
+  { title: "Network", value: (one) => one.Name, class: "name" },
   { title: "Services", cell: ({ services }) => html`<${Names} services=${services} />`, value: ({ services }) => services.length },
   { title: "Subnet", cell: (one) => html`<span class="number">${subnetOf(one)}</span>`, value: subnetOf, class: "subnet" },
   { title: "Kind", minor: true, cell: (one) => kindsOf(one).map((word) => html`<${Badge} key=${word}>${word}</${Badge}> `) },
@@ -64,6 +64,7 @@ export function subnetOf(network) {
 export function kindsOf(network) {
   return [
     network.Ingress && "published ports",
+    network.Encryption && "encrypted",
     network.Internal && "internal",
     network.Attachable && "attachable",
   ].filter(Boolean);

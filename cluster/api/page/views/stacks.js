@@ -142,7 +142,8 @@ export function Ports({ service, tasks, nodes }) {
   return service.ports.map((port, at) => {
     const text = `${port.published || "?"}→${port.target}/${port.protocol}`;
     const link = linkOf(port, places);
-    return html`${at > 0 && ", "}${link ? html`<a href=${link} title=${link} target="_blank" rel="noopener noreferrer">${text}</a>` : text}`;
+    const limits = [port.addresses.length && `on ${port.addresses.join(" ")}`, port.allow.length && `only for ${port.allow.join(" ")}`].filter(Boolean);
+    return html`${at > 0 && ", "}${link ? html`<a href=${link} title=${link} target="_blank" rel="noopener noreferrer">${text}</a>` : text}${limits.length > 0 && html` <span class="muted">(${limits.join(", ")})</span>`}`;
   });
 }
 

@@ -125,10 +125,14 @@ async def test_a_deploy_token_sees_its_stacks_only(tmp_path: Path) -> None:
         assert set(limited["Nodes"][0]["Description"]) == {"Hostname"}
 
 
-async def test_a_port_has_the_addresses_to_which_it_is_limited(manager: Client) -> None:
+async def test_a_port_has_the_addresses_and_sources_to_which_it_is_limited(manager: Client) -> None:
     ports = [{"TargetPort": 80, "PublishedPort": 8080}, {"TargetPort": 81, "PublishedPort": 8081}]
-    label = '{"ports":[{"target":80,"published":8080,"host_ips":["127.0.0.1"]}]}'
+    label = (
+        '{"ports":[{"target":80,"published":8080,"host_ips":["127.0.0.1"]},'
+        '{"target":81,"published":8081,"host_ips":["127.0.0.1"],"allow":["cluster"]}]}'
+    )
     spec = {**SERVICE, "EndpointSpec": {"Ports": ports}, "Labels": {EXTENSION_LABEL: label}}
     assert (await manager("POST", "/services/create", spec))[0] == 201
     [service] = (await seen(manager))["Services"]
-    assert [one.get("HostIPs") for one in service["Endpoint"]["Ports"]] == [["127.0.0.1"], None]
+    limits = [(one.get("HostIPs"), one.get("Allow")) for one in service["Endpoint"]["Ports"]]
+    assert limits == [(["127.0.0.1"], None), (None, ["cluster"])]
