@@ -62,6 +62,7 @@ from cluster.executor.task_files import TaskFiles
 from cluster.log import log
 from cluster.model.hooks import HookResult, extensions_of, step_task
 from cluster.model.ids import ClusterId, SecretId
+from cluster.model.ipv6 import named_by
 from cluster.model.node import NodeDescription
 from cluster.model.observed_container import ObservedContainer
 from cluster.model.registry_login import RegistryAuth
@@ -185,7 +186,12 @@ class ContainerController:
             engine_name = await self._node.engine_networks.ensure(network)
             is_ingress = self._node.networks.is_ingress(network.id)
             options = driver_options(self._task, network.id)
-            joined.append(JoinedNetwork(attachment, network, is_ingress, engine_name, options))
+            one = JoinedNetwork(attachment, network, is_ingress, engine_name, options)
+            if network.ipv6 is not None:
+                version = (await self._engine.running()).newest
+                named = named_by(self._task.spec, network.name)
+                one = one._replace(address6=named, api_version=version)
+            joined.append(one)
         return joined
 
     async def _create_with_image(self, payload: dict[str, Any], api_version: ApiVersion) -> None:
