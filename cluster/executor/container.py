@@ -44,6 +44,7 @@ from cluster.executor.create_payload import (
     stop_grace_s,
 )
 from cluster.executor.engine_networks import EngineNetworks, NetworkSource
+from cluster.executor.extension_payload import port_guards
 from cluster.executor.former_writers import check_former_writers
 from cluster.executor.hooks import (
     check_hooks,
@@ -65,6 +66,7 @@ from cluster.model.ids import ClusterId, SecretId
 from cluster.model.ipv6 import named_by
 from cluster.model.node import NodeDescription
 from cluster.model.observed_container import ObservedContainer
+from cluster.model.port_guard import ContainerGuards
 from cluster.model.registry_login import RegistryAuth
 from cluster.model.stack import stack_of
 from cluster.model.task import Task
@@ -284,9 +286,15 @@ class ContainerController:
             label = (await self._engine.inspect(container_id)).get("MountLabel")
             if label:
                 self._files.label(self._task.id, label)
+        if guards := port_guards(self._task):
+            await self._node.networks.wait_task_networks(self._task)  # and for the list of nodes
+            order = ContainerGuards(container_id=container_id, guards=guards)
+            await self._node.networks.guard_ports(order)
         try:
             await self._engine.start(container_id)
-        except ClusterError:
+        except ClusterError as error:
+            if not isinstance(error, Unavailable):  # then it may start yet
+                await self._drop_guards(container_id)
             with contextlib.suppress(ClusterError):  # the engine may have set an exit code
                 await self._monitor.refresh(self._task.id, container_id)
             raise
@@ -299,14 +307,19 @@ class ContainerController:
         if container is None or container.phase != "running":
             return
         await self._signal(container.stop_signal or DEFAULT_STOP_SIGNAL)
-        if await self._ends_within(stop_grace_s(self._task)):
-            return
-        await self._signal("SIGKILL")
-        if await self._ends_within(KILL_GRACE_S):
-            return
-        await self._monitor.refresh(self._task.id, container.container_id)
+        if not await self._ends_within(stop_grace_s(self._task)):
+            await self._signal("SIGKILL")
+            if not await self._ends_within(KILL_GRACE_S):
+                await self._monitor.refresh(self._task.id, container.container_id)
         if self._runs():
             raise Unavailable(f"container {container.container_id[:12]} does not stop")
+        await self._drop_guards(container.container_id)
+
+    async def _drop_guards(self, container_id: str) -> None:
+        """Free the ports for the next task at once; ``stack-netd`` would notice it later."""
+        if port_guards(self._task):
+            with contextlib.suppress(ClusterError):
+                await self._node.networks.guard_ports(ContainerGuards(container_id=container_id))
 
     async def remove(self) -> None:
         await self.stop_steps()

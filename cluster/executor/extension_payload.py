@@ -11,6 +11,7 @@ from typing import Any, Final
 from cluster.engine.api_version import ApiVersion
 from cluster.model.generic_resources import with_names
 from cluster.model.hooks import extensions_of
+from cluster.model.port_guard import PortGuard
 from cluster.model.resources import GenericResource
 from cluster.model.task import Task
 from stack.engine_api.extensions import BlockIo, ContainerExtensions, DeviceRate, DeviceRequest
@@ -100,8 +101,23 @@ def host_ips(task: Task, target: int, published: int, protocol: str) -> tuple[st
     """Return the node's addresses on which to publish a port; ("",) means all."""
     for port in extensions_of(task.spec).ports:
         if (port.target, port.published, port.protocol) == (target, published, protocol):
-            return port.host_ips or ("",)
+            return port.addresses or ("",)
     return ("",)
+
+
+def port_guards(task: Task) -> tuple[PortGuard, ...]:
+    """Return who may reach those of a task's ports in mode host that are not open to all."""
+    return tuple(
+        PortGuard(
+            protocol=port.protocol,
+            port=port.published,
+            allow=port.allow,
+            addresses=port.addresses,
+            target_port=port.target,
+        )
+        for port in extensions_of(task.spec).ports
+        if port.allow
+    )
 
 
 def _device_request(request: DeviceRequest) -> Json:
