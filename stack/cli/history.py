@@ -149,7 +149,7 @@ def _converge(
             poller=poller,
         )
     except StackError as error:
-        add_way_back(error, client, stack)
+        add_way_back(error, client, stack, ())
         raise
 
 

@@ -330,7 +330,7 @@ def _apply(
         if new_spec is not None and _has_run(client, found, error):
             error.add_note(service_rollback(found["Spec"]["Name"]))
         elif stack:
-            add_way_back(error, client, stack)
+            add_way_back(error, client, stack, [found["ID"]])
         raise
 
 

@@ -22,6 +22,7 @@ class Applied(msgspec.Struct, frozen=True):
     warnings: tuple[str, ...]
     revision: int = 0  # 0 where the server keeps none
     is_watched: bool = False  # the managers decide whether it has succeeded
+    changed_ids: tuple[str, ...] = ()  # of services that a revision has created or updated
 
 
 def apply(
@@ -120,6 +121,7 @@ def apply_at_once(
         warnings=tuple(dict.fromkeys(answer["Warnings"])),
         revision=answer["Revision"],
         is_watched=answer.get("IsWatched", False),
+        changed_ids=tuple(answer["Services"]),
     )
 
 

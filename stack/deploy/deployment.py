@@ -347,7 +347,7 @@ class Deployment:
                 self._notify(event)
             from stack.deploy.way_back import add_way_back
 
-            add_way_back(error, self._client, name)
+            add_way_back(error, self._client, name, applied.changed_ids)
             raise
 
     def _remove_surplus(self, lease: StackLease, found: Comparison) -> None:

@@ -18,15 +18,23 @@ if TYPE_CHECKING:
     from stack.engine.payloads import Json, Service
 
 
-def add_way_back(error: StackError, client: EngineClient, stack: str) -> None:
-    """Add the command to the error of a deployment or rollback that was left as it failed."""
+def add_way_back(
+    error: StackError, client: EngineClient, stack: str, changed: Collection[str]
+) -> None:
+    """Add the command to the error of a deployment or rollback that was left as it failed.
+
+    `changed` are the IDs of the services that it has changed. No rollback helps another one, unless
+    its update is paused.
+    """
     if isinstance(error, NotConverged) and not isinstance(error, RolledBack):
-        for line in way_back(client, stack, {task.service for task in error.failed}):
+        for line in way_back(client, stack, {task.service for task in error.failed}, changed):
             error.add_note(line)
 
 
-def way_back(client: EngineClient, stack: str, failed: Collection[str] = ()) -> list[str]:
-    """Return lines with the commands for `failed` services and those whose update is paused.
+def way_back(
+    client: EngineClient, stack: str, failed: Collection[str] = (), changed: Collection[str] = ()
+) -> list[str]:
+    """Return lines with the commands for services that are paused, or `failed` and `changed`.
 
     There are none if no earlier state is known that could run, or if the server does not say.
     """
@@ -34,7 +42,8 @@ def way_back(client: EngineClient, stack: str, failed: Collection[str] = ()) -> 
         services = [
             service
             for service in client.services({"label": stack_label(stack)})
-            if service["Spec"]["Name"] in failed or update_state(service) in PAUSED
+            if update_state(service) in PAUSED
+            or (service["Spec"]["Name"] in failed and service["ID"] in changed)
         ]
         return _commands(client, stack, services) if services else []
     except StackError:
