@@ -15,6 +15,7 @@ from cluster.daemon.install.older_leader import time_to_restart
 from tests.support.cluster import HOSTS, WORKERS, Cluster, idle, lean, wait_for
 from tests.support.lab import Lab
 from tests.support.lab_host import ROOT
+from tests.support.probe_service import both, probe, server
 from tests.support.tools import tool
 
 NAME, SUBNET = "upgrade", "10.79.0.0/24"
@@ -103,6 +104,10 @@ def test_an_upgrade_restarts_no_container_and_only_work_on_volumes_waits_for_its
             assert cluster.stack("exec", task.id, "hostname").stdout == f"h{host}\n"
         assert cluster.stack("service", "logs", "shop_web").stdout.count("began") == len(HOSTS)
 
+    def is_open(host: int, address: str) -> bool:
+        said = cluster.lab.enter(host, *probe("ask", "tcp", address, 8080, 1))
+        return not said.stdout.startswith("error")
+
     def upgrade_and_wait(host: int, away_s: float = 0.0) -> None:
         before = cluster.rows("node", "ls")
         old = {row["StackdVersion"] for row in before if row["Hostname"] == f"h{host}"}
@@ -135,6 +140,7 @@ def test_an_upgrade_restarts_no_container_and_only_work_on_volumes_waits_for_its
     [database] = cluster.wait_running("shop_db", 1)
     source, target = database.host, next(host for host in WORKERS if host != database.host)
     save = ("volume", "save", "shop_data", "-o", str(tmp_path / "data.tar"))
+    gate = {"web": server(*both(8080, **{"x-allow": "cluster"}), replicas=1)}
     move = ("volume", "move", "shop_data", f"h{target}")
 
     with cluster.unchanged("shop_web", "shop_api", "shop_db"):
@@ -146,12 +152,20 @@ def test_an_upgrade_restarts_no_container_and_only_work_on_volumes_waits_for_its
         for command in (save, move):
             refusal = cluster.stack(*command, code=1).stderr
             assert "the leader has an older release of stackd: finish the upgrade" in refusal
+        assert "knows no such setting" in cluster.deploy("gate", gate, code=1).stderr
         upgrade_and_wait(1)  # and an old one under the new leader
+        assert f"only on 127.0.0.1 of h{target}," in cluster.deploy("gate", gate).stderr
+        wait_for("the port on the old node", lambda: is_open(target, "127.0.0.1"))
+        wait_for("the port on the new node", lambda: is_open(1, cluster.address(source)))
+        assert not is_open(1, cluster.address(target))
         enter_all_and_read_logs()
         cluster.stack(*save)
         refusal = cluster.stack(*move, code=1).stderr
         assert f"h{target}: it has an older release of stackd: finish the upgrade" in refusal
         upgrade_and_wait(target, SLOW_START_S)  # it ends without a word
+        wait_for("the port after the upgrade", lambda: is_open(1, cluster.address(target)))
+        cluster.stack("rm", "gate")
+        wait_for("the port's task to be gone", lambda: not cluster.container_ids("gate_web"))
         upgrade(cluster, source, SLOW_START_S)  # as in the next upgrade
     cluster.stack(*move)
     [database] = cluster.wait_running("shop_db", 1)
