@@ -71,8 +71,9 @@ def networks_to_join(
         ingress = ingress_network(state)
         if ingress is None:
             raise NotFound(
-                "ingress network not found: create one with docker network create --driver"
-                " overlay --ingress NAME, or publish in mode host"
+                "ingress network not found: create one with docker -H"
+                " unix:///run/stackyard/stackd.sock network create --driver overlay --ingress NAME,"
+                " or publish in mode host"
             )
         networks.append(ingress)
     return networks

@@ -19,6 +19,7 @@ from cluster.engine.engine import Engine
 from cluster.engine.network_process import NetworkProcessClient
 from cluster.errors import ClusterError
 from cluster.executor.disks import engine_directories, measure, nearly_full
+from cluster.executor.task_limits import task_limits
 from cluster.log import log
 from cluster.model.diagnosis import DiagnosisOrder, NetworkDiagnosis, NodeDiagnosis
 from cluster.model.network_counters import CountersOrder, CountersReport
@@ -106,11 +107,17 @@ class QueryResponder:
                 async with self._diagnosing:
                     async with TaskGroup() as group:
                         checking = group.create_task(check_engine(self._engine, self._state_dir))
+                        limits = group.create_task(task_limits(self._engine))
                         diagnosis = await diagnose(
                             order, self._network_process, self._clock, self._addr_of
                         )
                     engine_error, full_disks = checking.result()
-                    diagnosis = replace(diagnosis, engine_error=engine_error, full_disks=full_disks)
+                    diagnosis = replace(
+                        diagnosis,
+                        engine_error=engine_error,
+                        full_disks=full_disks,
+                        limits=limits.result(),
+                    )
                 await self._report(
                     methods.REPORT_DIAGNOSIS,
                     lambda session_id: DiagnosisRequest(

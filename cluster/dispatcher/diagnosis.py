@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from cluster.dispatcher import node_status
 from cluster.dispatcher.encryption_findings import encryption_findings
+from cluster.dispatcher.limit_findings import limit_findings
 from cluster.dispatcher.network_views import mtu_of
 from cluster.dispatcher.node_queries import Response
 from cluster.dispatcher.open_ports import firewall_findings, open_ports
@@ -153,6 +154,7 @@ def findings(
     found += service_findings(state, now)
     found += volume_findings(state)
     found += mount_findings(state)
+    found += limit_findings(state, responses)
     found += encryption_findings(state)
     networks = {node_id: one.content.network for node_id, one in responses.items()}
     found += firewall_findings(state, {key: one.bypassed for key, one in networks.items() if one})
@@ -258,7 +260,7 @@ def _absence(
         host = "; its host responds"
         remedy = (
             "start stackd there ('journalctl -u stackd' says why it stopped); if it runs, "
-            "'docker info' there says what keeps it away"
+            "'docker -H unix:///run/stackyard/stackd.sock info' there says what keeps it away"
         )
         if node.manager_status is not None and _is_locking(state):
             remedy = f"if it is locked: 'stack cluster unlock' there; otherwise {remedy}"

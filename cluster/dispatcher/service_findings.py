@@ -36,6 +36,12 @@ MINUTES: Final = 10
 _REMEDIES: Final = (
     ("no room for image", ""),  # the error has the remedy
     ("keeps the options", ""),
+    ("still writes to volume", ""),
+    ("--with-registry-auth", ""),
+    ("pull_policy is never", ""),
+    ("network of that name already", ""),
+    ("bind source path does not exist", ""),
+    ("`stack volume ", ""),
     ("disk nearly full", FREE_SPACE),
     ("no suitable node", "bring nodes back, add some, or change its placement and reservations"),
     ("no space left on device", FREE_SPACE),
@@ -93,7 +99,8 @@ def volume_findings(state: ClusterState) -> Iterator[Finding]:
             node_id=home.node_id,
             node=home.node_name,
             text=text,
-            remedy=f"stack volume load {name}, or begin empty: stack volume use {name} NODE",
+            remedy=f"stack volume load {name} -i FILE --node NODE, or begin empty: "
+            f"stack volume use {name} NODE",
         )
 
 

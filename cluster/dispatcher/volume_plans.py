@@ -161,7 +161,7 @@ def plan_moves(
     for one in names:
         check_free(state, one)
         source = source_of(state, one, now)
-        _check_services(one, _services_with(state, {one}))
+        _check_services(state, one, _services_with(state, {one}))
         labels = next(volume.labels for volume in source.volumes or () if volume.name == one)
         parts.append(Part(one, source, labels))
     moves, refusals = [], []
@@ -234,14 +234,16 @@ def check_pause(state: ClusterState, name: str, node_id: NodeId) -> None:
         _check_restart(service)
 
 
-def _check_services(name: str, services: Iterable[Service]) -> None:
+def _check_services(state: ClusterState, name: str, services: Iterable[Service]) -> None:
     for service in services:
         if not is_bound(service):
             raise FailedPrecondition(
                 f"service {service.spec.name} has several tasks, each with a volume {name} of its"
                 " node: remove it first, or give it a volume with a name of its own"
             )
-        _check_restart(service)
+        tasks = tuple(state.tasks_of_service(service.id))
+        if not tasks or not all(task.status.state.is_terminal for task in tasks):
+            _check_restart(service)  # a job that has ended loses nothing
 
 
 def _check_restart(service: Service) -> None:

@@ -385,6 +385,11 @@ class ContainerController:
             return await self._engine.create(name, payload, api_version)
         except FailedPrecondition as error:
             log.info("container name is taken", task=self._task.id, error=str(error))
+        except InvalidArgument as error:
+            if "bind source path does not exist" not in str(error):
+                raise
+            advice = "create it on each node that may run the task, or use a volume or a config"
+            raise InvalidArgument(f"{error}: {advice}") from error
         if (adopted := await self._adopt_or_remove(name)) is not None:
             return adopted
         return await self._engine.create(name, payload, api_version)

@@ -116,7 +116,8 @@ class EngineNetworks:
         if not self._is_ours(former):
             raise FailedPrecondition(
                 f"network {network.name}: this node's engine has a network of that name "
-                f"already ({former['Id'][:12]}); remove it there"
+                f"already ({former['Id'][:12]}); remove it there, with 'docker compose down' "
+                f"(without -v) or 'docker network rm {former['Id'][:12]}'"
             )
         try:
             await self._remove(former["Id"])

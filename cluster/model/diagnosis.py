@@ -98,6 +98,13 @@ class NetworkDiagnosis(ObjectStruct, frozen=True, kw_only=True, gc=False):
     encrypted: NetworkDiagnosis | None = None  # `mtu` and `peers` through WireGuard
 
 
+class TaskLimits(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """The size of a task's log if that has no limit, and its hard limit of open files, or 0."""
+
+    log_bytes: int = 0
+    open_files: int = 0
+
+
 class NodeDiagnosis(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The report of a node, with the times of request and response by its own clock.
 
@@ -113,6 +120,7 @@ class NodeDiagnosis(ObjectStruct, frozen=True, kw_only=True, gc=False):
     error: str = ""
     engine_error: str = ""
     full_disks: Mapping[str, int] = {}
+    limits: Mapping[str, TaskLimits] = {}  # by the ID of a service
 
 
 class Finding(ObjectStruct, frozen=True, kw_only=True, gc=False):

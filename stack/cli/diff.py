@@ -95,7 +95,7 @@ def show_differences(
     Raises:
         UsageError: `out` cannot be written.
     """
-    observed = read_stack(client, wanted)
+    observed = read_stack(client, wanted, is_preview=not out)
     images = msgspec.structs.replace(images, is_preview=not out)
     pinned = images.pinning(client).pinned(wanted, observed)
     changes = _changes(client, pinned, observed, prune=prune)

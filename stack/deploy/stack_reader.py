@@ -38,7 +38,9 @@ class MissingFile(StackError):
     """An external secret or config does not exist."""
 
 
-def read_stack(client: EngineClient, wanted: StackSpec) -> ObservedStack:
+def read_stack(
+    client: EngineClient, wanted: StackSpec, *, is_preview: bool = False
+) -> ObservedStack:
     """Read the networks, secrets, configs and services of a stack, and its external objects.
 
     An error names all objects that cannot be used, at their lines.
@@ -70,7 +72,12 @@ def read_stack(client: EngineClient, wanted: StackSpec) -> ObservedStack:
     for name in wanted.external_networks:
         with _noting(unusable, "network", name):
             ids[name] = _external_network(client, name)
-    unusable += _foreign(own - set(ids), client)
+    local: list[str] = []  # as of the compose project that still runs: a preview only warns
+    for name, text, is_local in _foreign(own - set(ids), client):
+        if is_local and is_preview:
+            local.append(text)
+        else:
+            unusable.append(("network", name, NotConverged(text)))
     secrets = _files("secret", client, wanted, unusable)
     configs = _files("config", client, wanted, unusable)
     if unusable:
@@ -89,6 +96,7 @@ def read_stack(client: EngineClient, wanted: StackSpec) -> ObservedStack:
         given_up=_given_up(client, label, services),
         own_networks=frozenset(network["Name"] for network in networks),
         unchangeable=(
+            *local,
             *other_networks(wanted.networks, networks, client.is_stackd),
             *other_modes(wanted.services, services),
         ),
@@ -202,13 +210,13 @@ def _external_network(client: EngineClient, name: str) -> str:
     if found.get("Scope") != "swarm":
         raise MissingNetwork(
             f"network {name} has scope {found.get('Scope')!r}: services need scope 'swarm': remove "
-            f"it, then run 'docker network create --driver overlay --attachable {name}'"
+            f"it, then run 'stack network create --attachable {name}'"
         )
     return found["Id"]
 
 
-def _foreign(missing: Collection[str], client: EngineClient) -> Iterator[_Unusable]:
-    """Yield the networks to be created whose name another one has."""
+def _foreign(missing: Collection[str], client: EngineClient) -> Iterator[tuple[str, str, bool]]:
+    """Yield the names of new networks that another one has, the error, and if that one is local."""
     for found in client.networks() if missing else ():
         name = found["Name"]
         if name not in missing or is_predefined(name):
@@ -219,7 +227,7 @@ def _foreign(missing: Collection[str], client: EngineClient) -> Iterator[_Unusab
         )
         if found.get("Scope") != "swarm":
             text = taken_by_local_network(name, "the node that was asked")
-        yield "network", name, NotConverged(text)
+        yield name, text, found.get("Scope") != "swarm"
 
 
 def _predefined(wanted: StackSpec) -> set[str]:

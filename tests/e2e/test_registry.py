@@ -134,6 +134,7 @@ def test_without_credentials_the_task_shows_the_registrys_error(
     assert "could not be accessed on a registry" in said.stderr
     wait_for("a rejection", lambda: [t.state for t in cluster.tasks("web")] == ["rejected"])
     assert "no basic auth credentials" in cluster.tasks("web")[0].error
+    assert "--with-registry-auth" in cluster.tasks("web")[0].error
 
 
 def test_a_stack_is_pinned_and_keeps_its_images_without_the_registry(
@@ -147,6 +148,7 @@ def test_a_stack_is_pinned_and_keeps_its_images_without_the_registry(
         said = cluster.stack(*command, env=env, code=code).stderr
         return "".join(line for line in said.splitlines() if registry.address in line)
 
+    assert "deploy with --with-registry-auth" in deploy(code=1)
     assert deploy("--with-registry-auth") == ""
     (first,) = cluster.wait_running("shop_web", 1)
     pinned = image_of(cluster, "shop_web")

@@ -314,3 +314,26 @@ def test_an_invalid_file_is_a_single_error(text: str) -> None:
     (found,) = [one for one in look(text) if one.severity is Severity.ERROR]
     assert (found.rule, found.mark.file) == ("not-loaded", "a.yml")
     assert found.message
+
+
+def test_the_advice_for_a_mounted_file_is_a_config_that_passes(tmp_path: Path) -> None:
+    def errors(text: str) -> list[Finding]:
+        source = Source((SourceFile("a.yml", text.encode()),), str(tmp_path), {}, "/home/u")
+        return [one for one in check(source) if one.severity is Severity.ERROR]
+
+    (tmp_path / "nginx.conf").write_text("events {}")
+    file, folder = errors(web("volumes: [./nginx.conf:/etc/nginx/nginx.conf:ro, .:/data]"))
+    assert "stack volume load --plain" in folder.instead
+    _, at_service, at_top = file.instead.removesuffix(" at the top level").split("configs: ")
+    assert at_top == '{nginx_conf: {file: "./nginx.conf"}}'
+    at_service = at_service.removesuffix(" at the service, and ")
+    assert not errors(web(f"configs: {at_service}", top=f"configs: {at_top}"))
+
+
+def test_traefik_is_led_to_the_swarm_provider_even_on_a_manager() -> None:
+    text = web("volumes: [/var/run/docker.sock:/s]", PINNED).replace("nginx:1.27", "traefik:v3.1")
+    [found] = (one for one in look(text) if one.rule == "engine-socket")
+    assert "--providers.swarm.endpoint=unix:///run/stackyard/stackd.sock" in found.instead
+    assert "deploy.labels" in found.instead
+    advised = text.replace("/var/run/docker.sock:/s", "/run/stackyard:/run/stackyard")
+    assert {one.severity for one in look(advised)} <= {Severity.NOTE}

@@ -36,3 +36,13 @@ def test_a_directory_with_files_and_an_unknown_stack_are_refused(
     with_files("import", stack, "-o", "out", code=2 if stack == "shop" else 1)
     assert ("out: directory not empty" in with_files.err) is (stack == "shop")
     assert [one.name for one in Path("out").iterdir()] == ["mine"]
+
+
+def test_dependencies_are_written_with_the_names_of_the_file(cli: Cli) -> None:
+    text = "services: {db: {image: i}, web: {image: i, depends_on: [db], pull_policy: always}}"
+    Path("docker-compose.yml").write_text(text)
+    cli(*DEPLOY)
+    cli("import", "shop", "-o", "out")
+    written = yaml.safe_load(Path("out/docker-compose.yml").read_text())["services"]["web"]
+    assert written["depends_on"] == {"db": {"condition": "service_started"}}
+    assert "no changes" in cli("diff", "-c", "out/docker-compose.yml")

@@ -57,6 +57,8 @@ def test_a_local_network_of_the_same_name_is_named_as_the_cause(
     cli(*command, code=1)
     assert "shop_back already exists as a local network" in cli.err
     assert "docker network rm shop_back" in cli.err
+    assert "+ network shop_back" in cli("diff", code=10), "while the compose project still runs"
+    assert "docker compose down" in cli.err
     assert not cli.engine.requests
 
 
