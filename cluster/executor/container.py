@@ -388,7 +388,10 @@ class ContainerController:
         except InvalidArgument as error:
             if "bind source path does not exist" not in str(error):
                 raise
-            advice = "create it on each node that may run the task, or use a volume or a config"
+            advice = (
+                "create it on each node that may run the task (create_host_path does not), or use "
+                "a volume or a config"
+            )
             raise InvalidArgument(f"{error}: {advice}") from error
         if (adopted := await self._adopt_or_remove(name)) is not None:
             return adopted

@@ -13,6 +13,7 @@ from cluster.errors import Unavailable
 from cluster.executor.create_payload import CLUSTER_LABEL
 from cluster.model.stack import stack_of
 from cluster.model.task import Task
+from cluster.model.volume import is_own
 from stack.engine_api.well_known import SERVICE_ID_LABEL
 
 _PROJECT_LABEL: Final = "com.docker.compose.project"
@@ -36,7 +37,7 @@ async def check_former_writers(engine: Engine, task: Task, container_id: str) ->
             for one in await engine.list_containers({"volume": [volume], "status": _LIVE})
             if CLUSTER_LABEL not in (one.get("Labels") or {}) and volume in _written(one)
         ]
-        if writers and await _is_taken_over(engine, task, volume):
+        if writers and await _may_be_shared(engine, task, volume):
             writers = [w for w in writers if (w.get("Labels") or {}).get(_PROJECT_LABEL) == stack]
         if writers:
             names = sorted(min(w.get("Names") or [w["Id"]], key=len).lstrip("/") for w in writers)
@@ -47,10 +48,12 @@ async def check_former_writers(engine: Engine, task: Task, container_id: str) ->
             )
 
 
-async def _is_taken_over(engine: Engine, task: Task, volume: str) -> bool:
-    """Whether the task's stack has made a volume, or its service has run with it."""
-    stack = stack_of(task.service_labels)
-    if stack and stack_of((await engine.volume(volume)).get("Labels") or {}) == stack:
+async def _may_be_shared(engine: Engine, task: Task, volume: str) -> bool:
+    """Whether a volume is shared by its driver, made by the task's stack, or used by it before."""
+    stack, found = stack_of(task.service_labels), await engine.volume(volume)
+    if not is_own(found["Driver"], found.get("Options")):
+        return True
+    if stack and stack_of(found.get("Labels") or {}) == stack:
         return True
     service = f"{SERVICE_ID_LABEL}={task.service_id}"
     filters = {"volume": [volume], "label": [service], "status": _STARTED}

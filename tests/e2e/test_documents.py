@@ -238,6 +238,8 @@ services:
     image: stackyard/test:1
     deploy: {mode: global}
     networks: [front]
+    volumes: [data:/etc/kept]
+volumes: {data: }
 secrets: {pass: {file: ./pass.txt}}
 configs: {conf: {file: ./conf.txt}}
 networks: {front: {attachable: true}}
@@ -256,6 +258,14 @@ def test_a_stack_moves_from_a_real_docker_swarm(swarm: Cluster, desk: Desk, tmp_
     *_, reading, creating = blocks("docs/migrate.md", "sh")
     said = desk.run_in(SWARM, script(reading), {}, desk.folder)
     assert "shop_pass" in said
+    writer = "docker ps -q -f name=shop_seldom"
+    wait_for("the task", lambda: desk.run_in(SWARM, writer, local, source))
+    desk.run_in(SWARM, f"docker exec $({writer}) touch /etc/kept/file", local, source)
+    saving = moving("docker.sock volume save").strip()
+    desk.run_in(SWARM, f"{saving} --live", {}, desk.folder)
+    desk.run(moving("-i shop_data.tar").replace("--node", "--yes --node"))
+    look = ("run", "--rm", "-v", "shop_data:/d", IMAGE, "ls", "/d")
+    assert swarm.docker(*look, host=RUNNER).stdout == "file\n"
     written = (desk.folder / "shop" / "docker-compose.yml").read_text()
     assert PASSWORD not in written
     desk.run(script(creating), {"PASSWORD": PASSWORD})

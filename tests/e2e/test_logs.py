@@ -152,3 +152,20 @@ def test_an_invalid_request_is_rejected_before_the_stream(cluster: Cluster) -> N
 def _wait_for_three(cluster: Cluster, without: str) -> list[Task]:
     cluster.wait_running("web", 3, without=[without])
     return cluster.running_tasks("web")
+
+
+def test_our_client_sorts_by_time_and_the_doctor_finds_a_log_without_end(cluster: Cluster) -> None:
+    _create(cluster, COUNTING, "--stop-grace-period", "0s", replicas=2)
+
+    def lines() -> list[str]:
+        return cluster.stack("logs", "--timestamps", "--raw", "web").stdout.splitlines()
+
+    shown = wait_for("some lines of each", lambda: len(found := lines()) > 20 and found)
+    assert shown == sorted(shown)
+    container, _ = cluster.wait_running("web", 2)
+    inspected = cluster.inspect(container)
+    cluster.lab.enter(container.host, "truncate", "-s", "600MB", inspected["LogPath"])
+    cluster.lab.enter(container.host, "prlimit", f"--pid={inspected['State']['Pid']}", "-n99:99")
+    found = cluster.stack("cluster", "doctor", code=None).stdout
+    assert "service web: a log has 600 MB and no limit" in found
+    assert "service web: may open 99 files here" in found

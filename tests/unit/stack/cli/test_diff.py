@@ -238,9 +238,9 @@ def test_an_image_that_is_not_built_yet_stops_only_deployments_and_plans(cli: Cl
     assert cli.engine.requests == []
 
 
-def test_a_changed_secret_is_one_line_with_its_names(shop: Cli) -> None:
+def test_a_changed_secret_is_one_line_with_its_names(shop: Cli, monkeypatch) -> None:
     shop(*DEPLOY)
-    Path("pass.txt").write_text("another")
+    monkeypatch.setenv("SECRET", "another")
     [line] = (one for one in shop("diff", code=10).splitlines() if "~ TaskTemplate" in one)
     assert line.startswith('    ~ TaskTemplate.ContainerSpec.Secrets[pass]: "shop_pass" -> "shop_p')
     assert "{" not in shop.out
