@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 
 from stack.cli.command_context import pass_client
+from stack.cli.output.rows import WORDS
 from stack.cli.output.tables import Listing, list_options
 from stack.cli.parser import lazy_click as click
 from stack.engine.client import EngineClient
@@ -35,7 +36,11 @@ def ls(client: EngineClient, *, listing: Listing) -> None:
         {"Name": name, "Services": str(len(stacks[name])), "Health": _health(name, stacks[name])}
         for name in sorted(stacks)
     ]
-    listing.show(rows, {"Name": "NAME", "Services": "SERVICES", "Health": "HEALTH"}, "Name")
+    columns = {"Name": "NAME", "Services": "SERVICES", "Health": "HEALTH"}
+    if listing.form not in WORDS and "Health" not in listing.form:  # as Docker's `{{json .}}`
+        for row in (*rows, columns):
+            del row["Health"]
+    listing.show(rows, columns, "Name")
 
 
 def _health(stack: str, services: list[Service]) -> str:
