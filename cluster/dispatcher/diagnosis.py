@@ -24,6 +24,7 @@ from cluster.dispatcher.service_findings import mount_findings, service_findings
 from cluster.model.address_family import ONE_FAMILY, family_of
 from cluster.model.diagnosis import (
     FIREWALL_CLOSED,
+    FIREWALL_FLUSHED,
     FIREWALL_MISSING,
     FIREWALL_OPEN,
     FIREWALL_STRICT,
@@ -88,6 +89,10 @@ FIREWALLS: Final = {
     FIREWALL_CLOSED: (
         "drops packets in iptables that its engine accepts in nftables: ports may not respond",
         "iptables -P FORWARD ACCEPT, or restart the host",
+    ),
+    FIREWALL_FLUSHED: (
+        "has lost its engine's iptables rules, as when firewalld starts: ports do not respond",
+        "restart the Docker Engine there",
     ),
     FIREWALL_STRICT: (
         "runs firewalld, which drops packets to published ports",

@@ -22,6 +22,8 @@ FIREWALL_MISSING: Final = "missing"
 """The same, with an engine that needs an open FORWARD chain in iptables."""
 FIREWALL_CLOSED: Final = "closed"
 """iptables drops packets that the engine accepts in nftables."""
+FIREWALL_FLUSHED: Final = "flushed"
+"""iptables drops all forwarded packets: the engine's rules are gone."""
 FIREWALL_STRICT: Final = "strict"
 """firewalld drops ports that it has not opened itself."""
 

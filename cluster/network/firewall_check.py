@@ -15,6 +15,7 @@ import msgspec
 
 from cluster.model.diagnosis import (
     FIREWALL_CLOSED,
+    FIREWALL_FLUSHED,
     FIREWALL_MISSING,
     FIREWALL_OPEN,
     FIREWALL_STRICT,
@@ -79,6 +80,8 @@ def findings(host: HostRules) -> Iterator[str]:
         yield FIREWALL_OPEN if chain.has_engine_rules else FIREWALL_MISSING
     if host.backend.startswith("nftables") and chain.drops and not chain.has_own_chain:
         yield FIREWALL_CLOSED
+    elif chain.is_flushed:
+        yield FIREWALL_FLUSHED
     if _STRICT in host.firewalld:
         yield FIREWALL_STRICT
 

@@ -61,11 +61,13 @@ class ForwardChain(msgspec.Struct, frozen=True, kw_only=True):
 
     `drops` is whether its policy is DROP, `has_engine_rules` whether an engine has added its rules,
     and `has_own_chain` whether `stack-netd` has set the policy and added its own chain.
+    `is_flushed` is whether it drops everything, without any rule.
     """
 
     drops: bool = False
     has_engine_rules: bool = False
     has_own_chain: bool = False
+    is_flushed: bool = False
 
 
 def parse_forward_chain(listing: str) -> ForwardChain:
@@ -76,6 +78,7 @@ def parse_forward_chain(listing: str) -> ForwardChain:
         drops="-P FORWARD DROP" in lines,
         has_engine_rules=bool(jumps & ENGINE_CHAINS),
         has_own_chain=OWN_CHAIN in jumps,
+        is_flushed=lines == ["-P FORWARD DROP"],
     )
 
 

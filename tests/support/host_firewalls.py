@@ -6,6 +6,7 @@ Their files lie over /usr for one command at a time, and their settings go into 
 from __future__ import annotations
 
 import contextlib
+import signal
 from collections.abc import Callable, Iterator
 
 from tests.support.cluster import wait_for
@@ -44,21 +45,34 @@ def ufw(lab: Lab, host: int, *allowed: str) -> Iterator[Shell]:
 
 @contextlib.contextmanager
 def firewalld(lab: Lab, host: int, *allowed: str) -> Iterator[Shell]:
-    """As `ufw`, with firewalld and a message bus for it."""
+    """As `ufw`, with firewalld and a message bus for it.
+
+    It removes the engine's rules when it starts and ends; `restart_engine` brings them back.
+    """
     shell = _shell("firewalld", lab, host)
     quiet = "</dev/null >/run/firewalld.log 2>&1"
-    shell(f"mkdir -p /run/dbus; cat >/run/bus.conf <<'END'\n{BUS}\nEND")
+    shell(
+        f"rm -f /etc/firewalld/zones/*; mkdir -p /run/dbus; cat >/run/bus.conf <<'END'\n{BUS}\nEND"
+    )
     shell(f"dbus-daemon --config-file /run/bus.conf {quiet}")
     shell(f"setsid firewalld --nofork --log-target console {quiet} & echo $! >/run/firewall.pid")
     try:
         wait_for("firewalld to run", lambda: shell("firewall-cmd --state"))
-        shell("firewall-cmd " + " ".join(f"--add-port {port}" for port in allowed))
+        ports = " ".join(f"--add-port {port}" for port in allowed)
+        shell(f"firewall-cmd --permanent {ports}; firewall-cmd --reload")
         yield shell
     finally:
         shell("kill $(cat /run/firewall.pid)")
         wait_for("its rules to go", lambda: "firewalld" not in shell("nft list tables"))
         shell("kill $(cat /run/dbus/pid)")
         wait_for("the bus to end", lambda: "pid" not in shell("ls /run/dbus"))
+        restart_engine(lab, host)
+
+
+def restart_engine(lab: Lab, host: int) -> None:
+    """Stop a host's engine and start it again."""
+    lab.kill_engine(host, signal.SIGTERM)
+    lab.start_engine(host)
 
 
 def _shell(name: str, lab: Lab, host: int) -> Shell:

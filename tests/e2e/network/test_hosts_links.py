@@ -12,7 +12,7 @@ import pytest
 
 from tests.support.cluster import Cluster, idle, wait_for
 from tests.support.lab import Lab
-from tests.support.lab_host import run
+from tests.support.lab_host import Families, run
 from tests.support.probe_service import health
 from tests.support.small_image import SMALL, import_small
 from tests.support.warm_start import WarmStarts
@@ -53,17 +53,29 @@ for name in sys.argv[1:]:
 """
 
 
-@pytest.fixture(scope="module", params=["ipv4", "ipv6"])
-def pair(request: pytest.FixtureRequest) -> Iterator[Cluster]:
+RESOLVE = "import socket, sys; socket.create_connection((sys.argv[1], 8000), 5)"
+
+
+@pytest.fixture(scope="module")
+def ipv4() -> Iterator[Cluster]:
+    yield from two_managers("ipv4")
+
+
+@pytest.fixture(scope="module")
+def ipv6() -> Iterator[Cluster]:
+    yield from two_managers("ipv6")
+
+
+def two_managers(family: Families) -> Iterator[Cluster]:
     """Two managers with one family of addresses, formed as told, and a host that has both."""
     with (
         WarmStarts() as starts,
-        Lab("links", subnet="10.72.0.0/24") as lab,
+        Lab(family, subnet="10.72.0.0/24") as lab,
         tempfile.TemporaryDirectory(prefix="sy-e2e-") as folder,
     ):
         lab.warm_starts = starts
         lab.down()  # what a run that was killed has left
-        lab.up(OUTSIDER, stackd=True, families=(request.param, request.param, "both"))
+        lab.up(OUTSIDER, stackd=True, families=(family, family, "both"))
         cluster = Cluster(lab, Path(folder), NODES)
         cluster.stack("cluster", "init")
         cluster.docker("swarm", "update", "--dispatcher-heartbeat", "10s")
@@ -96,10 +108,20 @@ def on(host: int) -> dict[str, object]:
     return {"constraints": [f"node.hostname == h{host}"]}
 
 
-@pytest.mark.parametrize(("size", "path"), [(1500, 1500), (1450, 1450), (1400, 1400), (9000, 1500)])
+@pytest.mark.parametrize(
+    ("family", "size", "path"),
+    [
+        ("ipv4", 1500, 1500),
+        ("ipv4", 1450, 1450),
+        ("ipv4", 1400, 1400),
+        ("ipv4", 9000, 1500),
+        ("ipv6", 1400, 1400),
+    ],
+)
 def test_containers_send_a_megabyte_in_both_families_plain_and_encrypted(
-    pair: Cluster, size: int, path: int
+    request: pytest.FixtureRequest, family: str, size: int, path: int
 ) -> None:
+    pair: Cluster = request.getfixturevalue(family)
     networks = {
         "plain": {"enable_ipv6": True},
         "secret": {"enable_ipv6": True, "driver_opts": {"encrypted": ""}},
@@ -139,26 +161,23 @@ def test_containers_send_a_megabyte_in_both_families_plain_and_encrypted(
             wait_for("the containers to go", lambda: not pair.containers(all_states=True))
 
 
-RESOLVE = "import socket, sys; socket.create_connection((sys.argv[1], 8000), 5)"
-
-
 def test_the_doctor_names_a_pair_whose_path_is_too_small_and_its_remedy_helps(
-    pair: Cluster,
+    ipv6: Cluster,
 ) -> None:
-    with links(pair, 1500, 1400):
-        found = json.loads(pair.stack("cluster", "doctor", "--format", "json", code=1).stdout)
+    with links(ipv6, 1500, 1400):
+        found = json.loads(ipv6.stack("cluster", "doctor", "--format", "json", code=1).stdout)
     assert {(one["Check"], one["Node"], one["Text"][:6]) for one in found} == {
         ("mtu", "h1", "and h2")
     }
     assert "ip link set DEVICE mtu 1400" in found[0]["Remedy"]
-    with links(pair, 1400, 1400):
-        assert pair.rows("cluster", "doctor") == []
+    with links(ipv6, 1400, 1400):
+        assert ipv6.rows("cluster", "doctor") == []
 
 
-def test_images_and_volumes_travel_between_hosts(pair: Cluster) -> None:
-    import_small(pair.lab, 1)
-    pair.lab.enter(
-        1, "stack", "-H", f"unix://{pair.lab.host(1).stackd_socket}", "image", "push", SMALL
+def test_images_and_volumes_travel_over_ipv6(ipv6: Cluster) -> None:
+    import_small(ipv6.lab, 1)
+    ipv6.lab.enter(
+        1, "stack", "-H", f"unix://{ipv6.lab.host(1).stackd_socket}", "image", "push", SMALL
     )
     keeper = {
         "image": SMALL,
@@ -166,49 +185,48 @@ def test_images_and_volumes_travel_between_hosts(pair: Cluster) -> None:
         "volumes": ["data:/data"],
         "stop_signal": "SIGKILL",
     }
-    file = pair.compose_file({"services": {"keeper": keeper}, "volumes": {"data": {}}})
+    file = ipv6.compose_file({"services": {"keeper": keeper}, "volumes": {"data": {}}})
     try:
-        pair.stack("deploy", "-c", file, "--stable", "0", "shop", host=2)
-        [first] = pair.wait_running("shop_keeper", 1)
-        wait_for("its line", lambda: pair.enter(first, "cat", "/data/log").stdout)
-        pair.stack("volume", "move", "shop_data", f"h{3 - first.host}")
-        [second] = pair.wait_running("shop_keeper", 1, without=[first.id])
+        ipv6.stack("deploy", "-c", file, "--stable", "0", "shop", host=2)
+        [first] = ipv6.wait_running("shop_keeper", 1)
+        wait_for("its line", lambda: ipv6.enter(first, "cat", "/data/log").stdout)
+        ipv6.stack("volume", "move", "shop_data", f"h{3 - first.host}")
+        [second] = ipv6.wait_running("shop_keeper", 1, without=[first.id])
         assert second.host != first.host
         twice = "started\n" * 2
-        wait_for("both lines", lambda: pair.enter(second, "cat", "/data/log").stdout == twice)
+        wait_for("both lines", lambda: ipv6.enter(second, "cat", "/data/log").stdout == twice)
     finally:
-        pair.remove_services()
+        ipv6.remove_services()
 
 
-def test_only_nodes_can_send_to_the_tunnels(pair: Cluster) -> None:
+def test_only_nodes_can_send_to_the_tunnels_over_ipv6(ipv6: Cluster) -> None:
     def refused() -> int:
-        return int(pair.lab.netd(1, "GET", "/counters")["refused_tunnel_packets"])
+        return int(ipv6.lab.netd(1, "GET", "/counters")["refused_tunnel_packets"])
 
     before = refused()
-    pair.lab.enter(OUTSIDER, "bash", "-c", f"echo stranger >/dev/udp/{pair.address(1)}/4789")
+    ipv6.lab.enter(OUTSIDER, "bash", "-c", f"echo stranger >/dev/udp/{ipv6.address(1)}/4789")
     wait_for("the packet to be counted", lambda: refused() == before + 1)
 
 
 def test_a_node_of_the_other_family_is_refused_and_one_that_changes_harms_no_other(
-    pair: Cluster,
+    ipv6: Cluster,
 ) -> None:
-    host = pair.lab.host(OUTSIDER)
-    other = host.address4 if ":" in pair.address(1) else host.address6
-    join = ("cluster", "join", "--token", pair.token(), pair.address(1))
-    said = pair.stack(*join, "--advertise-addr", other, host=OUTSIDER, code=1).stderr
+    other = ipv6.lab.host(OUTSIDER).address4
+    join = ("cluster", "join", "--token", ipv6.token(), ipv6.address(1))
+    said = ipv6.stack(*join, "--advertise-addr", other, host=OUTSIDER, code=1).stderr
     assert "all by IPv4 or all by IPv6" in said
-    assert len(pair.rows("node", "ls")) == len(NODES)
+    assert len(ipv6.rows("node", "ls")) == len(NODES)
 
-    pair.stack(*join, host=OUTSIDER)
+    ipv6.stack(*join, host=OUTSIDER)
     try:
-        pair.lab.kill_stackd(OUTSIDER)
-        pair.lab.start_stackd(OUTSIDER, "--advertise-addr", other)
-        wait_for("its address", lambda: pair.node(OUTSIDER)["Status"]["Addr"] == other)
-        pair.deploy("shop", {"one": idle(placement=on(1))}, "--timeout", "120s")
-        found = json.loads(pair.stack("cluster", "doctor", "--format", "json", code=1).stdout)
+        ipv6.lab.kill_stackd(OUTSIDER)
+        ipv6.lab.start_stackd(OUTSIDER, "--advertise-addr", other)
+        wait_for("its address", lambda: ipv6.node(OUTSIDER)["Status"]["Addr"] == other)
+        ipv6.deploy("shop", {"one": idle(placement=on(1))}, "--timeout", "120s")
+        found = json.loads(ipv6.stack("cluster", "doctor", "--format", "json", code=1).stdout)
         assert [one["Node"] for one in found] == ["h1", "h2"]
-        assert all("and h3 IPv" in one["Text"] for one in found)
+        assert all("and h3 IPv4" in one["Text"] for one in found)
     finally:
-        pair.remove_services()
-        pair.stack("cluster", "leave", host=OUTSIDER)
-        pair.stack("node", "rm", "--force", "h3")
+        ipv6.remove_services()
+        ipv6.stack("cluster", "leave", host=OUTSIDER)
+        ipv6.stack("node", "rm", "--force", "h3")

@@ -9,6 +9,7 @@ import pytest
 
 from cluster.model.diagnosis import (
     FIREWALL_CLOSED,
+    FIREWALL_FLUSHED,
     FIREWALL_MISSING,
     FIREWALL_OPEN,
     FIREWALL_STRICT,
@@ -47,6 +48,7 @@ STRICT = "ct state { established, related } accept\nct status dnat jump filter_F
         ({"chain": LEFT_CLOSED}, ()),  # the policy of a host with rules of its own
         ({"chain": LEFT_CLOSED, "backend": "nftables"}, (FIREWALL_CLOSED,)),
         ({"chain": LEFT_CLOSED, "backend": "nftables+firewalld"}, (FIREWALL_CLOSED,)),
+        ({"chain": ForwardChain(drops=True, is_flushed=True)}, (FIREWALL_FLUSHED,)),
         ({"chain": TO_BE_OPENED, "backend": "nftables"}, ()),
     ],
 )
