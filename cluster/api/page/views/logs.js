@@ -123,11 +123,11 @@ function Lines({ lines, sources, nodes, wanted, isOne, isAtEnd, setAtEnd }) {
       end.current = frame.current.scrollTop;
     }
   }, [lines, isAtEnd]);
-  const onScroll = () => {
-    const { scrollTop, scrollHeight, clientHeight } = frame.current;
+  // the event comes later: more lines may be there by then, or the view may be gone
+  const onScroll = ({ target: { scrollTop, scrollHeight, clientHeight } }) => {
     const isThere = scrollHeight - scrollTop - clientHeight < NEAR;
     if (isThere) end.current = scrollTop; // a larger window moves it up
-    setAtEnd(isThere);
+    if (isThere || scrollTop < end.current - NEAR) setAtEnd(isThere);
   };
   const made = useMemo(() => new WeakMap(), [sources, wanted, isOne]);
   const row = (line) => {
