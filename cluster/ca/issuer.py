@@ -25,6 +25,7 @@ from cluster.model.ids import NewId, NodeId
 from cluster.model.meta import Meta
 from cluster.model.node import Availability, ManagerStatus, Node, NodeSpec, NodeStatus, Role
 from cluster.store.audit_log import record, record_old_certificate
+from cluster.store.encryption import refuse_old_manager
 from cluster.store.transaction import ClusterStore, Transaction
 
 
@@ -67,7 +68,8 @@ class CertificateIssuer:
 
         Raises:
             InvalidArgument: the join token or the request is invalid; nothing was changed.
-            FailedPrecondition: the other nodes have addresses of the other family.
+            FailedPrecondition: the other nodes have addresses of the other family, or the
+                cluster encrypts and a manager's release does not.
             NotLeader: this manager is not the leader.
         """
 
@@ -82,6 +84,8 @@ class CertificateIssuer:
             if role == "manager":
                 if not manager_addr:
                     raise InvalidArgument("manager_addr: a manager must send its address")
+                if not network_addr:  # releases with encryption send it
+                    refuse_old_manager(tx.state, "this node")
                 manager_status = ManagerStatus(raft_id=next_raft_id(tx), addr=manager_addr)
             raft_id = manager_status.raft_id if manager_status else 0
             issued = self._sign(cluster, csr_pem, node_id, role, raft_id)

@@ -9,8 +9,10 @@ import msgspec
 
 from cluster.commands.lookup import find_node
 from cluster.errors import FailedPrecondition
+from cluster.model.encryption import FEATURE
 from cluster.model.node import NodeSpec
 from cluster.orchestrator.node_removal import drop_node
+from cluster.store.encryption import refuse_old_manager
 from cluster.store.transaction import Transaction
 
 
@@ -23,13 +25,16 @@ def update_node(tx: Transaction, node_text: str, version: int, spec: NodeSpec) -
     Raises:
         NotFound: the node does not exist.
         OutOfSequence: the node has changed since.
-        FailedPrecondition: the node is the last manager and would be demoted.
+        FailedPrecondition: the node is the last manager and would be demoted, or its release is
+            too old to manage a cluster that encrypts.
     """
     node = find_node(tx.state, node_text)
     if spec.role != node.spec.role:
         managers = sum(1 for n in tx.state.nodes if n.spec.role == "manager")
         if spec.role == "worker" and managers == 1:
             raise FailedPrecondition("attempting to demote the last manager of the swarm")
+        if spec.role == "manager" and node.description and not node.supports(FEATURE):
+            refuse_old_manager(tx.state, f"node {node.shown_name}")
     tx.update(msgspec.structs.replace(node, spec=spec), expected_version=version)
 
 

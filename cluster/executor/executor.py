@@ -34,6 +34,7 @@ from cluster.executor.task_files import TaskFiles, file_rules
 from cluster.executor.usage_reader import RunningContainer
 from cluster.log import log
 from cluster.model.container_request import FEATURE as CONTAINERS
+from cluster.model.encryption import FEATURE as ENCRYPTION
 from cluster.model.hooks import FEATURE as HOOKS
 from cluster.model.hooks import owner_of, step_task
 from cluster.model.ids import ClusterId, TaskId
@@ -114,7 +115,16 @@ class DockerExecutor:
         self._files.rules = file_rules(info)
         self._description = replace(
             node_description(info),
-            features=(HOOKS, PORTS, USAGE, CONTAINERS, VOLUMES, IPV6, ANNOUNCES_RESTART),
+            features=(
+                HOOKS,
+                PORTS,
+                USAGE,
+                CONTAINERS,
+                VOLUMES,
+                IPV6,
+                ENCRYPTION,
+                ANNOUNCES_RESTART,
+            ),
         )
         self.engine_directory = str(info.get("DockerRootDir") or "")
         self.directories = engine_directories(info)

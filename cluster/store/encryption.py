@@ -1,6 +1,6 @@
 """Says what keeps networks from being encrypted, or nodes from joining encrypted ones.
 
-Commands warn of it, and the doctor reports it.
+Commands warn of it or refuse, and the doctor reports it.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
+from cluster.errors import FailedPrecondition
 from cluster.model.encryption import GET_WIREGUARD, NO_WIREGUARD, encrypts_all, key_bytes
 from cluster.model.network import ENCRYPTION_OPTION, Network
 from cluster.model.node import NETWORK_PLUGIN, Node, NodeDescription
@@ -37,6 +38,19 @@ def encryption_warnings(networks: Iterable[Network], state: ClusterState) -> Ite
                 f" {reason}: {remedy}"
             )
             more = ""
+
+
+def refuse_old_manager(state: ClusterState, name: str) -> None:
+    """Refuse a manager of a release without encryption, if the cluster encrypts all networks.
+
+    Raises:
+        FailedPrecondition: it does.
+    """
+    if state.cluster is not None and encrypts_all(state.cluster.spec.labels):
+        raise FailedPrecondition(
+            f"{name} has a release without encryption, and would create plain networks as the"
+            " leader of this cluster, which encrypts all: upgrade stackd there first"
+        )
 
 
 def with_own_key(description: NodeDescription, node: Node, state: ClusterState) -> NodeDescription:

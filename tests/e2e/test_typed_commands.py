@@ -127,7 +127,7 @@ NO_NETWORKS = (
     Typed(
         NETWORKING,
         3,
-        'for n in $(ls /run/netns | grep ^stknet-); do ip netns delete "$n"; done',
+        'for n in $(ls /run/netns | grep -e ^stknet- -e ^stkwire); do ip netns delete "$n"; done',
     ),
     Typed(NETWORKING, 3, "nft delete table ip stackyard"),
     Typed(NETWORKING, 3, "nft delete table inet stackyard"),

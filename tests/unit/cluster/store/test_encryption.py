@@ -1,0 +1,130 @@
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from cluster.allocator.subnets import restored
+from cluster.api.payloads.swarm import with_defaults
+from cluster.ca.authority import new_key_and_request
+from cluster.ca.issuer import CertificateIssuer
+from cluster.ca.wireguard_key import new_node_key
+from cluster.clock import SystemClock
+from cluster.commands.cluster import the_cluster, update_cluster
+from cluster.commands.networks import create_network
+from cluster.commands.nodes import update_node
+from cluster.errors import FailedPrecondition, InvalidArgument
+from cluster.model.cluster import ClusterSpec
+from cluster.model.encryption import ENCRYPTED_VNI, FEATURE, WireGuardInfo
+from cluster.model.ids import NetworkId
+from cluster.model.network import Network, NetworkSpec
+from cluster.model.node import NETWORK_PLUGIN, EngineDescription, Node, NodeDescription
+from cluster.store.encryption import encryption_warnings, with_own_key
+from stack.engine_api.well_known import ENCRYPT_LABEL, ENCRYPTION_PORT_LABEL
+from tests.support.builders import counting_ids, make_network, make_node, make_state
+from tests.support.identities import cluster_object
+from tests.support.memory_store import MemoryStore
+
+ALL = {ENCRYPT_LABEL: "true"}
+KEY = new_node_key("a").public_key
+SECRET = make_network("secret", subnet="10.0.0.0/24", vni=0x100000 | ENCRYPTED_VNI)
+
+
+def set_labels(store: MemoryStore, labels: dict[str, str]) -> MemoryStore:
+    spec, version = (
+        with_defaults(ClusterSpec(labels=labels)),
+        the_cluster(store.view()).meta.version,
+    )
+    store.commit(lambda tx: update_cluster(tx, spec, version))
+    return store
+
+
+def cluster_with(labels: dict[str, str]) -> MemoryStore:
+    return set_labels(MemoryStore(cluster_object()), labels)
+
+
+def created(store: MemoryStore, spec: NetworkSpec) -> Network:
+    store.commit(lambda tx: create_network(tx, spec, NetworkId(spec.name)))
+    network = store.view().network(NetworkId(spec.name))
+    assert network is not None
+    return network
+
+
+def node_with(name: str, wireguard: WireGuardInfo | None) -> Node:
+    engine = EngineDescription(plugins=(NETWORK_PLUGIN,))
+    description = NodeDescription(hostname=name, engine=engine, wireguard=wireguard)
+    return replace(make_node(name), description=description)
+
+
+@pytest.mark.parametrize("labels", [{}, {ENCRYPT_LABEL: "false"}, ALL])
+@pytest.mark.parametrize("options", [{}, {"encrypted": ""}, {"encrypted": "false"}])
+def test_the_option_with_any_value_or_the_clusters_default_encrypts(
+    labels: dict[str, str], options: dict[str, str]
+) -> None:
+    network = created(cluster_with(labels), NetworkSpec(name="n", options=options))
+    assert network.is_encrypted == bool(options or labels == ALL)
+
+
+def test_a_restored_network_stays_encrypted_when_another_has_its_vni() -> None:
+    other = replace(make_network("other", subnet="10.1.0.0/24"), allocation=SECRET.allocation)
+    other = replace(other, allocation=replace(other.allocation, subnet="10.1.0.0/24"))
+    again = restored(make_state(other), SECRET)
+    assert again.allocation != SECRET.allocation
+    assert again.is_encrypted
+
+
+def test_an_update_that_leaves_the_labels_out_keeps_them() -> None:
+    labels = {**ALL, ENCRYPTION_PORT_LABEL: "5000"}
+    store = set_labels(cluster_with(labels), {"a": "b"})
+    assert the_cluster(store.view()).spec.labels == {**labels, "a": "b"}
+
+
+@pytest.mark.parametrize("port", ["", "x", "80", "4789", "65536", "9" * 5000])
+def test_an_invalid_port_is_refused(port: str) -> None:
+    with pytest.raises(InvalidArgument, match="give a UDP port from 1024 to 65535 other than 4789"):
+        cluster_with({ENCRYPTION_PORT_LABEL: port})
+
+
+def test_nodes_that_cannot_encrypt_are_named_with_the_reason() -> None:
+    state = make_state(
+        node_with("good", WireGuardInfo(public_key=KEY, implementation="kernel")),
+        node_with("bare", WireGuardInfo(public_key=KEY)),
+        *(node_with(f"old{number}", None) for number in range(5)),
+    )
+    old, *_, bare = warnings = list(encryption_warnings([SECRET], state))
+    assert len(warnings) == 4
+    assert old.startswith("node old0 (and 2 more) cannot join the encrypted network secret")
+    assert "neither the kernel module wireguard nor the program wireguard-go" in bare
+    assert not list(encryption_warnings([make_network("plain", subnet="10.0.0.0/24")], state))
+
+
+@pytest.mark.parametrize("key", [KEY, KEY[:-2] + "\n=", "x\nremove=true", "ä"])
+def test_a_key_that_is_another_nodes_or_invalid_is_dropped(key: str) -> None:
+    owner, thief = node_with("a", WireGuardInfo(public_key=KEY)), node_with("b", None)
+    state = make_state(owner, thief)
+    claim = NodeDescription(wireguard=WireGuardInfo(public_key=key))
+    assert with_own_key(claim, thief, state).wireguard is None
+    assert (with_own_key(claim, owner, state) == claim) == (key == KEY)
+
+
+def test_a_cluster_that_encrypts_all_promotes_no_old_node() -> None:
+    store = cluster_with(ALL)
+    store.put(make_node("old"), make_node("new", features=[FEATURE]))
+
+    def promote(name: str) -> None:
+        node = store.view().node(name)
+        spec = replace(node.spec, role="manager")
+        store.commit(lambda tx: update_node(tx, name, node.meta.version, spec))
+
+    promote("new")
+    with pytest.raises(FailedPrecondition, match="node old has a release without encryption"):
+        promote("old")
+
+
+async def test_a_cluster_that_encrypts_all_admits_an_old_node_as_a_worker_only() -> None:
+    store = cluster_with(ALL)
+    issuer = CertificateIssuer(store, clock=SystemClock(), new_id=counting_ids())
+    cluster, (_, csr) = the_cluster(store.view()), new_key_and_request()
+    await issuer.admit(cluster.worker_token, csr, "active", "")
+    await issuer.admit(cluster.manager_token, csr, "active", "192.0.2.1:2377", "192.0.2.1")
+    with pytest.raises(FailedPrecondition, match="this node has a release without encryption"):
+        await issuer.admit(cluster.manager_token, csr, "active", "192.0.2.2:2377")
