@@ -19,7 +19,7 @@ from cluster.model.encryption import encryption_port
 from cluster.model.endpoint import NetworkAttachment
 from cluster.model.ids import NetworkId, NodeId, ServiceId, TaskId
 from cluster.model.ipv6 import Ipv6Subnet, ipv6_subnet, named_by, unique_local
-from cluster.model.network import MTU_OPTION, Network
+from cluster.model.network import MIN_IPV6_MTU, MTU_OPTION, Network
 from cluster.model.network_view import (
     DEFAULT_DATA_PORT,
     SHORT_ID,
@@ -342,6 +342,8 @@ def _with_ipv6(
     """Give a task an IPv6 address in the ingress network, if its service asks for IPv6."""
     network, node = state.network(network_id), state.node(task.node_id)
     if not (endpoint and network and network.spec.ingress and node and node.supports(PORTS)):
+        return endpoint
+    if 0 < mtu_of(network) < MIN_IPV6_MTU:
         return endpoint
     named = (a for port in port_settings_of(task.service_labels or {}) for a in port.addresses)
     if not (is_in_ipv6_network(state, task.spec) or any(":" in a and a != "::1" for a in named)):

@@ -113,7 +113,7 @@ def _port_update(service: ServicePart) -> FoundInService:
     "Port on a loopback address",
     "In host mode clients must run on the node of the task, in ingress mode on any node of the "
     "cluster.",
-    "remove the address and protect the port by a firewall or proxy, or keep both services on "
+    "remove the address and limit the port with x-allow: cluster, or keep both services on "
     "one node with constraints",
 )
 def _port_loopback(service: ServicePart) -> FoundInService:

@@ -13,8 +13,6 @@ from stack.compose.types import Compose, Port, RestartPolicy, Service
 from stack.engine_api.extensions import Dependency
 from stack.errors import ComposeError
 
-ALL_ADDRESSES = ("", "0.0.0.0", "::")  # noqa: S104 (what a file may say)
-
 
 def prepared(compose: Compose) -> tuple[Compose, tuple[str, ...]]:
     """Return the project with its pre-deploy jobs, and notes on what is not applied as it stands.

@@ -77,6 +77,7 @@ FILES = {
               - "10.0.0.1:8081:80"
               - "8082:80/udp"
               - {target: 81, published: 8083, x-hide-client: true}
+              - {target: 81, published: 8099, host_ip: "::", x-allow: [cluster, 10.0.0.0/8]}
               - {target: 82, published: 8084, mode: host, host_ip: "::1"}
     """,
     "modes": """
