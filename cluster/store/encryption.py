@@ -10,10 +10,18 @@ from collections.abc import Iterable, Iterator
 from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition
-from cluster.model.encryption import GET_WIREGUARD, NO_WIREGUARD, encrypts_all, key_bytes
+from cluster.model.encryption import (
+    GET_WIREGUARD,
+    NO_WIREGUARD,
+    encryption_port,
+    encrypts_all,
+    key_bytes,
+)
+from cluster.model.endpoint import PortConfig
 from cluster.model.network import ENCRYPTION_OPTION, Network
 from cluster.model.node import NETWORK_PLUGIN, Node, NodeDescription
 from cluster.store.state import ClusterState
+from stack.engine_api.well_known import ENCRYPTION_PORT_LABEL
 
 _MAX_NAMED = 3
 
@@ -51,6 +59,22 @@ def refuse_old_manager(state: ClusterState, name: str) -> None:
             f"{name} has a release without encryption, and would create plain networks as the"
             " leader of this cluster, which encrypts all: upgrade stackd there first"
         )
+
+
+def refuse_encryption_port(state: ClusterState, ports: Iterable[PortConfig]) -> None:
+    """Refuse to publish the port that the cluster has named or uses for WireGuard.
+
+    Raises:
+        FailedPrecondition: it is one of the ports; nodes that lost it would be cut off.
+    """
+    labels = state.cluster.spec.labels if state.cluster is not None else {}
+    for number, port in enumerate(ports):
+        if (port.protocol, port.published_port) == ("udp", encryption_port(labels)) and (
+            ENCRYPTION_PORT_LABEL in labels or any(one.is_encrypted for one in state.networks)
+        ):
+            raise FailedPrecondition(
+                f"port {port.published_port}/udp is that of encrypted networks: publish another"
+            ).at(f"EndpointSpec.Ports[{number}]")
 
 
 def with_own_key(description: NodeDescription, node: Node, state: ClusterState) -> NodeDescription:

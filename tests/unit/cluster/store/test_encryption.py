@@ -15,10 +15,11 @@ from cluster.commands.nodes import update_node
 from cluster.errors import FailedPrecondition, InvalidArgument
 from cluster.model.cluster import ClusterSpec
 from cluster.model.encryption import ENCRYPTED_VNI, FEATURE, WireGuardInfo
+from cluster.model.endpoint import PortConfig
 from cluster.model.ids import NetworkId
 from cluster.model.network import Network, NetworkSpec
 from cluster.model.node import NETWORK_PLUGIN, EngineDescription, Node, NodeDescription
-from cluster.store.encryption import encryption_warnings, with_own_key
+from cluster.store.encryption import encryption_warnings, refuse_encryption_port, with_own_key
 from stack.engine_api.well_known import ENCRYPT_LABEL, ENCRYPTION_PORT_LABEL
 from tests.support.builders import counting_ids, make_network, make_node, make_state
 from tests.support.identities import cluster_object
@@ -82,6 +83,15 @@ def test_an_update_that_leaves_the_labels_out_keeps_them() -> None:
 def test_an_invalid_port_is_refused(port: str) -> None:
     with pytest.raises(InvalidArgument, match="give a UDP port from 1024 to 65535 other than 4789"):
         cluster_with({ENCRYPTION_PORT_LABEL: port})
+
+
+def test_the_port_cannot_be_published_once_it_is_named_or_used() -> None:
+    udp = PortConfig(protocol="udp", published_port=4788, target_port=1)
+    refuse_encryption_port(cluster_with({}).view(), [udp])
+    refuse_encryption_port(make_state(SECRET), [replace(udp, protocol="tcp")])
+    for state in (make_state(SECRET), cluster_with({ENCRYPTION_PORT_LABEL: "4788"}).view()):
+        with pytest.raises(FailedPrecondition, match="4788/udp is that of encrypted networks"):
+            refuse_encryption_port(state, [udp])
 
 
 def test_nodes_that_cannot_encrypt_are_named_with_the_reason() -> None:
