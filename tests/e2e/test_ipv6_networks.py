@@ -36,7 +36,7 @@ def deploy(cluster: Cluster, database_host: int) -> str:
     services = {
         "web": server(["plain", "chosen", "own"], mode="global"),
         "db": server({"own": {"ipv6_address": NAMED}}, placement=on(database_host)),
-        "only": server(["alone"], mode="global", endpoint_mode="dnsrr"),
+        "only": server(["alone"], mode="global"),
         "old": server(["plain"]),
     }
     file = cluster.compose_file({"services": services, "networks": NETWORKS})
@@ -50,7 +50,7 @@ def addresses(cluster: Cluster, container: Container, name: str, kind: str = "AA
 
 
 def wait_for_answer(cluster: Cluster, client: Container, host: str, of: Container) -> None:
-    command = ("sh", "-c", f"wget -T 5 -qO- 'http://{host}' || true")
+    command = ("sh", "-c", f"timeout 5 wget -qO- 'http://{host}' || true")
     wait_for(
         f"h{client.host} to reach {host}",
         lambda: cluster.enter(client, *command).stdout.strip() == of.id[:12],
@@ -119,7 +119,7 @@ def test_plain_containers_get_ipv6_addresses(six: Cluster) -> None:
     named = (*run, "--ip6", "fd00:35::7")
     box = six.docker(*named, "--name", "box", IMAGE, "sh", "-c", SERVE, host=2).stdout[:12]
     other = six.docker(*run, IMAGE, host=3).stdout.strip()
-    ask = ("exec", other, "sh", "-c", "nslookup box; wget -T 5 -qO- 'http://[fd00:35::7]'")
+    ask = ("exec", other, "sh", "-c", "nslookup box; timeout 5 wget -qO- 'http://[fd00:35::7]'")
     wait_for("an answer", lambda: box in six.docker(*ask, host=3, code=None).stdout)
     assert "Address: fd00:35::7" in six.docker(*ask, host=3).stdout
     assert "is taken" in six.docker(*named, IMAGE, host=3, code=125).stderr

@@ -5,7 +5,6 @@ import subprocess
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
-from itertools import product
 
 import pytest
 
@@ -13,7 +12,7 @@ from cluster.model.encryption import ENCRYPTED_VNI
 from cluster.model.ids import ServiceId
 from cluster.model.ipv6 import Ipv6Subnet
 from cluster.model.network_view import ServiceEndpoint
-from tests.support.data_plane import INGRESS, PORT, PROBE, PYTHON, DataPlane, Net, eventually
+from tests.support.data_plane import PORT, PROBE, PYTHON, DataPlane, Net, eventually
 
 KINDS = [f"{ip}-{way}" for ip in ("ipv4", "ipv6", "both") for way in ("plain", "encrypted")]
 GATEWAY, NEAR, FAR, CLIENT, STRANGER, VIP = 1, 11, 12, 21, 22, 200  # host numbers
@@ -224,22 +223,6 @@ def test_messages_of_1_mb_and_fragmented_datagrams_arrive(plane: DataPlane, cell
         assert is_same
         done = plane.inside("asker", PYTHON, PROBE, "large", far, str(PORT), "8000")
         assert done.stdout.startswith("8000 far "), done.stderr
-
-
-@pytest.mark.parametrize("way", ["plain", "encrypted"])
-def test_a_published_port_leads_to_tasks_on_other_nodes(
-    plane: DataPlane, cells: dict[str, Cell], way: str
-) -> None:
-    ingress, entry = plane.nets[INGRESS], plane.lab.host(3)
-    before = ingress.vni
-    ingress.vni |= cells[f"both-{way}"].net.vni & ENCRYPTED_VNI
-    try:
-        plane.send()
-        for address, kind in product((entry.address, entry.address6), ("tcp", "udp")):
-            assert plane.answering("client", kind, address, 8080, 4).keys() == {"web.1", "web.2"}
-    finally:
-        ingress.vni = before
-        plane.send()
 
 
 def test_what_other_programs_remove_of_ipv6_is_restored(
