@@ -33,6 +33,18 @@ def started_processes(host: SystemdHost) -> list[str]:
     return host.run("systemctl", "show", "-P", "MainPID", "stackd", "stack-netd").stdout.split()
 
 
+def check_that_wireguard_outlives_stack_netd(host: SystemdHost) -> None:
+    docker = ("docker", "-H", "unix:///run/stackyard/stackd.sock")
+    idle = ("--detach", "--no-resolve-image", "--replicas=0", "--name=web", "--publish=8080:80")
+    host.run(*docker, "service", "create", *idle, "nothing")
+    device = "ip -n stkwire -o -4 address show stk-wg | grep inet"  # with its index
+    before = host.run("timeout", "60", "sh", "-c", f"until {device}; do sleep 0.1; done").stdout
+    host.run("systemctl", "stop", "stack-netd")
+    assert host.run("sh", "-c", device).stdout == before
+    host.run("systemctl", "start", "stack-netd")
+    host.run(*docker, "service", "rm", "web")
+
+
 def test_installing_makes_a_node_and_uninstalling_restores_the_host(host: SystemdHost) -> None:
     before = host.run("sh", "-c", FILES).stdout
     said = host.run(STACKD, "install", "--log-level", "debug").stdout
@@ -66,7 +78,8 @@ def test_installing_makes_a_node_and_uninstalling_restores_the_host(host: System
     assert "--log-level debug --host tcp://127.0.0.1:2375 --insecure-tcp" in unit
 
     host.run("systemctl", "restart", "stackd")
-    host.run("stack", "cluster", "init")  # waits until it answers
+    host.run("stack", "cluster", "init", "--encrypt")  # waits until it answers
+    check_that_wireguard_outlives_stack_netd(host)
     refused = host.run("stackd", "uninstall", check=False)
     assert refused.returncode == 1
     assert "run 'stack cluster leave' first" in refused.stderr
