@@ -105,7 +105,7 @@ class Progress(NamedTuple):
         """The members of the event, with a reason while the service is not done."""
         facts = self.facts
         errors = [task.error for task in facts.hopeless or facts.failed if task.error]
-        reasons = (self.remark,) if facts.is_done else errors or self.waiting
+        reasons = (self.remark,) if facts.is_done else errors or self.waiting or _ends(facts)
         return {
             "name": self.name,
             "phase": self.phase,
@@ -124,6 +124,14 @@ class Progress(NamedTuple):
         from stack.deploy.events import service_line
 
         return service_line(self.event)
+
+
+def _ends(facts: ServiceFacts) -> tuple[str, ...]:
+    """Why a service does not run whose tasks end well again and again, as Compose's jobs do."""
+    ended = [task.place for task in facts.tasks if task.is_present and task.state == "complete"]
+    if facts.is_job or facts.restart != "any" or len(ended) == len(set(ended)):
+        return ()
+    return ('it ends with exit code 0 and is started again: a job needs restart: "no"',)
 
 
 def progress_of(
