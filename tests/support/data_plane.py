@@ -345,10 +345,14 @@ class DataPlane:
 
 @contextlib.contextmanager
 def data_plane(
-    name: str, subnet: str, count: int, state: Path | None = None
+    name: str, subnet: str, count: int, state: Path | None = None, checkout: Path = ROOT
 ) -> Iterator[DataPlane]:
-    """Bring up hosts and a client; take everything down at the end."""
+    """Bring up hosts and a client; take everything down at the end.
+
+    `checkout` is where their `stack-netd` comes from.
+    """
     with Lab(name, subnet=subnet, state=state) as lab:
+        lab.checkout = checkout
         lab.down()
         lab.up(count)
         plane = DataPlane(lab, count)

@@ -246,6 +246,8 @@ def bulk() -> None:
         while time.perf_counter() - began < seconds:
             connection.sendall(block)
             sent += len(block)
+        connection.shutdown(socket.SHUT_WR)
+        connection.recv(1)  # the server has read it all: on a slow path much is still in buffers
         print(8e-9 * sent / (time.perf_counter() - began))
 
 
