@@ -23,7 +23,7 @@ FEATURE: Final = "ipv6"
 """Marks a node that gives containers IPv6 addresses; see `NodeDescription.features`."""
 
 VNIS: Final = range(0x80000, 0x100000)
-"""The numbers of networks with IPv6. The first release accepted ``EnableIPv6`` without effect, and
+"""The numbers of networks with IPv6. Older releases accepted ``EnableIPv6`` without effect, and
 gave none of these: such a network stays without IPv6, as its containers have no address."""
 
 NAMED: Final = "/ipv6"

@@ -18,6 +18,7 @@ from cluster.model.encryption import (
     key_bytes,
 )
 from cluster.model.endpoint import PortConfig
+from cluster.model.ipv6 import has_ipv6
 from cluster.model.network import ENCRYPTION_OPTION, Network
 from cluster.model.node import NETWORK_PLUGIN, Node, NodeDescription
 from cluster.store.state import ClusterState
@@ -49,15 +50,20 @@ def encryption_warnings(networks: Iterable[Network], state: ClusterState) -> Ite
 
 
 def refuse_old_manager(state: ClusterState, name: str) -> None:
-    """Refuse a manager of a release without encryption, if the cluster encrypts all networks.
+    """Refuse a manager of a release without encryption and IPv6, if the cluster relies on one.
 
     Raises:
-        FailedPrecondition: it does.
+        FailedPrecondition: it encrypts all networks, or has one with IPv6.
     """
     if state.cluster is not None and encrypts_all(state.cluster.spec.labels):
         raise FailedPrecondition(
             f"{name} has a release without encryption, and would create plain networks as the"
             " leader of this cluster, which encrypts all: upgrade stackd there first"
+        )
+    if names := [network.spec.name for network in state.networks if has_ipv6(network)]:
+        raise FailedPrecondition(
+            f"{name} has a release without IPv6, and as the leader would turn it off in network"
+            f" {min(names)}: upgrade stackd there first"
         )
 
 

@@ -13,6 +13,7 @@ from cluster.allocator.subnets import allocated
 from cluster.api.convert.networks import network_json
 from cluster.api.convert.tasks import task_json
 from cluster.commands.ipv6 import check_managers, unused_addresses, with_named_addresses
+from cluster.commands.nodes import update_node
 from cluster.dispatcher.attachments import attach
 from cluster.dispatcher.network_views import NetworkViews
 from cluster.engine.api_version import ApiVersion
@@ -188,3 +189,14 @@ def test_older_nodes_get_no_task_and_older_managers_no_network_with_ipv6() -> No
     check_managers(make_state(node("a", "ipv6", role="manager"), node("b")), FRONT.spec)
     with pytest.raises(FailedPrecondition, match="manager a does not know IPv6"):
         check_managers(make_state(node("a", role="manager")), FRONT.spec)
+
+
+def test_an_older_node_is_not_promoted_while_a_network_has_ipv6() -> None:
+    def promote(beside: Network) -> None:
+        tx = Transaction(make_state(worker, beside), NOW)
+        update_node(tx, "b", worker.meta.version, replace(worker.spec, role="manager"))
+
+    worker = node("b")
+    promote(OF_THE_FIRST_RELEASE)
+    with pytest.raises(FailedPrecondition, match="would turn it off in network front"):
+        promote(FRONT)
