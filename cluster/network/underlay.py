@@ -9,6 +9,7 @@ while the device is missing. The namespace exists only while the node has such a
 from __future__ import annotations
 
 import errno
+import time
 from pathlib import Path
 from typing import Final
 
@@ -25,6 +26,9 @@ from cluster.network.underlay_plan import Peer, UnderlayPlan
 NAMESPACE: Final = "stkwire"
 KEY_FILE: Final = "wireguard-key.json"
 _INNER_PREFIX: Final = 16
+LAST_PACKETS_S: Final = 2.0
+"""How long the peer with a node's former key stays at least, to send what it has queued. It has no
+address by then, so nothing is accepted from it."""
 
 
 class Underlay:
@@ -37,6 +41,7 @@ class Underlay:
         self._key = _read_key(self._path)
         self._inside: Netlink | None = None
         self._applied: UnderlayPlan | None = None
+        self._former: dict[bytes, float] = {}  # such keys, with the time of their end
 
     def key_status(self) -> KeyStatus:
         """Return the public key, and what would encrypt with it."""
@@ -86,7 +91,8 @@ class Underlay:
             raise Unavailable("the leader sends no keys for WireGuard: upgrade stackd there")
         link = inside.links().get(wireguard.DEVICE)
         is_fit = link is not None and link.is_up and link.mtu == plan.mtu
-        if is_fit and plan == self._applied:
+        has_ended = any(end_s < time.monotonic() for end_s in self._former.values())
+        if is_fit and plan == self._applied and not has_ended:
             return
         before, self._applied = self._applied, None  # until the change has succeeded
         if not is_fit or inside.addresses() != {plan.inner_address}:
@@ -113,7 +119,15 @@ class Underlay:
     def _configure(self, key: NodeKey, before: UnderlayPlan | None, plan: UnderlayPlan) -> None:
         device = wireguard.open_device(NAMESPACE)
         known = before.peers if before is not None else dict.fromkeys(device.peers())
-        gone: dict[bytes, Peer | None] = dict.fromkeys(known.keys() - plan.peers.keys())
+        now_s, addresses = time.monotonic(), {peer.inner_address for peer in plan.peers.values()}
+        unwanted = {*known, *self._former} - plan.peers.keys()
+        for public in unwanted:
+            if (peer := known.get(public)) is not None and peer.inner_address in addresses:
+                self._former[public] = now_s + LAST_PACKETS_S
+        self._former = {
+            one: self._former[one] for one in unwanted if self._former.get(one, 0) > now_s
+        }
+        gone: dict[bytes, Peer | None] = dict.fromkeys(unwanted - self._former.keys())
         changed = {public: peer for public, peer in plan.peers.items() if known.get(public) != peer}
         try:
             if before is None or before.port != plan.port:
@@ -126,8 +140,7 @@ class Underlay:
                 f"UDP port {plan.port} is in use on this node: stop what listens there, or choose"
                 " another with 'stack cluster encryption --port'"
             ) from error
-        # A node's new key takes over its address before the old one goes, so no packet lacks a way.
-        device.set_peers(changed | gone)
+        device.set_peers(changed | gone)  # a node's new key takes its address from the former one
 
 
 def _read_key(path: Path) -> NodeKey | None:

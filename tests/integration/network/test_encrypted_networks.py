@@ -111,6 +111,17 @@ def test_a_key_that_is_not_in_the_view_opens_nothing(secret: DataPlane) -> None:
     secret.send()
     wait_reached(secret)
 
+    # a node's former key is worthless as soon as the others have the next
+    current = secret.keys[1]
+    secret.keys[1] = new_node_key("node1")
+    secret.send()
+    before = received(secret, SECRET)
+    assert not is_reached(secret)
+    assert received(secret, SECRET) == before
+    secret.keys[1] = current
+    secret.send()
+    wait_reached(secret)
+
     view = secret.view(2)
     assert not put(secret, 2, replace(view, nodes=view.nodes[1:]))
     before = received(secret, SECRET)
