@@ -48,6 +48,9 @@ A connection may be open for the kernel and not yet accepted by the server, and 
 resolved a task's own address may be about to connect.
 """
 
+GUARD_ATTEMPTS = 40
+"""An engine reports the end of a container before it has released its ports."""
+
 Acknowledge = Callable[[int, tuple[NetworkId, ...]], Awaitable[None]]
 """Acknowledges to the manager the view of a revision, except for these networks."""
 
@@ -154,10 +157,14 @@ class NodeNetworks:
             raise Unavailable(self._reason_for_delay(task)) from None
 
     async def guard_ports(self, guards: ContainerGuards) -> None:
-        try:
-            await self._process.put_guards(guards)
-        except NetworkProcessFailure as error:
-            raise FailedPrecondition(f"cannot apply x-allow: {error}") from error
+        for attempts_left in reversed(range(GUARD_ATTEMPTS if guards.guards else 1)):
+            try:
+                return await self._process.put_guards(guards)
+            except NetworkProcessFailure as error:
+                if not attempts_left:
+                    raise FailedPrecondition(f"cannot apply x-allow: {error}") from error
+            await asyncio.sleep(PACE_S)
+        return None
 
     def _missing(self, task: Task) -> list[NetworkId]:
         return [a.network_id for a in task.networks if self.network(a.network_id) is None]

@@ -97,6 +97,8 @@ def test_ports_of_both_modes_are_refused_to_all_but_their_allowed_sources(
     assert from_h3(2, 8082) == REFUSED
     deploy(None)
     wait_seen({"address": True, "address6": True})
+    deploy("cluster")
+    wait_seen({"address": False, "address6": False})
 
 
 def test_allowed_sources_do_not_close_the_port_of_another_program(cluster: Cluster) -> None:
