@@ -72,3 +72,11 @@ def test_the_data_path_address_may_differ_from_the_advertised_one() -> None:
         resolve_data_path_addr("192.0.2.77", "10.0.0.1")
     with pytest.raises(InvalidArgument, match=r"data path address '1\.2' is neither"):
         resolve_data_path_addr("1.2", "10.0.0.1")
+
+
+def test_ipv6_addresses_are_advertised_in_one_spelling_unless_they_are_link_local() -> None:
+    assert resolve_advertise_addr("[2001:DB8:0::1]:99", "::", is_certain=True) == "2001:db8::1"
+    assert resolve_advertise_addr("::ffff:127.0.0.1", "::") == "127.0.0.1"
+    for wrong in ("fe80::1", "2001:db8::1%eth0"):
+        with pytest.raises(InvalidArgument, match="counts on one link only"):
+            resolve_advertise_addr(wrong, "::", is_certain=True)
