@@ -53,7 +53,8 @@ def test_an_old_worker_and_an_old_leader_lead_to_no_plain_text() -> None:
             # the old leader sends no keys, and gives its own node a task, which cannot start
             cluster.stack("node", "promote", "h3")
             wait_for("h3 to manage", lambda: cluster.swarm_state(3)["ControlAvailable"])
-            cluster.stack("node", "demote", "h1")
+            demote = partial(cluster.stack, "node", "demote", "h1", code=None)
+            wait_for("h3 to vote, so that h1 may go", lambda: not demote().returncode)
             cluster.asked = 3
             wait_for("h3 to lead", lambda: leader(cluster) == "h3")
             status = partial(cluster.lab.netd, 3, "GET", "/status")
