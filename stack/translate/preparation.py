@@ -20,7 +20,7 @@ def prepared(compose: Compose) -> tuple[Compose, tuple[str, ...]]:
     Raises:
         ComposeError: what no cluster can do.
     """
-    compose = _with_pre_deploy(compose)
+    compose = _with_ending_services(_with_pre_deploy(compose))
     for service in compose.services:
         for container in (service, *(step.container for step in service.pre_start)):
             _refuse_shared_namespaces(container)
@@ -62,12 +62,34 @@ def _with_pre_deploy(compose: Compose) -> Compose:
 
 
 def _as_job(service: Service) -> Service:
-    deploy = service.deploy
+    deploy = _run_once(service).deploy
     if deploy.mode == "replicated":
         deploy = replace(deploy, mode="replicated-job", replicas=1)
-    if deploy.restart_policy is None:
-        deploy = replace(deploy, restart_policy=RestartPolicy(condition="none"))
     return replace(service, deploy=replace(deploy, update_config=None, rollback_config=None))
+
+
+def _with_ending_services(compose: Compose) -> Compose:
+    """Let a service end whose completion another one waits for, as Compose does.
+
+    The cluster's default would repeat a migration for ever. It repeats no job that has succeeded.
+    """
+    awaited = {
+        name
+        for service in compose.services
+        for name, dependency in service.depends_on.items()
+        if dependency.condition == _AFTER.condition
+    }
+    services = (
+        _run_once(one) if one.name in awaited and not one.deploy.mode.endswith("-job") else one
+        for one in compose.services
+    )
+    return replace(compose, services=tuple(services))
+
+
+def _run_once(service: Service) -> Service:
+    """Return a service that is not restarted, unless the file says otherwise."""
+    policy = service.deploy.restart_policy or RestartPolicy(condition="none")
+    return replace(service, deploy=replace(service.deploy, restart_policy=policy))
 
 
 def _refuse_shared_namespaces(service: Service) -> None:

@@ -62,3 +62,25 @@ def test_an_unknown_key_of_the_extension_is_rejected() -> None:
         "Replicated"
         in services("services: {m: {image: i, x-stack: {pre_deploy: false}}}")["st_m"]["Mode"]
     )
+
+
+@pytest.mark.parametrize(
+    ("settings", "condition", "restart"),
+    [
+        ("", "service_completed_successfully", "none"),
+        ("deploy: {mode: global}", "service_completed_successfully", "none"),
+        ("restart: on-failure", "service_completed_successfully", "on-failure"),
+        ("deploy: {mode: replicated-job}", "service_completed_successfully", None),
+        ("", "service_healthy", None),
+    ],
+)
+def test_a_service_whose_completion_is_awaited_runs_once(
+    settings: str, condition: str, restart: str | None
+) -> None:
+    made = services(f"""
+services:
+  migrate: {{image: i, {settings}}}
+  web: {{image: i, depends_on: {{migrate: {{condition: {condition}}}}}}}
+""")
+    assert made["st_migrate"]["TaskTemplate"].get("RestartPolicy", {}).get("Condition") == restart
+    assert "RestartPolicy" not in made["st_web"]["TaskTemplate"]
