@@ -121,6 +121,10 @@ CANNOT = {
             f"{UNIT}rpc/test_server.py::test_a_caller_of_another_ca_is_refused",
             f"{UNIT}rpc/test_server.py::test_a_server_of_another_ca_is_rejected",
         ),
+        "read or enter encrypted networks": (
+            "e2e/network/test_encryption.py::test_the_listener_finds_the_canary_of_a_plain_network_and_port_but_not_of_an_encrypted_one",
+            "integration/network/test_encrypted_networks.py::test_tunnel_packets_from_outside_wireguard_do_not_enter",
+        ),
     },
     "TCP 2377, or the API with `--accept-tokens`, without credentials": {
         "read or change anything": (
