@@ -53,6 +53,9 @@ def audit(client: EngineClient, *, stack: str, since: str, limit: int, listing: 
             raise
         raise NotFound(404, "the server does not support audit logs: connect to stackd") from None
     rows = found if listing.form == "json" else [_row(one) for one in found]
+    for row in rows if listing.form == "table" else ():
+        if row["Who"].startswith("user "):  # as in the history and on the dashboard
+            row["Who"] = f"{row['Who'].removeprefix('user ')}@{row['Node']}"
     listing.show(rows, _COLUMNS)
 
 

@@ -20,7 +20,7 @@ from stack.deploy.poller import Poller
 from stack.deploy.progress import past_rollback
 from stack.deploy.rollout import follow_rollout
 from stack.deploy.rollout_status import last_rollout
-from stack.deploy.way_back import add_way_back
+from stack.deploy.way_back import add_way_back, harmless_rollbacks
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.errors import NotFound, StackError
@@ -90,7 +90,7 @@ def _new_images(revision: Json, former: Json | None) -> str:
 
 
 @click.command()
-@stack_argument
+@click.argument("stack")  # not from the directory, whose files may be of several stacks
 @click.argument("revision", required=False, default=0, type=click.IntRange(min=0))
 @waiting_options
 @wait_lock_option
@@ -167,9 +167,9 @@ def _no_stacks(error: NotFound) -> NotFound:
 def wait(client: EngineClient, stack: str, *, waiting: WaitOptions, output: Output) -> None:
     """Wait until all services of a stack are running, like stack deploy.
 
-    Failures from before the command was started count as well, but a service that was rolled back
-    before and runs is running. If the last deployment was --atomic, reports its result, even if it
-    has ended already. Exit codes are those of stack deploy.
+    Failures from before the command was started count as well, and so does a rollback that has
+    undone the last deployment. If that was --atomic, reports its result, even if it has ended
+    already. Exit codes are those of stack deploy.
     """
     with output.showing_errors(client):
         rollout = last_rollout(client, stack)
@@ -183,7 +183,7 @@ def wait(client: EngineClient, stack: str, *, waiting: WaitOptions, output: Outp
             if not services:
                 raise StackError(f"nothing found in stack: {stack}")
             seen: set[str] = set()
-            for service in filter(past_rollback, services):
+            for service in harmless_rollbacks(client, stack, services):
                 seen |= past_rollback(service)
                 name = service["Spec"]["Name"]
                 output.show(WarningEvent(message=f"{name}: its last update was rolled back"))

@@ -59,7 +59,7 @@ def _counts(row: dict[str, object]) -> str:
 
 
 @click.command()
-@stack_argument
+@click.argument("stack")
 @pass_client
 def unlock(client: EngineClient, stack: str) -> None:
     """Release the deployment lock of a stack.

@@ -43,7 +43,15 @@ from stack.deploy.poller import Poller
 from stack.deploy.stack_reader import adopt, read_stack, superseded_files
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
-from stack.errors import EngineError, NotConverged, OutOfSequence, StackError, UsageError
+from stack.errors import (
+    Conflict,
+    EngineError,
+    NotConverged,
+    NotFound,
+    OutOfSequence,
+    StackError,
+    UsageError,
+)
 from stack.translate.object_names import stack_label
 from stack.translate.stack_spec import StackSpec
 
@@ -133,7 +141,7 @@ class Deployment:
         for message in found.observed.unchangeable:
             self._notify(WarningEvent(message=message))
         if self._is_unchanged(found) and not self._logins():
-            self._wait_for_unchanged(found)
+            self._wait_for_unchanged(found, "")
             if found.removals or self._superseded(found.observed):
                 with self._lock() as lease:
                     self._remove_surplus(lease, found)
@@ -141,7 +149,7 @@ class Deployment:
         with self._lock() as lease:
             found = self._compare_again(lease, found)
             if self._is_unchanged(found):
-                self._wait_for_unchanged(found)
+                self._wait_for_unchanged(found, lease.token)
             else:
                 found = self._deploy(lease, found)
             if self._waiting is not None or not self._managers_prune:
@@ -207,7 +215,7 @@ class Deployment:
         self._poller = lease.poller
         return lease
 
-    def _wait_for_unchanged(self, found: Comparison) -> None:
+    def _wait_for_unchanged(self, found: Comparison, lease_token: str) -> None:
         """Wait for a stack that is as described, perhaps because another client is deploying it.
 
         Notifies of each service, and sends logins, which may be newer than the ones in use.
@@ -217,12 +225,23 @@ class Deployment:
         )
         for warning in found.observed.other_volumes:
             self._notify(WarningEvent(message=warning))
+        self._accept_rollback(found.observed, lease_token)
         if self._waiting is None:
             return
         from stack.deploy.rollout_status import pending_rollout  # for those who wait
 
         revision = pending_rollout(self._client, self._wanted.name)
         self._wait(applied, self._ended(), revision=revision, is_new=False)
+
+    def _accept_rollback(self, observed: ObservedStack, lease_token: str) -> None:
+        """Record that the files ask for what a rollback has left, so `stack wait` succeeds."""
+        updates = (one.get("UpdateStatus") or {} for one in observed.services.values())
+        if any(update.get("State") == "rollback_completed" for update in updates):
+            name = self._wanted.name
+            with contextlib.suppress(NotFound, Conflict):  # no revisions, or another deployment
+                if self._client.stack(name).get("HasDrifted"):
+                    about = {"Author": author(), "Message": "as rolled back"}
+                    self._client.deploy_stack(name, {"Lease": lease_token, **about})
 
     def _deploy(self, lease: StackLease, found: Comparison) -> Comparison:
         """Send the changes and wait for them; return the comparison that they were made from."""
@@ -395,7 +414,8 @@ class Deployment:
     def _explain(self, observed: ObservedStack, error: StackError) -> None:
         """Add to the error of a first deployment how to remove what it has created."""
         name = self._wanted.name
-        if not observed.services and _exists(self._client, name):
+        has_advice = bool(getattr(error, "__notes__", ()))
+        if not observed.services and not has_advice and _exists(self._client, name):
             error.add_note(f"left as deployed; `stack rm {name}` removes it")
 
 

@@ -169,7 +169,7 @@ def progress_of(
             (task["Status"].get("Timestamp", "") for task in current if _state(task) == "running"),
             default="",
         ),
-        remark=_UNSERVED if facts.has_completed and _has_ports(service) else "",
+        remark=_about_ports(service, facts),
     )
 
 
@@ -259,8 +259,18 @@ def _is_past_failure(state: str, message: str) -> bool:
     return state == "rollback_completed" or message == REQUESTED_ROLLBACK
 
 
-def _has_ports(service: Service) -> bool:
-    return bool((service["Spec"].get("EndpointSpec") or {}).get("Ports"))
+def _about_ports(service: Service, facts: ServiceFacts) -> str:
+    """Return why a service that is done does not serve its ports; "" if it does."""
+    named = (service["Spec"].get("EndpointSpec") or {}).get("Ports") or ()
+    if named and facts.has_completed:
+        return _UNSERVED
+    if "Endpoint" not in service:
+        return ""
+    given = {port.get("PublishedPort") for port in service["Endpoint"].get("Ports") or ()}
+    for port in named:
+        if (number := port.get("PublishedPort")) and number not in given:
+            return f"gets port {number} when --prune has removed the service that has it"
+    return ""
 
 
 def failed_task(service: str, task: Task) -> FailedTask:

@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING
 
+from stack.deploy.progress import past_rollback
+from stack.deploy.rollout_status import stack_state
 from stack.engine_api.rollout_rules import AFTER_FAILURE, PAUSED, ROLLBACK_TO
 from stack.errors import NotConverged, NotFound, RolledBack, StackError
 from stack.translate.object_names import stack_label
@@ -48,6 +50,27 @@ def way_back(
         return _commands(client, stack, services) if services else []
     except StackError:
         return []
+
+
+def harmless_rollbacks(
+    client: EngineClient, stack: str, services: Sequence[Service]
+) -> list[Service]:
+    """Return the services that were rolled back, yet are as the newest revision wants them.
+
+    The rollback of any other has undone the last deployment, or may have, if none is kept.
+    """
+    back = [service for service in services if past_rollback(service)]
+    number = stack_state(client, stack).get("Revision") if back else 0
+    if not number:
+        return []
+    newest = client.stack_revision(stack, number, present=True)
+    wanted, present = (
+        {spec["Name"]: {**spec, "Mode": None} for spec in newest[member]}  # scaling undoes nothing
+        for member in ("Specs", "PresentSpecs")
+    )
+    undone = {name for name, spec in wanted.items() if present.get(name) != spec}
+    undone |= {*newest["ChangedVariables"], *newest.get("ChangedHidden", ())}
+    return [service for service in back if service["Spec"]["Name"] not in undone]
 
 
 def update_state(service: Service) -> str:

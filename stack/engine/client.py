@@ -221,9 +221,10 @@ class EngineClient(Connection):
         """List the revisions of a stack, newest first."""
         return self._list(f"/stacks/{percent_encode(stack)}/revisions")
 
-    def stack_revision(self, stack: str, number: int) -> Json:
-        """Return a revision with the specs of its services."""
-        return self.request("GET", f"/stacks/{percent_encode(stack)}/revisions/{number}")
+    def stack_revision(self, stack: str, number: int, *, present: bool = False) -> Json:
+        """Return a revision with the specs of its services, with `present` beside those of now."""
+        path = f"/stacks/{percent_encode(stack)}/revisions/{number}"
+        return self.request("GET", path, {"present": "true"} if present else None)
 
     def deploy_stack(self, stack: str, request: Json) -> Json:
         """Create and update the objects of a stack in one transaction.

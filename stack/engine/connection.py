@@ -12,7 +12,7 @@ import re
 import time
 from collections.abc import Iterable, Iterator, Mapping
 
-from stack.engine.endpoint import Endpoint, find_endpoint
+from stack.engine.endpoint import DOCKER_SOCKET, STACKD_SOCKET, Endpoint, find_endpoint
 from stack.engine.http_connection import HttpError, Response, exchange, percent_encode
 from stack.engine.transport import open_socket
 from stack.engine_api.timestamps import unix_time_of_date
@@ -297,6 +297,8 @@ class Connection:
             return EngineUnreachable(f"cannot connect to {endpoint.url}: {reason}")
         if endpoint.scheme == "unix" and isinstance(error, PermissionError):
             hint = "only root and the socket's group have access: try sudo"
+        elif endpoint.address == STACKD_SOCKET:
+            hint = f"is stackd running? The Docker Engine itself is at -H unix://{DOCKER_SOCKET}"
         else:
             hint = "is stackd running? Set another address with -H or DOCKER_HOST"
         return EngineUnreachable(f"cannot connect to {endpoint.url}: {reason} ({hint})")

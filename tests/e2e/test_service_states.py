@@ -74,13 +74,13 @@ def test_the_command_named_after_failed_updates_brings_the_service_back(cluster:
     cluster.deploy("shop", {"web": running("sleep 1000")})
     flood = "head -c 100000 /dev/zero | tr '\\0' '\\033' >&2; exit 1"
     for test, output in (
-        ("exit 7", "the check exited with 7"),
+        ("no-such-program", "the check exited with 127: "),
         (f"echo oh no; seq 20; {flood}", "oh no"),
     ):
         check = {"test": test, "interval": "500ms", "retries": 1}
         failed = cluster.deploy("shop", {"web": running("sleep 1000", healthcheck=check)}, code=1)
         assert f"unhealthy container: {output}" in failed.stderr
-        assert "healthcheck.start_period" in failed.stderr
+        assert ("raise healthcheck.start_period" in failed.stderr) == (output == "oh no")
         assert "\x1b" not in failed.stderr + json.dumps(cluster.api("GET", "/tasks"))
         assert advice(failed.stderr) == ["rollback", "shop", "1"]
     assert health(cluster) == "web: update paused"
@@ -103,4 +103,6 @@ def test_a_service_that_was_rolled_back_and_runs_is_running(cluster: Cluster) ->
     assert "`stack" not in cluster.deploy("shop", {"web": running("exit 3", **back)}, code=3).stderr
     assert phases(cluster) == {"shop_web": ("running", "its last update was rolled back")}
     assert health(cluster) == "ok"
+    cluster.stack("wait", "--stable", "0", "shop", code=3)  # as after --detach in a pipeline
+    cluster.deploy("shop", {"web": running("sleep 1000", **back)})  # the change is reverted
     assert "was rolled back" in cluster.stack("wait", "--stable", "0", "shop").stderr

@@ -149,6 +149,23 @@ def test_status_and_wait_show_the_state_of_a_stack(cli: Cli) -> None:
     cli("wait", "--timeout", "0", "shop", code=4)
 
 
+def test_wait_reports_a_rollback_where_no_revision_excuses_it(cli: Cli) -> None:
+    cli(*DEPLOY)
+    next(iter(cli.engine.services.values()))["UpdateStatus"] = {"State": "rollback_completed"}
+    cli("wait", "--stable", "0", "shop", code=3)
+    cli(*DEPLOY)
+
+
+def test_status_says_that_a_renamed_service_has_not_got_its_port(cli: Cli) -> None:
+    cli(*DEPLOY)
+    service = next(iter(cli.engine.services.values()))
+    ports = [{"PublishedPort": 8080, "TargetPort": 80}]
+    service["Spec"]["EndpointSpec"], service["Endpoint"] = {"Ports": ports}, {}
+    assert "gets port 8080 when --prune" in cli("status", "shop")
+    service["Endpoint"] = {"Ports": ports}
+    assert "gets port" not in cli("status", "shop")
+
+
 def test_a_server_without_revisions_is_explained(cli: Cli) -> None:
     cli(*DEPLOY, "--atomic", code=2)
     assert "--atomic: the server keeps no revisions" in cli.err

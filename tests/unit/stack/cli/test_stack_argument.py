@@ -22,8 +22,15 @@ def test_an_empty_name_is_not_replaced(cli: Cli) -> None:
     assert "shop_web" not in cli("ps", "", code=1)
 
 
-@pytest.mark.parametrize("command", ["ps", "logs", "history", "rollback", "wait"])
+@pytest.mark.parametrize("command", ["ps", "logs", "history", "wait"])
 def test_without_a_project_the_name_is_asked_for(cli: Cli, command: str) -> None:
     Path("docker-compose.yml").unlink()
     cli(command, code=2)
     assert "name a STACK" in cli.err
+
+
+@pytest.mark.parametrize("command", ["rollback", "unlock"])
+def test_what_changes_a_stack_needs_its_name(cli: Cli, command: str) -> None:
+    cli(*DEPLOY)
+    cli(command, code=2)
+    assert "Missing argument 'STACK'" in cli.err
