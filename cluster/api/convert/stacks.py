@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from cluster.api.convert.objects import rfc3339
@@ -13,6 +13,7 @@ from cluster.model.service import ServiceSpec
 from cluster.model.stack import Rollout, StackRevision
 from cluster.model.units import Timestamp, after
 from cluster.store.state import ClusterState
+from stack.engine_api.redaction import without_values
 
 
 def stack_json(
@@ -62,24 +63,45 @@ def full_revision_json(state: ClusterState, revision: StackRevision) -> dict[str
     """Return a revision with the specs of its services.
 
     `ChangedVariables` names the variables whose values the revision changed, by service, also for
-    callers who do not see the values.
+    callers who do not see the values. `ChangedHidden` has the places of other changes that these
+    cannot see, such as a password in a command.
     """
     specs = [service_spec_json(spec) for spec in revision.services]
     former = [one for one in state.revisions_of(revision.stack) if one.number < revision.number]
-    changed = _changed_variables(former[-1].services if former else (), revision.services)
-    return revision_json(state, revision) | {"Specs": specs, "ChangedVariables": changed}
+    changes = _changes(former[-1].services if former else (), revision.services)
+    return revision_json(state, revision) | {"Specs": specs, **changes}
 
 
 def compared_with_present(state: ClusterState, revision: StackRevision) -> dict[str, Any]:
     """Return a revision beside the present services of its stack: what a rollback would change.
 
-    `PresentSpecs` are theirs, and `ChangedVariables` compares with them.
+    `PresentSpecs` are theirs, and `ChangedVariables` and `ChangedHidden` compare with them.
     """
     present = [one.spec for one in services_of_stack(state, revision.stack)]
     return full_revision_json(state, revision) | {
         "PresentSpecs": [service_spec_json(spec) for spec in present],
-        "ChangedVariables": _changed_variables(present, revision.services),
+        **_changes(present, revision.services),
     }
+
+
+def _changes(before: Sequence[ServiceSpec], after: Sequence[ServiceSpec]) -> dict[str, Any]:
+    old, hidden = {spec.name: spec for spec in before}, {}
+    for spec in after:
+        if old.get(spec.name, spec) != spec:
+            both = service_spec_json(old[spec.name]), service_spec_json(spec)
+            if places := list(_hidden_changes(*both, *map(without_values, both))):
+                hidden[spec.name] = places
+    return {"ChangedVariables": _changed_variables(before, after), "ChangedHidden": hidden}
+
+
+def _hidden_changes(old: Any, new: Any, old_shown: Any, new_shown: Any) -> Iterator[list[str]]:
+    """Yield the paths of members that differ only in what is not shown, without variables."""
+    if isinstance(old_shown, dict) and isinstance(new_shown, dict):
+        for key in sorted((old.keys() & new.keys()) - {"Env"}):
+            for path in _hidden_changes(old[key], new[key], old_shown[key], new_shown[key]):
+                yield [key, *path]
+    elif old != new and old_shown == new_shown:
+        yield []
 
 
 def _changed_variables(

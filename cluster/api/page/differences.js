@@ -3,8 +3,9 @@
 import { settingsOf } from "./settings.js";
 
 // → [{what: "Image", before, after}] with texts, or [{what, note: "+ DEBUG, ~ PASSWORD"}]
-// Values of variables are hidden: `variables` are those whose values the server says have changed.
-export function differencesOf(before, after, variables = [], networks = undefined) {
+// Values of variables are hidden: `variables` are those whose values the server says have changed, and
+// `hidden` the paths in the spec of other such changes.
+export function differencesOf(before, after, variables = [], networks = undefined, hidden = []) {
   const [olds, news] = [settingsOf(before, networks), settingsOf(after, networks)];
   const found = [];
   for (const [what, any] of [...new Map([...olds, ...news])].sort(([, one], [, other]) => one.rank - other.rank)) {
@@ -16,7 +17,15 @@ export function differencesOf(before, after, variables = [], networks = undefine
     else if (old?.text !== now?.text) found.push({ what, before: old?.text ?? "", after: now?.text ?? "" });
     else found.push({ what, note: old ? (now ? "changed" : "removed") : "added" });
   }
+  for (const what of new Set(hidden.map((path) => titleAt(path, news))))
+    if (!found.some((one) => one.what === what)) found.push({ what, note: "a hidden value changed" });
   return found;
+}
+
+function titleAt(path, settings) {
+  const place = `${path.join(".")}.`.replace(/^Labels/, "ServiceLabels").replace(/^TaskTemplate\.(ContainerSpec\.)?/, "");
+  const isOwn = path.includes("com.stackyard.ext");
+  return (!isOwn && [...settings.values()].find((one) => place.startsWith(`${one.place}.`))?.title) || "Hooks and other settings";
 }
 
 function changedItems(old = new Map(), now = new Map(), changed = []) {
@@ -36,7 +45,7 @@ export function revisionChanges(before, after, networks) {
     old.delete(spec.Name);
     if (!former) found.push({ name: spec.Name, state: "added", changes: [] });
     else {
-      const changes = differencesOf(former, spec, after.ChangedVariables?.[spec.Name], networks);
+      const changes = differencesOf(former, spec, after.ChangedVariables?.[spec.Name], networks, after.ChangedHidden?.[spec.Name]);
       if (changes.length) found.push({ name: spec.Name, state: "changed", changes });
     }
   }
@@ -49,7 +58,8 @@ export function revisionChanges(before, after, networks) {
 // with the present.
 export function revisionToReturnTo(name, history, newest) {
   const templateIn = (specs) => JSON.stringify(specs.find((spec) => spec.Name === name)?.TaskTemplate);
-  const cameLater = templateIn(newest.Specs) !== templateIn(newest.PresentSpecs) || newest.ChangedVariables[name];
+  const isHidden = newest.ChangedVariables[name] || newest.ChangedHidden?.[name];
+  const cameLater = templateIn(newest.Specs) !== templateIn(newest.PresentSpecs) || isHidden;
   if (cameLater) return newest.Number;
   const failed = new Set([newest.Number]);
   for (const { Number: number, Message: note } of history) {

@@ -60,6 +60,13 @@ test("every setting that differs is named, also one that the page does not know"
   ]);
 });
 
+test("a revision that changes only a hidden password names the setting", () => {
+  const Specs = [spec({ Args: ["--password=(not shown)"] })];
+  const ChangedHidden = { shop_web: [["TaskTemplate", "ContainerSpec", "Args"]] };
+  const [{ changes }] = revisionChanges({ Specs }, { Specs, ChangedHidden });
+  assert.deepEqual(changes, [{ what: "Command", note: "a hidden value changed" }]);
+});
+
 test("the way back passes over revisions that have failed", () => {
   const note = (name, number) => process.env[name].replace("{}", number);
   const to = (notes, present = spec(), changed = {}) => {

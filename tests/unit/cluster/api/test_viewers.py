@@ -282,6 +282,19 @@ async def test_a_revision_names_its_changed_variables(api: HeaderClient) -> None
     assert first["ChangedVariables"] == {}
 
 
+async def test_a_revision_names_the_place_of_a_changed_password(api: HeaderClient) -> None:
+    for password in ("hush1", "hush2"):
+        _, service = await api("GET", "/services/shop_web")
+        service["Spec"]["TaskTemplate"]["ContainerSpec"]["Args"] = [f"--password={password}"]
+        path = f"/services/shop_web/update?version={service['Version']['Index']}"
+        assert (await api("POST", path, service["Spec"]))[0] == 200
+        await api("POST", "/stacks/shop/deploy", {"Services": []})
+    assert (await api("GET", "/stacks/shop/revisions/2", **PAGE))[1]["ChangedHidden"] == {}
+    _, revision = await api("GET", "/stacks/shop/revisions/3", **PAGE)
+    assert revision["ChangedHidden"] == {"shop_web": [["TaskTemplate", "ContainerSpec", "Args"]]}
+    assert "hush" not in json.dumps(revision)
+
+
 async def test_a_revision_is_compared_with_the_running_spec(api: HeaderClient) -> None:
     before = await spec(api)
     _, service = await api("GET", "/services/shop_web")
