@@ -7,6 +7,7 @@ waits longer for a container with a volume.
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
 from cluster.model.observed_container import ObservedContainer
@@ -19,6 +20,19 @@ FIRST_LOOK_S: Final = 5.0
 """How long a start may take before the output of its checks is reported."""
 
 _LONGEST_PAUSE_S: Final = 60.0
+
+_BROKEN_CHECK: Final = re.compile(
+    r"exited with 12[67]\b|(?::|command|executable file) not found(?: in | \||$)|exec failed"
+    r"|(?:invalid|illegal|unrecognized|unknown) option|\b[Uu]sage: "
+)
+"""What a check prints that cannot run at all; ``|| exit 1`` often hides its exit code."""
+
+_IF_SLOW: Final = "if the start is only slow, raise healthcheck.start_period"
+_ADVICE: Final = {  # by whether the check is the image's, and whether time may help
+    (True, True): f"the image's HEALTHCHECK never passed: {_IF_SLOW}, else set healthcheck.disable",
+    (True, False): "the check is the image's HEALTHCHECK: healthcheck.disable turns it off",
+    (False, True): f"it never passed: {_IF_SLOW}",
+}
 
 
 def time_left_s(status: TaskStatus, container: ObservedContainer | None, now: Timestamp) -> float:
@@ -44,9 +58,7 @@ def pause_s(status: TaskStatus, container: ObservedContainer | None, now: Timest
 def with_advice(output: str, task: Task, status: TaskStatus) -> str:
     """Return the output of the check that has ended a task, and what its user may not know."""
     spec = task.spec.container_spec
-    advice = []
-    if spec is None or spec.health_check is None or not spec.health_check.test:
-        advice.append("the check is the image's HEALTHCHECK: healthcheck.disable turns it off")
-    if status.state < TaskState.RUNNING:
-        advice.append("it never passed: a slow start needs a longer healthcheck.start_period")
-    return f"{output} ({'; '.join(advice)})".lstrip() if advice else output
+    is_of_image = spec is None or spec.health_check is None or not spec.health_check.test
+    may_be_slow = status.state < TaskState.RUNNING and not _BROKEN_CHECK.search(output)
+    advice = _ADVICE.get((is_of_image, may_be_slow))
+    return f"{output} ({advice})".lstrip() if advice else output

@@ -6,6 +6,7 @@ checks at the same time, as they answer each other's packets.
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import combinations
@@ -190,11 +191,18 @@ def _lagging_managers(state: ClusterState, lagging: Sequence[ManagerLag]) -> Ite
             yield _finding("error", "managers", node, f"is {lag}", remedy)
 
 
+def _typed_name(node: Node, state: ClusterState) -> str:
+    """Return a node's host name for a command; its ID if that is ambiguous or no plain word."""
+    name = node.hostname
+    is_taken = any(name in {n.id, n.spec.name, n.hostname} for n in state.nodes if n.id != node.id)
+    return name if re.fullmatch(r"[A-Za-z0-9][\w.-]*", name) and not is_taken else node.id
+
+
 def _of_node(
     node: Node, response: Response[NodeDiagnosis] | None, state: ClusterState, now: Timestamp
 ) -> Iterator[Finding]:
     if node.status.has_left:
-        remedy = f"remove its entry: stack node rm {node.id}"
+        remedy = f"remove its entry: stack node rm {_typed_name(node, state)}"
         yield _finding("warning", "nodes", node, "has left the cluster", remedy)
         return
     yield from _certificate(node, state, now)
@@ -271,8 +279,9 @@ def _absence(
             remedy = f"if it is locked: 'stack cluster unlock' there; otherwise {remedy}"
     else:
         host = "; its host does not respond" if responds is not None else ""
-        demote = f"stack node demote {node.id}, then " if node.manager_status is not None else ""
-        removal = f"{demote}stack node rm {node.id}"
+        name = _typed_name(node, state)
+        demote = f"stack node demote {name}, then " if node.manager_status is not None else ""
+        removal = f"{demote}stack node rm {name}"
         remedy = f"start the host or repair its network; if it is lost: {removal}"
     text = f"is {node.status.state}: {message}{host}"
     if node.manager_status is not None:

@@ -63,9 +63,9 @@ def service_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
             update_message=update.message if update is not None and is_paused else "",
         )
         if facts.stopped:
-            remedy = f"deploy again, or 'stack service rollback {facts.name}'"
+            remedy = f"stack service rollback {facts.name}"
             if stack := stack_of(service.spec.labels):  # its previous spec may have failed too
-                remedy = f"deploy again, or go back as 'stack status {stack}' says"
+                remedy = f"go back as 'stack status {stack}' says"
             yield _finding(state, facts, "warning", facts.stopped, remedy, facts.culprits)
         elif not facts.is_done:
             yield from _not_running(state, facts)
@@ -150,7 +150,8 @@ def _reason(culprits: Sequence[TaskFacts]) -> str:
 
 
 def _remedy(facts: ServiceFacts, text: str) -> str:
-    text = text.partition("unhealthy container")[0]  # the rest is what its check has printed
+    if "unhealthy container" in text or NOT_HEALTHY_YET in text:  # logs lack the check's output
+        return "mend what its health check reports, or the check, and deploy again"
     return next((remedy for sign, remedy in _REMEDIES if sign in text), f"stack logs {facts.name}")
 
 
@@ -166,11 +167,14 @@ def _finding(
     task = state.task(TaskId(culprits[-1].id)) if culprits else None
     node_id = task.node_id if task is not None else NodeId("")
     node = state.node(node_id)
+    shown = node.shown_name if node is not None else node_id
+    if task is not None:  # the message of an update has the ID
+        text = text.replace(f"task {task.id}", f"task {facts.name}.{task.slot or shown}")
     return Finding(
         severity=severity,
         check="services",
         node_id=node_id,
-        node=(node.hostname if node is not None else "") or node_id,
+        node=shown,
         text=f"service {facts.name}: {text}",
         remedy=remedy,
     )

@@ -17,6 +17,7 @@ from cluster.model.volume import is_own
 from stack.engine_api.well_known import SERVICE_ID_LABEL
 
 _PROJECT_LABEL: Final = "com.docker.compose.project"
+_SERVICE_LABEL: Final = "com.docker.compose.service"
 _LIVE: Final = ["running", "paused", "restarting"]
 _STARTED: Final = [*_LIVE, "exited"]
 
@@ -24,13 +25,12 @@ _STARTED: Final = [*_LIVE, "exited"]
 async def check_former_writers(engine: Engine, task: Task, container_id: str) -> None:
     """Check that the created container of a task would not be the second writer of a volume.
 
-    A container that joins a volume of the service, as one for backups does, stops no task. One of
-    the compose project with the stack's name always does.
+    A container that joins a volume of the service, as one for backups does, stops no task. That of
+    the same service in the compose project with the stack's name always does.
 
     Raises:
         Unavailable: the task must wait; the text says what to stop.
     """
-    stack = stack_of(task.service_labels)
     for volume in sorted(_written(await engine.inspect(container_id))):
         writers = [
             one
@@ -38,7 +38,7 @@ async def check_former_writers(engine: Engine, task: Task, container_id: str) ->
             if CLUSTER_LABEL not in (one.get("Labels") or {}) and volume in _written(one)
         ]
         if writers and await _may_be_shared(engine, task, volume):
-            writers = [w for w in writers if (w.get("Labels") or {}).get(_PROJECT_LABEL) == stack]
+            writers = [one for one in writers if _service_name(one) == task.service_name]
         if writers:
             names = sorted(min(w.get("Names") or [w["Id"]], key=len).lstrip("/") for w in writers)
             host = (await engine.info())["Name"]
@@ -58,6 +58,12 @@ async def _may_be_shared(engine: Engine, task: Task, volume: str) -> bool:
     service = f"{SERVICE_ID_LABEL}={task.service_id}"
     filters = {"volume": [volume], "label": [service], "status": _STARTED}
     return bool(await engine.list_containers(filters))
+
+
+def _service_name(container: dict[str, Any]) -> str:
+    """Return what the service of a compose project's container is called in a stack."""
+    labels = container.get("Labels") or {}
+    return f"{labels.get(_PROJECT_LABEL, '')}_{labels.get(_SERVICE_LABEL, '')}"
 
 
 def _written(container: dict[str, Any]) -> set[str]:

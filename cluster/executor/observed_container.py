@@ -8,7 +8,7 @@ from typing import Any, get_args
 from cluster.model.endpoint import PortConfig, Protocol
 from cluster.model.network_view import GATEWAY_OPTION
 from cluster.model.observed_container import Health, ObservedContainer, Phase
-from stack.engine_api.redaction import HIDDEN, redacted
+from stack.engine_api.redaction import HIDDEN, redacted, redacted_option
 
 _PHASES: dict[str, Phase] = {
     "created": "created",
@@ -22,6 +22,7 @@ _PHASES: dict[str, Phase] = {
 _PROTOCOLS: dict[str, Protocol] = {"tcp": "tcp", "udp": "udp", "sctp": "sctp"}
 _HEALTH: dict[str, Health] = {one: one for one in get_args(Health)}
 _RETRIES = 3  # the engine's default
+_CANNOT_RUN = (126, 127)  # a shell's exit codes
 _SHORTEST_SECRET = 4  # shorter values are part of any text
 OUT_OF_MEMORY = "out of memory"
 
@@ -68,21 +69,19 @@ def failed_check(response: dict[str, Any]) -> str:
     failed = [check for check in checks if check.get("ExitCode")]
     if not failed:
         return ""
-    output = str(failed[-1].get("Output") or "")
-    return (
-        output
-        if output.strip()
-        else f"the check exited with {failed[-1]['ExitCode']}, without output"
-    )
+    output, code = str(failed[-1].get("Output") or "").lstrip(), failed[-1]["ExitCode"]
+    if not output:
+        return f"the check exited with {code}, without output"
+    return f"the check exited with {code}: {output}" if code in _CANNOT_RUN else output
 
 
 def without_secrets(output: str, variables: Iterable[str], contents: Iterable[bytes]) -> str:
     """Return the output of a check without the container's secrets, as managers store errors.
 
-    These are the lines of `contents`, and the values of `variables` with names like ``PASSWORD``.
+    These are the lines of `contents`, and values of `variables` with ``PASS`` or ``KEY`` in names.
     """
     pairs = (one.partition("=") for one in variables)
-    hidden = {value for name, _, value in pairs if redacted("x", name) == HIDDEN}
+    hidden = {value for name, _, value in pairs if redacted_option("x", name) == HIDDEN}
     for content in contents:
         hidden.update(line.strip() for line in content.decode(errors="replace").splitlines())
     for value in sorted(hidden, key=len, reverse=True):

@@ -339,10 +339,11 @@ def test_a_compose_project_moves_in_with_its_data(desk: Desk) -> None:
     import_small(cluster.lab, MANAGER)
     # what `docker compose up` makes, and `docker compose down` removes
     label = "--label com.docker.compose.project=shop"
+    service = "--label com.docker.compose.service="
     run(f"""set -e
         {DOCKER} tag {SMALL} shop-store:1
         {DOCKER} volume create {label} shop_data
-        {DOCKER} run -d {label} --name shop-db-1 --network none -v shop_data:/data {SMALL}
+        {DOCKER} run -d {label} {service}db --name shop-db-1 --network none -v shop_data:/data {SMALL}
         {DOCKER} exec shop-db-1 sh -c 'echo old >/data/rows'""")
     try:
         wait_for("the volume to be reported", lambda: cluster.rows("volume", "ls"))
@@ -368,7 +369,8 @@ def test_a_compose_project_moves_in_with_its_data(desk: Desk) -> None:
         run("stack service update --force --detach shop_db")
         wait_for("it to wait again", lambda: why in [t.error for t in cluster.tasks("shop_db")])
         run(f"{DOCKER} stop shop-db-1")
-        run(f"{DOCKER} run -d --name backup --network none -v shop_data:/data {SMALL}")
+        backup = f"{label} {service}backup --name backup"
+        run(f"{DOCKER} run -d {backup} --network none -v shop_data:/data {SMALL}")
         run("stack service update --force shop_db")  # one that has joined later does not
         run(f"{DOCKER} rm -f backup")
 

@@ -180,7 +180,7 @@ async def test_the_output_of_a_failed_check_is_in_the_error_but_not_in_the_log(
             bench.assign(a_task("one"))
             await bench.until_state(S.FAILED)
         assert "unhealthy container: no reply for hush (" in bench.error()
-        assert bench.error().endswith("a slow start needs a longer healthcheck.start_period)")
+        assert "if the start is only slow, raise healthcheck.start_period" in bench.error()
         assert "unhealthy container" in str(events)
         assert "hush" not in str(events)
 

@@ -177,6 +177,13 @@ def test_removing_the_old_entry_of_a_host_is_suggested() -> None:
     assert "remove the old entry: stack node rm a" in finding_for_absent(down, again).remedy
 
 
+def test_a_lost_node_is_called_by_its_host_name_unless_another_has_it() -> None:
+    lost = node("id1", 1, hostname="h1", state="down")
+    assert finding_for_absent(lost).remedy.endswith("stack node rm h1")
+    twin = node("id2", 2, hostname="h1")
+    assert finding_for_absent(lost, twin).remedy.endswith("stack node rm id1")
+
+
 def test_hanging_engines_and_full_disks_are_errors() -> None:
     said = response(reach(2))
     content = replace(said.content, engine_error="no response", full_disks={"/var/lib/docker": 5})

@@ -76,7 +76,7 @@ def test_the_output_of_a_health_check_does_not_choose_the_remedy() -> None:
     error = "task: non-zero exit (1): dockerexec: unhealthy container: /manifest.json is missing"
     crashes = [failed(f"t{i}", NOW - 100 + i, error) for i in range(3)]
     [(_, _, _, remedy)] = found(WEB, *crashes, running())
-    assert remedy == "stack logs web"
+    assert remedy.startswith("mend what its health check reports")
 
 
 def test_a_crash_loop_is_found_between_two_crashes() -> None:
@@ -113,3 +113,10 @@ def test_a_paused_update_is_a_warning() -> None:
     assert severity == "warning"
     assert text.startswith("service web: the update is paused: ")
     assert "stack service rollback web" in remedy
+
+
+def test_the_task_that_has_paused_an_update_is_named() -> None:
+    paused = UpdateStatus(state="paused", message="update paused due to failure of task t1")
+    [(_, node, text, _)] = found(replace(WEB, update_status=paused), failed("t1", NOW - 5, "no"))
+    assert node == "h2"
+    assert text.endswith("failure of task web.1")
