@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor, as_completed
+from contextlib import suppress
 from itertools import chain, groupby
 from operator import attrgetter
 from typing import NamedTuple
@@ -190,6 +191,16 @@ class _Names:
             task = self._client.task(line.task_id)
             service = self._client.service(task["ServiceID"])["Spec"]["Name"]
             node = node_name(self._client.node(line.node_id))
-        except NotFound:  # removed meanwhile
-            return f"{line.task_id}@{line.node_id}"
+        except NotFound:
+            return self._of_removed(line)
         return f"{service}.{task.get('Slot') or line.node_id}@{node}"
+
+    def _of_removed(self, line: LogLine) -> str:
+        """Name a task that has left the history by what is still there."""
+        task, node = line.task_id, line.node_id
+        if line.service_id:
+            with suppress(NotFound):
+                task = f"{self._client.service(line.service_id)['Spec']['Name']}.{task[:12]}"
+        with suppress(NotFound):
+            node = node_name(self._client.node(node))
+        return f"{task}@{node}"

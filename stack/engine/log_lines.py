@@ -9,7 +9,7 @@ from urllib.parse import parse_qsl
 import msgspec
 
 from stack.engine_api.log_frames import STDERR, STDOUT, split_frames
-from stack.engine_api.well_known import NODE_ID_LABEL, TASK_ID_LABEL
+from stack.engine_api.well_known import NODE_ID_LABEL, SERVICE_ID_LABEL, TASK_ID_LABEL
 
 
 class LogLine(msgspec.Struct, frozen=True, gc=False):
@@ -19,6 +19,7 @@ class LogLine(msgspec.Struct, frozen=True, gc=False):
     """
 
     node_id: str
+    service_id: str
     task_id: str
     timestamp: str
     text: bytes
@@ -35,24 +36,25 @@ def log_lines(
     contents = _frames(chunks) if framed else _plain(chunks)
     for arrived in contents:
         lines = []
-        known, node_id, task_id, timestamp = None, "", "", ""
+        known, ids, timestamp = None, ("", "", ""), ""
         for stream, content in arrived:
             first, _, text = content.partition(b" ")
             if timestamps:
                 timestamp = first.decode(errors="replace")
                 first, _, text = text.partition(b" ")
             if first != known:
-                known, (node_id, task_id) = first, _ids(first)
-            lines.append(LogLine(node_id, task_id, timestamp, text, stream == STDERR))
+                known, ids = first, _ids(first)
+            lines.append(LogLine(*ids, timestamp, text, stream == STDERR))
         if lines:
             yield lines
 
 
 @lru_cache(maxsize=256)  # the lines of a task share them
-def _ids(details: bytes) -> tuple[str, str]:
-    """Return the IDs of the node and the task."""
+def _ids(details: bytes) -> tuple[str, str, str]:
+    """Return the IDs of the node, the service and the task."""
     found = dict(parse_qsl(details.decode(errors="replace"), separator=","))
-    return found.get(NODE_ID_LABEL, ""), found.get(TASK_ID_LABEL, "")
+    node, service = found.get(NODE_ID_LABEL, ""), found.get(SERVICE_ID_LABEL, "")
+    return node, service, found.get(TASK_ID_LABEL, "")
 
 
 def _frames(chunks: Iterable[bytes]) -> Iterator[list[tuple[int, bytes]]]:

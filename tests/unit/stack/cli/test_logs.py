@@ -33,6 +33,15 @@ def test_lines_have_task_and_node_and_keep_their_stream(cli: Cli) -> None:
     cli("service", "logs", "--since", "soon", "shop_web", code=2)
 
 
+def test_lines_of_a_removed_task_have_the_names_of_service_and_node(cli: Cli) -> None:
+    cli(*DEPLOY)
+    service = next(t for t in cli.engine.tasks if t["Slot"] == 2)["ServiceID"]
+    ids = {"node": "node1", "service": service, "task": "8x9nk0nihht3flnr3yeixbgze"}
+    words = ",".join(f"com.docker.swarm.{kind}.id={value}" for kind, value in ids.items())
+    cli.engine.log = _frame(1, f"Z {words} out\n")
+    assert cli("service", "logs", "shop_web") == "shop_web.8x9nk0nihht3@alpha | out\n"
+
+
 def test_parts_of_a_long_line_are_joined(cli: Cli) -> None:
     cli(*DEPLOY)
     words = [f"com.docker.swarm.node.id=n,com.docker.swarm.task.id={name}" for name in "ab"]
