@@ -5,7 +5,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from copy import deepcopy
+from typing import TYPE_CHECKING
 
 from stack.cli.command_context import pass_client, print_warnings, say
 from stack.cli.confirmation import confirm, yes_option
@@ -17,7 +19,11 @@ from stack.cli.parser import lazy_click as click
 from stack.cli.service_names import add_full_names, find_service
 from stack.cli.service_spec import create, rollback, update
 from stack.engine.client import EngineClient
+from stack.engine_api.well_known import SCRATCH, VOLUME_LABEL
 from stack.errors import NotFound, OutOfSequence, StackError, UsageError
+
+if TYPE_CHECKING:
+    from stack.engine.payloads import Json
 
 
 @click.group()
@@ -97,6 +103,28 @@ def _scale(client: EngineClient, name: str, replicas: int) -> None:
         raise StackError(f"cannot scale {name}: it is not a replicated service")
     spec["Mode"]["Replicated"] = {"Replicas": replicas}
     print_warnings(client.update_service(found["ID"], found["Version"]["Index"], spec))
+    if replicas > 1:
+        print_warnings(
+            f"tasks of {name} do not share {volume}: each node has its own, which begins empty. "
+            f"If they need the same data, go back: stack service scale {name}=1"
+            for volume in _local_volumes(spec.get("TaskTemplate") or {})
+        )
+
+
+def _local_volumes(template: Json) -> Iterator[str]:
+    """The volumes that have one name for all tasks, and their data in an engine's directory."""
+    for mount in (template.get("ContainerSpec") or {}).get("Mounts") or ():
+        name, options = mount.get("Source", ""), mount.get("VolumeOptions") or {}
+        driver = options.get("DriverConfig") or {}
+        if (
+            mount.get("Type") == "volume"
+            and name
+            and not any(own in name for own in (".Task.", ".Node."))
+            and driver.get("Name", "") in {"", "local"}
+            and "device" not in (driver.get("Options") or {})
+            and (options.get("Labels") or {}).get(VOLUME_LABEL) != SCRATCH
+        ):
+            yield name
 
 
 @service.command("rm")

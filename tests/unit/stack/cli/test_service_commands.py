@@ -312,3 +312,25 @@ def test_a_deployment_shows_that_it_reverts_a_scaling(cli: Cli) -> None:
     events = map(json.loads, cli(*DEPLOY, "--output", "json").splitlines())
     (scaling,) = (one for one in events if one["event"] == "scale")
     assert (scaling["name"], scaling["former"], scaling["wanted"]) == ("shop_web", 0, 2)
+
+
+@pytest.mark.parametrize(
+    ("volume", "replicas", "warns"),
+    [
+        ("{}", 3, True),
+        ("{}", 1, False),
+        ("{name: 'up-{{.Task.Slot}}'}", 3, False),
+        ("{x-stack: {scratch: true}}", 3, False),
+        ("{driver_opts: {type: nfs, device: ':/up'}}", 3, False),
+    ],
+)
+def test_scaling_warns_of_a_volume_that_tasks_do_not_share(
+    cli: Cli, volume: str, replicas: int, *, warns: bool
+) -> None:
+    Path("docker-compose.yml").write_text(
+        f"services: {{web: {{image: i, volumes: ['up:/up']}}}}\nvolumes: {{up: {volume}}}"
+    )
+    cli(*DEPLOY)
+    cli("service", "scale", f"shop_web={replicas}")
+    assert ("tasks of shop_web do not share shop_up" in cli.err) == warns
+    assert bool(cli.err) == warns
