@@ -10,6 +10,7 @@ import pytest
 
 from stack.cli.output.deploy_output import LiveView
 from stack.deploy.events import EndEvent, ObjectEvent, ServiceEvent
+from stack.engine.client import EngineClient
 from tests.unit.stack.cli.command_line import DEPLOY, FILE, Cli
 
 
@@ -164,6 +165,20 @@ def test_status_says_that_a_renamed_service_has_not_got_its_port(cli: Cli) -> No
     assert "gets port 8080 when --prune" in cli("status", "shop")
     service["Endpoint"] = {"Ports": ports}
     assert "gets port" not in cli("status", "shop")
+
+
+def test_status_says_that_the_old_version_still_runs(
+    cli: Cli, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cli(*DEPLOY)
+    assert "old version" not in cli("status", "shop")
+    tasks = EngineClient.tasks
+
+    def outdated(client: EngineClient, filters: dict[str, str]) -> object:
+        return [] if "_up-to-date" in filters else tasks(client, filters)
+
+    monkeypatch.setattr(EngineClient, "tasks", outdated)
+    assert cli("status", "shop").count("the old version still runs") == 2
 
 
 def test_a_server_without_revisions_is_explained(cli: Cli) -> None:
