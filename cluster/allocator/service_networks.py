@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 
 from cluster.errors import NotFound
 from cluster.model.endpoint import EndpointSpec
@@ -24,17 +24,23 @@ def joins_ingress(state: ClusterState, template: TaskSpec, endpoint: EndpointSpe
     """Whether tasks are in the ingress network.
 
     So are those with IPv6 and only ports in mode host, if ``stack-netd`` can publish these: the
-    engine's proxy would hide their IPv6 clients.
+    engine's proxy would hide their IPv6 clients. Tasks with internal networks only stay out, as
+    the ingress network leads to the outside.
     """
     if endpoint is None or not endpoint.ports or has_ingress_ports(endpoint):
         return has_ingress_ports(endpoint)
     is_plain = all(port.published_port and port.protocol != "sctp" for port in endpoint.ports)
-    return is_plain and is_in_ipv6_network(state, template) and ingress_network(state) is not None
+    return (
+        is_plain
+        and is_in_ipv6_network(state, template)
+        and not all(network.spec.internal for network in _named_networks(state, template))
+        and ingress_network(state) is not None
+    )
 
 
 def is_in_ipv6_network(state: ClusterState, template: TaskSpec) -> bool:
     """Whether tasks are in a network that gives them IPv6 addresses, or is about to."""
-    networks = filter(None, (state.network(NetworkId(one.target)) for one in template.networks))
+    networks = _named_networks(state, template)
     return any(has_ipv6(n) if n.allocation else n.spec.enable_ipv6 for n in networks)
 
 
@@ -77,3 +83,7 @@ def networks_to_join(
             )
         networks.append(ingress)
     return networks
+
+
+def _named_networks(state: ClusterState, template: TaskSpec) -> Iterator[Network]:
+    return filter(None, (state.network(NetworkId(one.target)) for one in template.networks))

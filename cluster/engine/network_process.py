@@ -36,12 +36,14 @@ GRACE_S: Final = 10.0
 """How long a process may be unreachable, as while it restarts, before it counts as missing."""
 
 _OK: Final = 200
+_IS_OLDER: Final = "stack-netd on this node is of an older release than stackd: restart it"
 
 
 class _Applied(msgspec.Struct):
     """The response to a view: what of it could not be applied, by network."""
 
     problems: dict[str, str] = {}
+    has_ipv6: bool = False  # an older process passes over a network's IPv6 without a word
 
 
 class NetworkProcessFailure(ClusterError):
@@ -111,7 +113,9 @@ class NetworkProcessClient:
             ClusterError: the view is not applied; retry.
         """
         body = await self._request("PUT", "/view", view)
-        return _decoded(body, _Applied, "response").problems
+        applied = _decoded(body, _Applied, "response")
+        lacking = [] if applied.has_ipv6 else [one.id for one in view.networks if one.ipv6]
+        return applied.problems | dict.fromkeys(lacking, _IS_OLDER)
 
     async def put_guards(self, guards: ContainerGuards) -> None:
         """Replace the guards of a container's ports; return when they are in the kernel.
@@ -174,6 +178,8 @@ class NetworkProcessClient:
             raise Unavailable(f"{self._socket}: {reason}") from error
         if status != _OK:
             text = body.decode(errors="replace").strip()[:500]
+            if "unknown request: " in text:
+                raise NetworkProcessFailure(_IS_OLDER)
             raise NetworkProcessFailure(
                 f"the network process returned HTTP status {status}: {text}"
             )

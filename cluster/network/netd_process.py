@@ -130,7 +130,7 @@ class NetworkProcess:
                 problems = await self._call(network.set_view, view)
                 await self._update_names(network, dns)
                 problems = {**self._name_problems, **problems}
-                return _json({"revision": view.revision, "problems": problems})
+                return _json({"revision": view.revision, "problems": problems, "has_ipv6": True})
             case "PUT", "/guards":
                 try:
                     guards = msgspec.json.decode(request.body, type=ContainerGuards)

@@ -42,9 +42,16 @@ REFUSAL_MEMORY_S: Final = 2.0
 """How long a task that has refused IPv6 is not asked again: kernels limit their ICMP errors."""
 ACCEPT_PAUSE_S: Final = 0.1
 KEEPALIVE_S: Final = 120
+CHECK_INTERVAL_S: Final = 30.0
+"""How often a connection is checked for an end that is gone while nothing waits for that end."""
+LAST_BYTES_TIMEOUT_S: Final = 60.0
+"""How long one end may accept nothing of what the other has sent before it went."""
+UNSENT_BYTES: Final = 1 << 17
+"""What the kernel queues for a slow reader; it would be megabytes."""
 
 _BATCH: Final = 32  # datagrams of one socket, before the others get their turn
 _RESET: Final = struct.pack("ii", 1, 0)  # SO_LINGER: on, zero seconds
+_TCP_CLOSE: Final = b"\x07"  # the first byte of TCP_INFO
 _IP_MTU_DISCOVER, _IPV6_TRANSPARENT = 10, 75  # of linux/in.h and linux/in6.h
 
 Address = tuple[Any, ...]
@@ -181,7 +188,6 @@ class PortRelay:
         self, connection: socket.socket, client: Address, network: bytes, target: Target, task: str
     ) -> None:
         ends = [connection]
-        pumps: set[asyncio.Task[None]] = set()
         is_complete = False
         try:
             ends.append(await self._connect(client, target, task))
@@ -192,15 +198,12 @@ class PortRelay:
                 end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 end.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
                 end.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_S)
-            pumps = {self._loop.create_task(self._pump(*way)) for way in (ends, ends[::-1])}
-            done, _ = await asyncio.wait(pumps, return_when=asyncio.FIRST_EXCEPTION)
-            for pump in done:
-                pump.result()
+                end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES)
+            await self._carry(ends)
             is_complete = True
         except OSError:
             pass  # the other end learns it by a reset
         finally:
-            await _cancel(pumps)
             for end in ends:
                 self._direct.pop(end, None)
                 (socket.socket.close if is_complete else _reset)(end)
@@ -224,6 +227,30 @@ class PortRelay:
             async with asyncio.timeout(timeout_s):
                 await self._loop.sock_connect(inner, place)
             return inner
+
+    async def _carry(self, ends: list[socket.socket]) -> None:
+        """Pass bytes on until both ends have finished, or one is gone and all it sent is passed on.
+
+        So a client cannot keep a connection that its server has given up.
+        """
+        pumps = {self._loop.create_task(self._pump(*way)): way for way in (ends, ends[::-1])}
+        try:
+            while True:
+                done, pending = await asyncio.wait(
+                    pumps, timeout=CHECK_INTERVAL_S, return_when=asyncio.FIRST_EXCEPTION
+                )
+                for pump in done:
+                    pump.result()
+                if not pending:
+                    return
+                for pump, (source, sink) in pumps.items():
+                    if source.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1) == _TCP_CLOSE:
+                        if pump in done:
+                            return
+                        limit_ms = int(LAST_BYTES_TIMEOUT_S * 1000)
+                        sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, limit_ms)
+        finally:
+            await _cancel(set(pumps))
 
     async def _pump(self, source: socket.socket, sink: socket.socket) -> None:
         while True:

@@ -158,7 +158,7 @@ class DataPlane:
         self._revision += 1
         for host in hosts or range(1, self.count + 1):
             answer = self.lab.netd(host, "PUT", "/view", msgspec.to_builtins(self.view(host)))
-            assert answer == {"revision": self._revision, "problems": {}}, answer
+            assert (answer["revision"], answer["problems"]) == (self._revision, {}), answer
         for host in hosts or range(1, self.count + 1):
             self.lab.netd(host, "GET", "/settled")
 

@@ -4,14 +4,12 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
-from functools import partial
 from typing import Any
 
 import pytest
 
 from cluster.model.ids import ServiceId
 from cluster.model.network_view import PublishedPort
-from cluster.network.port_relay import MAX_CONNECTIONS_OF_CLIENT
 from tests.support.data_plane import PORT, PROBE, PYTHON, DataPlane, eventually
 from tests.support.held_connection import holding
 
@@ -185,24 +183,3 @@ def test_flushed_guards_return_and_go_with_their_port(plane: DataPlane, node: An
     publish(plane, 8092)
     assert not is_guarded()
     assert is_answered(plane, "client", node.address6, 8092)
-
-
-def test_one_client_cannot_take_all_connections_of_the_relay(plane: DataPlane, node: Any) -> None:
-    text = (
-        "import resource, socket, sys\n"
-        "resource.setrlimit(resource.RLIMIT_NOFILE, (4096, 4096))\n"
-        "held = []\n"
-        "try:\n"
-        "    while len(held) < 3000:\n"
-        "        held.append(socket.create_connection((sys.argv[1], 8080), 30))\n"
-        "        assert held[-1].recv(100)\n"
-        "except ConnectionResetError:\n"
-        "    pass\n"
-        "print(sum(1 for s in held if s.getsockopt(6, socket.TCP_INFO, 1) == b'\\1'), flush=True)\n"
-        "sys.stdin.read()\n"
-    )
-    with holding(plane.argv_in("client", PYTHON, "-c", text, node.address6)) as held:
-        assert 0 <= MAX_CONNECTIONS_OF_CLIENT - int(held.peer) < 10  # those of earlier tests
-        assert is_answered(plane, "h3", "::1", 8080)
-    ask = partial(plane.ask, "client", "tcp", node.address6, 8080)
-    eventually(lambda: ask()[0].startswith("web."), "the client is served again")

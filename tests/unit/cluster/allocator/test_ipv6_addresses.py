@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from cluster.allocator.service_networks import joins_ingress
 from cluster.allocator.subnets import allocated
 from cluster.api.convert.networks import network_json
 from cluster.api.convert.tasks import task_json
@@ -200,3 +201,16 @@ def test_an_older_node_is_not_promoted_while_a_network_has_ipv6() -> None:
     promote(OF_THE_FIRST_RELEASE)
     with pytest.raises(FailedPrecondition, match="would turn it off in network front"):
         promote(FRONT)
+
+
+@pytest.mark.parametrize(
+    ("names", "joins"), [(("front",), True), (("back",), False), (("back", "front"), True)]
+)
+def test_a_port_in_mode_host_is_no_way_out_of_internal_networks(
+    names: tuple[str, ...], joins: bool
+) -> None:
+    ingress = make_network("ingress")
+    ingress = replace(ingress, spec=replace(ingress.spec, ingress=True))
+    state = make_state(FRONT, network(name="back", internal=True), ingress)
+    spec = make_service("db", networks=names, host_ports=(5432,)).spec
+    assert joins_ingress(state, spec.task_template, spec.endpoint_spec) is joins
