@@ -36,7 +36,7 @@ GRACE_S: Final = 10.0
 """How long a process may be unreachable, as while it restarts, before it counts as missing."""
 
 _OK: Final = 200
-_IS_OLDER: Final = "stack-netd on this node is of an older release than stackd: restart it"
+_IS_OLDER: Final = "stack-netd is of an older release than stackd: restart it"
 
 
 class _Applied(msgspec.Struct):
@@ -44,6 +44,10 @@ class _Applied(msgspec.Struct):
 
     problems: dict[str, str] = {}
     has_ipv6: bool = False  # an older process passes over a network's IPv6 without a word
+
+
+class _Failure(msgspec.Struct):
+    message: str
 
 
 class NetworkProcessFailure(ClusterError):
@@ -177,8 +181,11 @@ class NetworkProcessClient:
             reason = f"cannot reach the network process: {error.strerror or error}"
             raise Unavailable(f"{self._socket}: {reason}") from error
         if status != _OK:
-            text = body.decode(errors="replace").strip()[:500]
-            if "unknown request: " in text:
+            try:
+                text = msgspec.json.decode(body, type=_Failure).message[:500]
+            except msgspec.DecodeError:
+                text = body.decode(errors="replace").strip()[:500]
+            if text.startswith("unknown request: "):
                 raise NetworkProcessFailure(_IS_OLDER)
             raise NetworkProcessFailure(
                 f"the network process returned HTTP status {status}: {text}"

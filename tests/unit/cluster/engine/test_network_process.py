@@ -69,9 +69,10 @@ async def test_the_stored_view_is_returned(tmp_path: Path) -> None:
         assert await NetworkProcessClient(path).view() is None
 
 
-async def test_an_error_of_the_network_process_is_raised(tmp_path: Path) -> None:
+@pytest.mark.parametrize("body", [b"vxlan: no such device", b'{"message":"vxlan: no such device"}'])
+async def test_an_error_of_the_network_process_is_raised(tmp_path: Path, body: bytes) -> None:
     path = tmp_path / "netd.sock"
-    async with answering(path, "500 Internal Server Error", b"vxlan: no such device"):
+    async with answering(path, "500 Internal Server Error", body):
         with pytest.raises(NetworkProcessFailure, match="500: vxlan: no such device"):
             await NetworkProcessClient(path).put_view(VIEW)
 
@@ -137,7 +138,7 @@ async def test_an_older_process_is_named_where_it_cannot_do_what_is_asked(tmp_pa
     four = NetworkView(id=NetworkId("a"), name="a", vni=1, subnet="10.0.1.0/24", gateway="10.0.1.1")
     six = msgspec.structs.replace(four, id=NetworkId("b"), ipv6=unique_local(NetworkId("b")))
     view = msgspec.structs.replace(VIEW, networks=(four, six))
-    said = "stack-netd on this node is of an older release than stackd: restart it"
+    said = "stack-netd is of an older release than stackd: restart it"
     async with answering(tmp_path / "a", "200 OK", b'{"revision": 5, "problems": {}}'):
         assert await NetworkProcessClient(tmp_path / "a").put_view(view) == {"b": said}
     async with answering(tmp_path / "b", "200 OK", b'{"problems": {}, "has_ipv6": true}'):
