@@ -54,7 +54,7 @@ from cluster.orchestrator.rollout_outcome import has_failed
 from cluster.store.encryption import encryption_warnings
 from cluster.store.state import ClusterState, port_key
 from cluster.store.transaction import Transaction
-from stack.engine_api.rollout_rules import AFTER_FAILURE, ROLLBACK_TO
+from stack.engine_api.rollout_rules import AFTER_FAILURE, AS_ROLLED_BACK, ROLLBACK_TO
 
 
 class WantedService(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -414,6 +414,8 @@ def find_revision(state: ClusterState, name: str, number: int) -> StackRevision:
     if number == 0 and was_removed(state, name):
         return revisions[-1]
     if number == 0:
+        if revisions[-1].message == AS_ROLLED_BACK and len(revisions) > 2:
+            revisions = revisions[:-1]  # it belongs to the failed one before it
         if len(revisions) < 2:
             raise NotFound(f"stack {name} has no revision before {revisions[-1].number}")
         return next((one for one in revisions[-2::-1] if not _is_mid_rename(one)), revisions[-2])

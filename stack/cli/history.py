@@ -168,8 +168,8 @@ def wait(client: EngineClient, stack: str, *, waiting: WaitOptions, output: Outp
     """Wait until all services of a stack are running, like stack deploy.
 
     Failures from before the command was started count as well, and so does a rollback that has
-    undone the last deployment. If that was --atomic, reports its result, even if it has ended
-    already. Exit codes are those of stack deploy.
+    undone a deployment with --detach. If the last one was --atomic, reports its result, even if it
+    has ended already. Exit codes are those of stack deploy.
     """
     with output.showing_errors(client):
         rollout = last_rollout(client, stack)

@@ -43,12 +43,12 @@ from stack.deploy.poller import Poller
 from stack.deploy.stack_reader import adopt, read_stack, superseded_files
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
+from stack.engine_api.rollout_rules import AS_ROLLED_BACK
 from stack.errors import (
-    Conflict,
     EngineError,
     NotConverged,
-    NotFound,
     OutOfSequence,
+    RolledBack,
     StackError,
     UsageError,
 )
@@ -225,7 +225,9 @@ class Deployment:
         )
         for warning in found.observed.other_volumes:
             self._notify(WarningEvent(message=warning))
-        self._accept_rollback(found.observed, lease_token)
+        updates = (one.get("UpdateStatus") or {} for one in found.observed.services.values())
+        if any(update.get("State") == "rollback_completed" for update in updates):
+            self._accept_rollback(lease_token)  # the files ask for what it has left
         if self._waiting is None:
             return
         from stack.deploy.rollout_status import pending_rollout  # for those who wait
@@ -233,15 +235,13 @@ class Deployment:
         revision = pending_rollout(self._client, self._wanted.name)
         self._wait(applied, self._ended(), revision=revision, is_new=False)
 
-    def _accept_rollback(self, observed: ObservedStack, lease_token: str) -> None:
-        """Record that the files ask for what a rollback has left, so `stack wait` succeeds."""
-        updates = (one.get("UpdateStatus") or {} for one in observed.services.values())
-        if any(update.get("State") == "rollback_completed" for update in updates):
-            name = self._wanted.name
-            with contextlib.suppress(NotFound, Conflict):  # no revisions, or another deployment
-                if self._client.stack(name).get("HasDrifted"):
-                    about = {"Author": author(), "Message": "as rolled back"}
-                    self._client.deploy_stack(name, {"Lease": lease_token, **about})
+    def _accept_rollback(self, lease_token: str) -> None:
+        """Record what a rollback has left, so that `stack wait` does not report it again."""
+        name = self._wanted.name
+        with contextlib.suppress(StackError):  # no revisions, or another deployment
+            if self._client.stack(name).get("HasDrifted"):
+                about = {"Author": author(), "Message": AS_ROLLED_BACK}
+                self._client.deploy_stack(name, {"Lease": lease_token, **about})
 
     def _deploy(self, lease: StackLease, found: Comparison) -> Comparison:
         """Send the changes and wait for them; return the comparison that they were made from."""
@@ -258,6 +258,9 @@ class Deployment:
         except StackError as error:
             self._place(found, error)
             self._explain(found.observed, error)
+            knows_message = lease.can_hand_over  # earlier leaders would roll back to the failure
+            if isinstance(error, RolledBack) and knows_message and not self._options.stack.atomic:
+                self._accept_rollback(lease.token)
             raise
         return found
 

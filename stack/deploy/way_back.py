@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from stack.deploy.progress import past_rollback
 from stack.deploy.rollout_status import stack_state
-from stack.engine_api.rollout_rules import AFTER_FAILURE, PAUSED, ROLLBACK_TO
+from stack.engine_api.rollout_rules import AFTER_FAILURE, AS_ROLLED_BACK, PAUSED, ROLLBACK_TO
 from stack.errors import NotConverged, NotFound, RolledBack, StackError
 from stack.translate.object_names import stack_label
 
@@ -106,7 +106,7 @@ def _before_failures(history: Sequence[Json]) -> int:
         number, note = revision["Number"], revision["Message"]
         if number not in failed:
             return int(number)
-        if note == AFTER_FAILURE.format(number - 1):
+        if note in (AFTER_FAILURE.format(number - 1), AS_ROLLED_BACK):
             failed.add(number - 1)
         for earlier in history:
             if note == ROLLBACK_TO.format(earlier["Number"]):  # the later ones were given up

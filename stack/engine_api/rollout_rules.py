@@ -60,6 +60,9 @@ AFTER_FAILURE: Final = "after {} failed"
 ROLLBACK_TO: Final = "rollback to {}"
 """Messages of revisions, with the number of an earlier one."""
 
+AS_ROLLED_BACK: Final = "as rolled back"
+"""Message of a revision with what automatic rollbacks have left of the one before."""
+
 REJECTED_BY_ENFORCER: Final = "task rejected by constraint enforcer"
 """Message of a task that its node no longer fits; another node may run its replacement."""
 

@@ -64,7 +64,7 @@ export function revisionToReturnTo(name, history, newest) {
   const failed = new Set([newest.Number]);
   for (const { Number: number, Message: note } of history) {
     if (!failed.has(number)) return number;
-    if (note === `after ${number - 1} failed`) failed.add(number - 1);
+    if (note === `after ${number - 1} failed` || note === "as rolled back") failed.add(number - 1);
     const restored = history.find((one) => note === `rollback to ${one.Number}`);
     for (let given = restored?.Number ?? number; given < number; given += 1) failed.add(given);
   }
