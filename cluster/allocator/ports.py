@@ -18,6 +18,7 @@ from cluster.model.ids import ServiceId
 from cluster.model.service import Service, ServiceSpec
 from cluster.model.stack import stack_of
 from cluster.store.change import Updated
+from cluster.store.encryption import tunnel_ports
 from cluster.store.state import ClusterState, awaited_ports, port_key
 
 FIRST_DYNAMIC_PORT: Final = 30000
@@ -148,11 +149,12 @@ def _choose(
     named: set[str],
     untried: Iterator[int],
 ) -> PortConfig:
+    taken = tunnel_ports(state) if port.protocol == "udp" else {}
     for number in untried:
         candidate = replace(port, published_port=number)
         key = port_key(candidate)
         users = {*state.services.ids("port", key), *state.services.ids("host port", key)}
-        if key not in named and not users - {service_id}:
+        if key not in named and number not in taken and not users - {service_id}:
             return candidate
     raise FailedPrecondition(
         f"EndpointSpec.Ports: no port of {FIRST_DYNAMIC_PORT} to {LAST_DYNAMIC_PORT} is free for "

@@ -58,13 +58,10 @@ def allocated(state: ClusterState, network: Network) -> Network:
         )
         subnet = ipaddress.IPv4Network((subnet[0], max(subnet.prefixlen, _shortest(network))))
     ip_range = ipaddress.IPv4Network(config.ip_range, strict=False) if config.ip_range else subnet
-    options = network.spec.options or {}
-    if state.cluster is not None and encrypts_all(state.cluster.spec.labels):
-        options = {ENCRYPTION_OPTION: "", **options}
-        network = replace(network, spec=replace(network.spec, options=options))
+    network, flag = _with_encryption(state, network)
     vni = _free_vni(network, (other for other, _ in taken))
     allocation = NetworkAllocation(
-        vni=vni | ENCRYPTED_VNI if ENCRYPTION_OPTION in options else vni,
+        vni=vni | flag,
         subnet=str(subnet),
         gateway=config.gateway or _gateway(subnet, is_ingress=network.spec.ingress),
         ip_range=str(ip_range),
@@ -76,7 +73,7 @@ def restored(state: ClusterState, network: Network) -> Network:
     """Return a removed network for its re-creation, with its former allocation.
 
     If another network has its VNI or subnet by now it gets new ones, unless its spec names the
-    subnet.
+    subnet. It is encrypted if it was, or if a new one would be.
 
     Raises:
         FailedPrecondition: the subnet of its spec overlaps another network, or no subnet is free.
@@ -97,10 +94,11 @@ def restored(state: ClusterState, network: Network) -> Network:
             )
     elif owner is not None or any(address in subnet for address in _node_addresses(state)):
         return allocated(state, replace(network, allocation=None))
-    if any(other.allocation and other.allocation.vni == former.vni for other, _ in taken):
-        vni = _free_vni(network, (other for other, _ in taken)) | former.vni & ENCRYPTED_VNI
-        return replace(network, allocation=replace(former, vni=vni))
-    return network
+    vni = vxlan_id(former.vni)
+    if any(other.allocation and vxlan_id(other.allocation.vni) == vni for other, _ in taken):
+        vni = _free_vni(network, (other for other, _ in taken))
+    network, flag = _with_encryption(state, network)
+    return replace(network, allocation=replace(former, vni=vni | flag | former.vni & ENCRYPTED_VNI))
 
 
 class AddressPools(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -142,6 +140,15 @@ def address_pools(pools: tuple[str, ...], subnet_size: int, data_port: int) -> A
         networks.append(pool)
     texts = tuple(map(str, networks)) or (() if subnet_size else (DEFAULT_ADDRESS_POOL,))
     return AddressPools(pools=texts, subnet_size=size, data_port=port)
+
+
+def _with_encryption(state: ClusterState, network: Network) -> tuple[Network, int]:
+    """Return the network with the cluster's default among its options, and the flag of its VNI."""
+    options = network.spec.options or {}
+    if state.cluster is not None and encrypts_all(state.cluster.spec.labels):
+        options = {ENCRYPTION_OPTION: "", **options}
+        network = replace(network, spec=replace(network.spec, options=options))
+    return network, ENCRYPTED_VNI if ENCRYPTION_OPTION in options else 0
 
 
 def _config_of(network: Network) -> IpamConfig:

@@ -6,9 +6,10 @@ import msgspec
 
 from cluster.errors import InvalidArgument, Unavailable
 from cluster.model.cluster import MIN_HEARTBEAT_PERIOD_NS, Cluster, ClusterSpec
-from cluster.model.encryption import encryption_port
+from cluster.model.encryption import encryption_port, encrypts_all
 from cluster.model.network_view import DEFAULT_DATA_PORT
 from cluster.model.units import SECOND_NS
+from cluster.store.encryption import refuse_published_port
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import ENCRYPT_LABEL, ENCRYPTION_PORT_LABEL
@@ -53,9 +54,11 @@ def check_encryption_port(spec: ClusterSpec, data_port: int) -> None:
         InvalidArgument: it is no port, or that of plain networks.
     """
     taken = data_port or DEFAULT_DATA_PORT
-    if ENCRYPTION_PORT_LABEL in spec.labels and encryption_port(spec.labels) in {0, taken}:
+    port = encryption_port(spec.labels)
+    text = spec.labels.get(ENCRYPTION_PORT_LABEL, str(port))
+    if (ENCRYPTION_PORT_LABEL in spec.labels or encrypts_all(spec.labels)) and port in {0, taken}:
         raise InvalidArgument(
-            f"Labels[{ENCRYPTION_PORT_LABEL}]: {spec.labels[ENCRYPTION_PORT_LABEL][:20]!r}: give a"
+            f"Labels[{ENCRYPTION_PORT_LABEL}]: {text[:20]!r}: give a"
             f" UDP port from 1024 to 65535 other than {taken}, which plain networks use"
         )
 
@@ -78,14 +81,17 @@ def update_cluster(
 
     Raises:
         InvalidArgument: an invalid setting.
+        FailedPrecondition: a service publishes the new port of encrypted networks.
         OutOfSequence: the cluster has changed since.
     """
     check_cluster_spec(spec)
     cluster = the_cluster(tx.state)
-    check_encryption_port(spec, cluster.data_port)
     labels = cluster.spec.labels
     kept = {name: labels[name] for name in (ENCRYPT_LABEL, ENCRYPTION_PORT_LABEL) if name in labels}
     spec = msgspec.structs.replace(spec, labels={**kept, **spec.labels})
+    check_encryption_port(spec, cluster.data_port)
+    if encryption_port(spec.labels) != encryption_port(labels):
+        refuse_published_port(tx.state, encryption_port(spec.labels))
     unlock_key = ""
     if spec.encryption_config.auto_lock_managers:
         keeps = cluster.unlock_key and not rotates_unlock_key

@@ -34,7 +34,7 @@ from cluster.rules.containers import CONTAINER
 from cluster.rules.extensions import PLACE, decode_extensions
 from cluster.rules.problem import refuse
 from cluster.rules.services import named_before, service_problems, subnet_problems
-from cluster.store.encryption import refuse_encryption_port
+from cluster.store.encryption import refuse_tunnel_ports
 from cluster.store.state import ClusterState
 from stack.engine_api.well_known import PREDEFINED_NETWORKS
 
@@ -70,7 +70,8 @@ def validate_service_spec(
     spec = replace(spec, task_template=template, networks=networks)
     _check_hooks(state, template)
     _check_guards(state, template)
-    refuse_encryption_port(state, ports)
+    published = former.endpoint_spec.ports if former and former.endpoint_spec else ()
+    refuse_tunnel_ports(state, ports, published)
     check_fixed_addresses(state, spec)
     return with_named_addresses(state, spec)
 

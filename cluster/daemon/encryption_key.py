@@ -10,16 +10,21 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
+from msgspec.structs import replace
+
 from cluster.ca.wireguard_key import new_node_key
 from cluster.engine.network_process import NetworkProcessClient
 from cluster.errors import ClusterError, FailedPrecondition, Unavailable
 from cluster.log import log
-from cluster.model.encryption import GET_WIREGUARD, NO_WIREGUARD, WireGuardInfo
+from cluster.model.encryption import GET_WIREGUARD, NO_WIREGUARD, NodeKey, WireGuardInfo
 from cluster.model.node import Node
 from stack.engine_api.well_known import RETIRED_KEY_LABEL
 
 TIMEOUT_S: Final = 2.0
 """A session waits no longer for a network process that hangs; the question is repeated then."""
+
+NOTICE_S: Final = 2.0
+"""From the leader's having the next key to its use: the time for its views to reach the nodes."""
 
 
 async def require_wireguard(process: NetworkProcessClient) -> None:
@@ -48,33 +53,45 @@ class EncryptionKey:
         self._on_change = on_change
         self._known: WireGuardInfo | None = None
         self._retired: str | None = None
+        self._next: NodeKey | None = None
+        self._due: NodeKey | None = None
 
     def follow(self, node: Node) -> None:
-        """Note which key the node's label retires."""
+        """Note which key the node's label retires, and whether the leader has the next one."""
         retired = node.spec.labels.get(RETIRED_KEY_LABEL)
         if retired != self._retired:
             self._retired = retired
             self._on_change()
+        if self._next is not None and node.wireguard.next_public_key == self._next.public_key:
+            asyncio.get_running_loop().call_later(NOTICE_S, self._set_due, self._next)
 
-    async def describe(self, *, is_registering: bool) -> WireGuardInfo | None:
+    async def describe(self) -> WireGuardInfo | None:
         """Return what to report, None if `stack-netd` has not said or does not encrypt.
 
-        Packets wait from the change of the key until the other nodes know the new one. So a retired
-        key is first only left out, which ends the session, and replaced when the next one opens.
+        A retired key stays in use until the next one has been announced, so that no step of a
+        rotation makes packets wait for a leader.
         """
         try:
             async with asyncio.timeout(TIMEOUT_S):
                 status = await self._process.key()
-                is_retired = status.info.public_key == self._retired
-                if is_retired and not is_registering:
-                    return None
-                if is_retired or status.node_id != self._node_id:
-                    status = await self._process.put_key(new_node_key(self._node_id))
+                due = self._due if self._due is self._next else None
+                if due or status.node_id != self._node_id:
+                    status = await self._process.put_key(due or new_node_key(self._node_id))
                     log.info("made a key for WireGuard", public_key=status.info.public_key)
-                self._known = status.info
+                if status.info.public_key != self._retired:
+                    self._next = None
+                elif self._next is None:
+                    self._next = new_node_key(self._node_id)
+                coming = self._next.public_key if self._next else ""
+                self._known = replace(status.info, next_public_key=coming)
         except (TimeoutError, Unavailable):
             if self._process.is_available():
                 asyncio.get_running_loop().call_later(TIMEOUT_S, self._on_change)
         except ClusterError as error:  # an earlier release, or a full disk
             log.warning("stack-netd takes no key for WireGuard", error=str(error))
         return self._known
+
+    def _set_due(self, key: NodeKey) -> None:
+        if key is self._next:
+            self._due = key
+            self._on_change()

@@ -303,7 +303,7 @@ class WorkerRole:
             tls_info=tls_info(self.credentials),
             stackd_version=package_version(),
             full_disks=self._full_disks,
-            wireguard=await self._key.describe(is_registering=not self.session.is_open),
+            wireguard=await self._key.describe(),
         )
 
     async def _watch_disks(self) -> None:

@@ -247,6 +247,7 @@ class NetworkViews:
                     address=node.status.addr,
                     node_id=node.id,
                     public_key=node.wireguard.public_key,
+                    next_public_key=node.wireguard.next_public_key,
                 )
                 for node in state.nodes
                 if node.network_index and node.status.addr
@@ -302,14 +303,14 @@ def _ingress_network(state: ClusterState) -> Network | None:
     return next((n for n in state.networks if n.spec.ingress), None)
 
 
-def _place_of(node: Node) -> tuple[int, str, str, str]:
+def _place_of(node: Node) -> tuple[object, ...]:
     """Return what other nodes know of a node."""
-    return node.network_index, node.status.addr, node.ingress_address, node.wireguard.public_key
+    return node.network_index, node.status.addr, node.ingress_address, node.wireguard
 
 
 def _has_new_key(before: Node | None, node: Node) -> bool:
-    """Whether a node has replaced its key: its packets wait until the others know."""
-    return before is not None and before.wireguard.public_key not in {"", node.wireguard.public_key}
+    """Whether a node is replacing its key, which all others must know at once."""
+    return bool(before and before.wireguard.public_key and before.wireguard != node.wireguard)
 
 
 def _endpoint(

@@ -39,9 +39,13 @@ GET_WIREGUARD: Final = "install one of them (Linux has the module from 5.6 on)"
 
 
 class WireGuardInfo(SpecStruct, frozen=True, kw_only=True, gc=False):
-    """A node's public key in base64, and `KERNEL`, `USER_SPACE` or "" if it has neither."""
+    """A node's public key in base64, and `KERNEL`, `USER_SPACE` or "" if it has neither.
+
+    During a rotation `next_public_key` is the key that it is about to use.
+    """
 
     public_key: str = ""
+    next_public_key: str = ""
     implementation: str = ""
 
 

@@ -65,13 +65,15 @@ class PeerNode(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """A node of the cluster; the list includes the receiving node.
 
     `index` is a number from 1 to 65535 that is unique among the members; `address` is the IP
-    address for other nodes, and `public_key` its key for WireGuard, "" if the leader has none.
+    address for other nodes, and `public_key` its key for WireGuard, "" if the leader has none. It
+    changes to `next_public_key` at any moment.
     """
 
     index: int
     address: str
     node_id: NodeId
     public_key: str = ""
+    next_public_key: str = ""
 
 
 class TaskEndpoint(ObjectStruct, frozen=True, kw_only=True, gc=False):

@@ -23,7 +23,7 @@ from typing import Any, Final, TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from cluster.errors import FatalStorageError, InvalidArgument, Unavailable
+from cluster.errors import ClusterError, FatalStorageError, InvalidArgument, Unavailable
 from cluster.log import log
 from cluster.model.diagnosis import DiagnosisOrder, NetworkDiagnosis
 from cluster.model.encryption import NodeKey
@@ -71,6 +71,7 @@ class NetworkProcess:
         self._missing = Listing(frozenset(), frozenset())
         self._must_adopt = asyncio.Event()  # a call of the engine has shown that something lacks
         self._has_applied = asyncio.Event()  # so that wireguard-go may have been started
+        self._may_expect_keys = asyncio.Event()
 
     async def run(self, stop: asyncio.Event) -> None:
         """Run until `stop` is set.
@@ -113,6 +114,7 @@ class NetworkProcess:
             loops.append(tasks.create_task(self._sweep(network)))
             loops.append(tasks.create_task(self._adopt(network)))
             loops.append(tasks.create_task(self._restart_wireguard(network)))
+            loops.append(tasks.create_task(self._follow_keys(network)))
             await stop.wait()
             for loop in loops:
                 loop.cancel()
@@ -210,6 +212,7 @@ class NetworkProcess:
 
     async def _update_names(self, network: NodeNetwork, dns: DnsServer) -> None:
         self._has_applied.set()
+        self._may_expect_keys.set()
         async with self._names_lock:
             if (view := network.view) is not None:
                 self._name_problems = await dns.update(view, network.sandboxes)
@@ -249,6 +252,17 @@ class NetworkProcess:
                 await reader.read()
             await asyncio.sleep(RESTART_PAUSE_S)  # its device goes a moment later
             await self._call(network.reconcile)
+
+    async def _follow_keys(self, network: NodeNetwork) -> None:
+        """Watch for the first use of keys that other nodes have announced."""
+        while True:
+            await self._may_expect_keys.wait()
+            self._may_expect_keys.clear()
+            with contextlib.suppress(ClusterError, OSError):  # `_verify` reports it, and retries
+                while (pause_s := await self._call(network.follow_keys)) is not None:
+                    with contextlib.suppress(TimeoutError):
+                        await asyncio.wait_for(self._may_expect_keys.wait(), pause_s)
+                    self._may_expect_keys.clear()
 
     async def _sweep(self, network: NodeNetwork) -> None:
         """Remove endpoints and networks that the engine did not list twice in a row."""

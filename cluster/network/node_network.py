@@ -145,6 +145,10 @@ class NodeNetwork:
         self._underlay.set_key(key)
         self.reconcile()
 
+    def follow_keys(self) -> float | None:
+        """Change to the next keys of other nodes, as `Underlay.follow_keys`."""
+        return self._underlay.follow_keys()
+
     def poll_half_open(self) -> frozenset[tuple[str, str]]:
         """Return network and address of withdrawn tasks with half-open connections."""
         half_open = {key: balancer.poll_half_open() for key, balancer in self._balancers.items()}
@@ -494,8 +498,9 @@ class NodeNetwork:
     def _ensure_overlay(self, network: NetworkView) -> Overlay:
         found = self._overlays.get(network.id)
         if found is None:
-            underlay = self._underlay.open() if is_encrypted(network.vni) else None
-            found = self._overlays[network.id] = Overlay(self._host, network.id, underlay)
+            found = self._overlays[network.id] = Overlay(self._host, network.id)
+        # A rollback may bring a removed network back encrypted, and this node may still have it.
+        found.underlay = self._underlay.open() if is_encrypted(network.vni) else None
         return found
 
     def _apply_tunnel_filter(self, view: NodeView) -> None:

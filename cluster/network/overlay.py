@@ -71,7 +71,7 @@ class Overlay:
         """
         self.name = namespace_name(network_id)
         self._host = host
-        self._underlay = underlay or host
+        self.underlay = underlay
         if not namespaces.exists(self.name):
             if self.name in namespaces.names(self.name):
                 namespaces.remove(self.name)  # a file without a namespace, left by a reboot
@@ -123,7 +123,7 @@ class Overlay:
         if found is None or replace(found, mtu=wanted.mtu) != wanted:
             self._applied = None
             self.netlink.delete_link(TUNNEL)
-            self._underlay.add_tunnel(wanted, self.netlink)
+            (self.underlay or self._host).add_tunnel(wanted, self.netlink)
         elif found != wanted:
             self.netlink.set_up(TUNNEL, mtu=wanted.mtu)
         key = ("net", "ipv4", "conf", TUNNEL, "rp_filter")

@@ -4,6 +4,10 @@
 vxlan devices of encrypted networks have their UDP socket in this namespace, whose only device is
 WireGuard's. So no rule has to keep plain text in or strangers out: there is no other way, also
 while the device is missing. The namespace exists only while the node has such a network.
+
+A node's next key is a peer ahead of its use, one with which no handshake succeeds: a peer has an
+address to itself, so packets under the next key would be dropped while the former has it. They wait
+in their sender's queue instead, until `follow_keys` sees the attempt and moves the address.
 """
 
 from __future__ import annotations
@@ -21,7 +25,7 @@ from cluster.log import log
 from cluster.model.encryption import KeyStatus, NodeKey, WireGuardInfo, key_bytes
 from cluster.network import namespaces, wireguard
 from cluster.network.netlink import Netlink
-from cluster.network.underlay_plan import Peer, UnderlayPlan
+from cluster.network.underlay_plan import Peer, UnderlayPlan, with_keys_in_use
 
 NAMESPACE: Final = "stkwire"
 KEY_FILE: Final = "wireguard-key.json"
@@ -29,6 +33,8 @@ _INNER_PREFIX: Final = 16
 LAST_PACKETS_S: Final = 2.0
 """How long the peer with a node's former key stays at least, to send what it has queued. It has no
 address by then, so nothing is accepted from it."""
+
+_WATCH_S, _CLOSE_POLL_S, _SLOW_POLL_S = 30.0, 0.005, 1.0  # a node may fail before it uses its key
 
 
 class Underlay:
@@ -42,6 +48,8 @@ class Underlay:
         self._inside: Netlink | None = None
         self._applied: UnderlayPlan | None = None
         self._former: dict[bytes, float] = {}  # such keys, with the time of their end
+        self._in_use: set[bytes] = set()  # next keys of the view from which a handshake came
+        self._watched_until_s = 0.0
 
     def key_status(self) -> KeyStatus:
         """Return the public key, and what would encrypt with it."""
@@ -89,6 +97,8 @@ class Underlay:
             raise Unavailable("this node has no key for WireGuard yet: its stackd makes one")
         if not plan.port:
             raise Unavailable("the leader sends no keys for WireGuard: upgrade stackd there")
+        self._in_use &= plan.next_keys.keys()
+        plan = with_keys_in_use(plan, self._in_use)
         link = inside.links().get(wireguard.DEVICE)
         is_fit = link is not None and link.is_up and link.mtu == plan.mtu
         has_ended = any(end_s < time.monotonic() for end_s in self._former.values())
@@ -102,6 +112,23 @@ class Underlay:
             before = None
         self._configure(self._key, before, plan)
         self._applied = plan
+
+    def follow_keys(self) -> float | None:
+        """Change to the next keys that peers have begun to use; errors as of `apply`.
+
+        Returns:
+            The seconds until the next call, None if no key is expected.
+        """
+        before = self._applied
+        if before is None or self._key is None or not before.next_keys:
+            return None
+        received = wireguard.open_device(NAMESPACE).peers()
+        if in_use := set(filter(received.get, before.next_keys)):
+            self._in_use |= in_use
+            plan, self._applied = with_keys_in_use(before, in_use), None
+            self._configure(self._key, before, plan)
+            self._applied = plan
+        return _CLOSE_POLL_S if time.monotonic() < self._watched_until_s else _SLOW_POLL_S
 
     def close(self) -> None:
         """Close the socket and leave namespace and device in place."""
@@ -120,7 +147,8 @@ class Underlay:
         device = wireguard.open_device(NAMESPACE)
         known = before.peers if before is not None else dict.fromkeys(device.peers())
         now_s, addresses = time.monotonic(), {peer.inner_address for peer in plan.peers.values()}
-        unwanted = {*known, *self._former} - plan.peers.keys()
+        expected = set(before.next_keys if before is not None else ())
+        unwanted = {*known, *expected, *self._former} - {*plan.peers, *plan.next_keys}
         for public in unwanted:
             if (peer := known.get(public)) is not None and peer.inner_address in addresses:
                 self._former[public] = now_s + LAST_PACKETS_S
@@ -140,7 +168,12 @@ class Underlay:
                 f"UDP port {plan.port} is in use on this node: stop what listens there, or choose"
                 " another with 'stack cluster encryption --port'"
             ) from error
+        # a peer that has just answered a handshake would begin none for 5 s, so it is made anew
+        device.set_peers(dict.fromkeys(expected & plan.peers.keys()))
         device.set_peers(changed | gone)  # a node's new key takes its address from the former one
+        for public in plan.next_keys.keys() - expected:
+            device.expect(public)
+            self._watched_until_s = now_s + _WATCH_S
 
 
 def _read_key(path: Path) -> NodeKey | None:

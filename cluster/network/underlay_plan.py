@@ -6,7 +6,7 @@ may send from no other.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 from typing import Final
 
 import msgspec
@@ -31,12 +31,16 @@ class Peer(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class UnderlayPlan(msgspec.Struct, frozen=True, kw_only=True):
-    """The WireGuard device of a node, with its peers by public key."""
+    """The WireGuard device of a node, with its peers by public key.
+
+    `next_keys` are those that peers have announced, each with the key that it is to replace.
+    """
 
     inner_address: str
     port: int
     mtu: int
     peers: Mapping[bytes, Peer]
+    next_keys: Mapping[bytes, bytes]
 
 
 def encrypted_networks(view: NodeView) -> Iterator[NetworkView]:
@@ -57,6 +61,11 @@ def plan_underlay(view: NodeView, mtu: int) -> UnderlayPlan:
         and is_encrypted(view.ingress.network.vni)
         and any(task.node_index == view.own_index for task in view.ingress.network.tasks)
     )
+    others = {
+        key: node
+        for node in view.nodes
+        if node.index != view.own_index and (key := key_bytes(node.public_key))
+    }
     return UnderlayPlan(
         inner_address=tunnel_address(view.own_index),
         port=view.encryption_port,
@@ -68,10 +77,23 @@ def plan_underlay(view: NodeView, mtu: int) -> UnderlayPlan:
                 inner_address=tunnel_address(node.index),
                 keepalive_s=KEEPALIVE_S if is_entered_by_all or node.index in partners else 0,
             )
-            for node in view.nodes
-            if node.index != view.own_index and (key := key_bytes(node.public_key))
+            for key, node in others.items()
+        },
+        next_keys={
+            coming: key
+            for key, node in others.items()
+            if (coming := key_bytes(node.next_public_key)) and coming not in others
         },
     )
+
+
+def with_keys_in_use(plan: UnderlayPlan, in_use: Container[bytes]) -> UnderlayPlan:
+    """Return the plan in which those of the next keys that are in use have replaced the former."""
+    peers, next_keys = dict(plan.peers), dict(plan.next_keys)
+    for key in filter(in_use.__contains__, plan.next_keys):
+        # the first keepalive begins the handshake that the peer's packets wait for
+        peers[key] = replace(peers.pop(next_keys.pop(key)), keepalive_s=KEEPALIVE_S)
+    return replace(plan, peers=peers, next_keys=next_keys)
 
 
 def inner_view(view: NodeView) -> NodeView:
@@ -92,9 +114,11 @@ def retain_keys(new: NodeView, old: NodeView) -> NodeView:
     """
     if not any(encrypted_networks(new)):
         return new
-    known = {node.node_id: node.public_key for node in old.nodes}
+    known = {node.node_id: node for node in old.nodes}
     nodes = tuple(
-        node if node.public_key else replace(node, public_key=known.get(node.node_id, ""))
+        node
+        if node.public_key or (last := known.get(node.node_id)) is None
+        else replace(node, public_key=last.public_key, next_public_key=last.next_public_key)
         for node in new.nodes
     )
     return replace(new, nodes=nodes, encryption_port=new.encryption_port or old.encryption_port)

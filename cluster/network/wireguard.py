@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Final
 
 from cluster.errors import FailedPrecondition, Unavailable
-from cluster.model.encryption import GET_WIREGUARD, KERNEL, NO_WIREGUARD, USER_SPACE
+from cluster.model.encryption import GET_WIREGUARD, KERNEL, KEY_BYTES, NO_WIREGUARD, USER_SPACE
 from cluster.network import namespaces
 from cluster.network.netlink import Netlink
 from cluster.network.netlink_socket import NESTED, NetlinkSocket, attribute, attributes, in_order
@@ -37,7 +37,9 @@ _NETLINK_GENERIC, _CONTROLLER, _GET_FAMILY, _FAMILY_ID, _FAMILY_NAME = 16, 16, 3
 _GET, _SET = b"\0\1\0\0", b"\1\1\0\0"  # command and version
 _IFNAME, _PRIVATE_KEY, _LISTEN_PORT, _PEERS = 2, 3, 6, 8
 _PUBLIC_KEY, _FLAGS, _ENDPOINT, _KEEPALIVE, _ALLOWED_IPS, _REMOVE_ME = 1, 3, 4, 5, 9, 1
+_PRESHARED_KEY, _RX_BYTES = 2, 7
 _IP_FAMILY, _IP_ADDRESS, _IP_PREFIX = 1, 2, 3
+_NO_KEY: Final = bytes(KEY_BYTES)
 
 
 def implementation() -> str:
@@ -92,9 +94,17 @@ class ProgramDevice:
             if self._values("listen_port"):
                 return
 
-    def peers(self) -> set[bytes]:
-        """Return the public keys of the peers."""
-        return set(map(bytes.fromhex, self._values("public_key")))
+    def peers(self) -> dict[bytes, int]:
+        """Return the public keys of the peers, each with the bytes that came from it."""
+        found = self._request("get=1")
+        keys = (bytes.fromhex(value) for name, value in found if name == "public_key")
+        counts = (int(value) for name, value in found if name == "rx_bytes")
+        return dict(zip(keys, counts, strict=True))
+
+    def expect(self, key: bytes) -> None:
+        """Add a peer whose handshakes are counted and fail, as nobody has its preshared key."""
+        unknown = os.urandom(KEY_BYTES)
+        self._request("set=1", f"public_key={key.hex()}", f"preshared_key={unknown.hex()}")
 
     def set_own(self, private_key: bytes, port: int) -> None:
         """Set this node's key and port; what it has already disturbs no session."""
@@ -112,6 +122,7 @@ class ProgramDevice:
                 continue
             address = f"[{peer.address}]" if ":" in peer.address else peer.address
             lines += (
+                f"preshared_key={_NO_KEY.hex()}",
                 f"endpoint={address}:{peer.port}",
                 f"allowed_ip={peer.inner_address}/32",
                 f"persistent_keepalive_interval={peer.keepalive_s}",
@@ -140,12 +151,22 @@ class KernelDevice:
         self._namespace = namespace
         self._name = attribute(_IFNAME, DEVICE.encode() + b"\0")
 
-    def peers(self) -> set[bytes]:
-        """Return the public keys of the peers."""
+    def peers(self) -> dict[bytes, int]:
+        """Return the public keys of the peers, each with the bytes that came from it."""
         with self._open() as kernel:
             parts = kernel.dump(_kernel_family(), _GET + self._name)
         lists = (attributes(part, len(_GET)).get(_PEERS, b"") for part in parts)
-        return {attributes(peer)[_PUBLIC_KEY] for one in lists for _, peer in in_order(one)}
+        peers = (attributes(peer) for one in lists for _, peer in in_order(one))
+        return {  # a peer that goes on in the next part has only its key there
+            peer[_PUBLIC_KEY]: struct.unpack("=Q", peer[_RX_BYTES])[0]
+            for peer in peers
+            if _RX_BYTES in peer
+        }
+
+    def expect(self, key: bytes) -> None:
+        """Add a peer whose handshakes are counted and fail."""
+        peer = attribute(_PUBLIC_KEY, key) + attribute(_PRESHARED_KEY, os.urandom(KEY_BYTES))
+        self._set([_list_of_one(_PEERS, peer)])
 
     def set_own(self, private_key: bytes, port: int) -> None:
         """Set this node's key and port."""
@@ -180,6 +201,7 @@ def _encoded(key: bytes, peer: Peer | None) -> bytes:
     )
     return (
         attribute(_PUBLIC_KEY, key)
+        + attribute(_PRESHARED_KEY, _NO_KEY)
         + attribute(_ENDPOINT, endpoint)
         + attribute(_KEEPALIVE, _u16(peer.keepalive_s))
         + _list_of_one(_ALLOWED_IPS, allowed)

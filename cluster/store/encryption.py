@@ -5,7 +5,7 @@ Commands warn of it or refuse, and the doctor reports it.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 
 from msgspec.structs import replace
 
@@ -13,6 +13,7 @@ from cluster.errors import FailedPrecondition
 from cluster.model.encryption import (
     GET_WIREGUARD,
     NO_WIREGUARD,
+    WireGuardInfo,
     encryption_port,
     encrypts_all,
     key_bytes,
@@ -20,8 +21,9 @@ from cluster.model.encryption import (
 from cluster.model.endpoint import PortConfig
 from cluster.model.ipv6 import has_ipv6
 from cluster.model.network import ENCRYPTION_OPTION, Network
+from cluster.model.network_view import DEFAULT_DATA_PORT
 from cluster.model.node import NETWORK_PLUGIN, Node, NodeDescription
-from cluster.store.state import ClusterState
+from cluster.store.state import ClusterState, port_key
 from stack.engine_api.well_known import ENCRYPTION_PORT_LABEL
 
 _MAX_NAMED = 3
@@ -67,20 +69,45 @@ def refuse_old_manager(state: ClusterState, name: str) -> None:
         )
 
 
-def refuse_encryption_port(state: ClusterState, ports: Iterable[PortConfig]) -> None:
-    """Refuse to publish the port that the cluster has named or uses for WireGuard.
+def tunnel_ports(state: ClusterState) -> dict[int, str]:
+    """Return the UDP ports between nodes with their use; WireGuard's once it is named or used."""
+    cluster = state.cluster
+    labels = cluster.spec.labels if cluster is not None else {}
+    found = {cluster.data_port if cluster is not None else DEFAULT_DATA_PORT: "plain networks"}
+    if ENCRYPTION_PORT_LABEL in labels or any(one.is_encrypted for one in state.networks):
+        found[encryption_port(labels)] = "encrypted networks"
+    return found
+
+
+def refuse_tunnel_ports(
+    state: ClusterState, ports: Iterable[PortConfig], former: Container[PortConfig] = ()
+) -> None:
+    """Refuse to publish one of `tunnel_ports`, unless the service does so already.
 
     Raises:
-        FailedPrecondition: it is one of the ports; nodes that lost it would be cut off.
+        FailedPrecondition: it is one of the ports; the service would get the nodes' packets.
     """
-    labels = state.cluster.spec.labels if state.cluster is not None else {}
-    for number, port in enumerate(ports):
-        if (port.protocol, port.published_port) == ("udp", encryption_port(labels)) and (
-            ENCRYPTION_PORT_LABEL in labels or any(one.is_encrypted for one in state.networks)
-        ):
+    new = {n: port for n, port in enumerate(ports) if port.protocol == "udp" and port not in former}
+    taken = tunnel_ports(state) if new else {}
+    for number, port in new.items():
+        if use := taken.get(port.published_port):
             raise FailedPrecondition(
-                f"port {port.published_port}/udp is that of encrypted networks: publish another"
+                f"port {port.published_port}/udp is that of {use} between nodes: publish another"
             ).at(f"EndpointSpec.Ports[{number}]")
+
+
+def refuse_published_port(state: ClusterState, port: int) -> None:
+    """Refuse to move WireGuard to a port that a service publishes.
+
+    Raises:
+        FailedPrecondition: one does; nodes would be cut off.
+    """
+    key = port_key(PortConfig(protocol="udp", published_port=port))
+    for service in (*state.services.find("port", key), *state.services.find("host port", key)):
+        raise FailedPrecondition(
+            f"port {port}/udp is published by service {service.spec.name}: choose another for"
+            " encrypted networks"
+        )
 
 
 def with_own_key(description: NodeDescription, node: Node, state: ClusterState) -> NodeDescription:
@@ -88,9 +115,9 @@ def with_own_key(description: NodeDescription, node: Node, state: ClusterState) 
 
     With another node's key it would take that node's place in WireGuard, and cut it off.
     """
-    key = description.wireguard.public_key if description.wireguard else ""
-    if key in {"", node.wireguard.public_key} or (
-        key_bytes(key) and all(other.wireguard.public_key != key for other in state.nodes)
+    new = _keys(description.wireguard or WireGuardInfo()) - _keys(node.wireguard)
+    if not new or (
+        all(map(key_bytes, new)) and not any(new & _keys(other.wireguard) for other in state.nodes)
     ):
         return description
     return replace(description, wireguard=None)
@@ -114,3 +141,7 @@ def why_excluded(node: Node) -> tuple[str, str] | None:
     if description.wireguard is None:
         return "has a release without encryption", "upgrade stackd and stack-netd there"
     return NO_WIREGUARD, GET_WIREGUARD
+
+
+def _keys(info: WireGuardInfo) -> set[str]:
+    return {info.public_key, info.next_public_key} - {""}

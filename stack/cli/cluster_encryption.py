@@ -19,8 +19,6 @@ from stack.engine_api.well_known import (
 from stack.errors import OutOfSequence, StackError
 
 ROTATION_TIMEOUT_S = 60.0
-ROTATION_PAUSE_S = 2.0
-"""Between two nodes: if both ends of a tunnel change their keys at once, it loses packets."""
 
 _MAX_NAMED = 10
 
@@ -100,7 +98,6 @@ def _rotate(client: EngineClient, poller: Poller, node: Node) -> str:
         ROTATION_TIMEOUT_S,
     )
     _retire(client, poller, node["ID"], "")
-    poller.sleep(ROTATION_PAUSE_S)
     return "replaced its key"
 
 

@@ -109,6 +109,13 @@ def streaming(
         stream.sent, stream.returned = map(int, finish().split())
 
 
+@contextlib.contextmanager
+def echoing(argv: Callable[..., Sequence[str]], port: int) -> Iterator[None]:
+    """Echo datagrams at a place that has no `chatter`."""
+    with _running(argv(*_probe("echo", str(port)))):
+        yield
+
+
 def _probe(*arguments: str) -> list[str]:
     return [sys.executable, str(PROBE), *arguments]
 

@@ -2,6 +2,7 @@
 
 chatter WORD PREFIX     echo datagrams on port 8000, and from the first moment on send the canary
                         with a word to the first addresses of PREFIX.0/24
+echo PORT               echo datagrams until standard input ends
 stream WORD HOST PORT   send numbered canaries until standard input ends; print how many were sent,
                         and how many of them returned
 listen [ADDRESS]        read all frames but those of one machine until standard input ends; print
@@ -35,17 +36,27 @@ def until_input_ends() -> threading.Event:
     return ended
 
 
-def chatter(word: str, prefix: str) -> None:
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
-    server, client = (socket.socket(socket.AF_INET, socket.SOCK_DGRAM) for _ in range(2))
-    server.bind(("", PORT))
+def start_echo(port: int) -> None:
+    server = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+    server.bind(("", port))
 
-    def echo() -> None:
+    def serve() -> None:
         while True:
             with contextlib.suppress(OSError):
                 server.sendto(*server.recvfrom(2000))
 
-    threading.Thread(target=echo, daemon=True).start()
+    threading.Thread(target=serve, daemon=True).start()
+
+
+def echo(port: str) -> None:
+    start_echo(int(port))
+    until_input_ends().wait()
+
+
+def chatter(word: str, prefix: str) -> None:
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+    start_echo(PORT)
+    client = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     client.settimeout(0)
     while True:
         for number in range(2, 16):
@@ -98,4 +109,6 @@ def listen(outsider: str = "0.0.0.0") -> None:
 
 
 if __name__ == "__main__":
-    {"chatter": chatter, "stream": stream, "listen": listen}[sys.argv[1]](*sys.argv[2:])
+    {"chatter": chatter, "echo": echo, "stream": stream, "listen": listen}[sys.argv[1]](
+        *sys.argv[2:]
+    )

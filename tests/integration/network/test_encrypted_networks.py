@@ -14,8 +14,8 @@ from cluster.ca.wireguard_key import new_node_key
 from cluster.model.encryption import ENCRYPTED_VNI, USER_SPACE
 from cluster.model.network_view import NodeView
 from cluster.network.device_names import namespace_name, tunnel_address, tunnel_mac
-from tests.support.canary import listening, streaming
-from tests.support.data_plane import PORT, PYTHON, DataPlane, Net, eventually
+from tests.support.canary import Stream, echoing, listening, streaming
+from tests.support.data_plane import PYTHON, DataPlane, Net, eventually
 
 SECRET, VNI = "secretnet0", 0x100001  # shop_front, which is plain, has the same
 ONE, TWO = "10.50.9.11", "10.50.9.12"
@@ -76,6 +76,16 @@ def received(plane: DataPlane, network_id: str) -> int:
 
 
 @contextlib.contextmanager
+def stream_to(plane: DataPlane, source: str, address: str) -> Iterator[Stream]:
+    target = {ONE: "secret.1", TWO: "secret.2"}[address]
+    with (
+        echoing(partial(plane.argv_in, target), 9000),
+        streaming(partial(plane.argv_in, source), "x", address, 9000) as stream,
+    ):
+        yield stream
+
+
+@contextlib.contextmanager
 def only_answers(plane: DataPlane, host: int) -> Iterator[None]:
     plane.lab.enter(host, "nft", ONLY_ANSWERS)
     try:
@@ -130,6 +140,56 @@ def test_a_key_that_is_not_in_the_view_opens_nothing(secret: DataPlane) -> None:
     secret.send()
 
 
+def test_a_rotation_needs_no_leader_and_loses_nothing_once_the_key_is_announced(
+    secret: DataPlane,
+) -> None:
+    wait_reached(secret)
+    former, coming = secret.keys[1], new_node_key("node1")
+    own, *others = secret.view(2).nodes
+    nodes = (replace(own, next_public_key=coming.public_key), *others)
+    with stream_to(secret, "secret.1", TWO) as out, stream_to(secret, "secret.2", ONE) as back:
+        assert not put(secret, 2, replace(secret.view(2), nodes=nodes))
+        wait_reached(secret)
+        secret.lab.netd(1, "PUT", "/key", msgspec.to_builtins(coming))
+        wait_reached(secret)
+        assert not put(secret, 2, replace(secret.view(2), nodes=nodes))  # as a new leader may
+        wait_reached(secret)
+    assert (out.returned, back.returned) == (out.sent, back.sent)
+    assert out.sent
+
+    secret.lab.kill_netd(2)
+    secret.lab.start_netd(2)
+    secret.lab.netd(2, "GET", "/status")
+    wait_reached(secret)
+
+    secret.lab.netd(1, "PUT", "/key", msgspec.to_builtins(former))
+    assert not is_reached(secret)
+    secret.send()
+    wait_reached(secret)
+
+
+def test_a_plain_network_that_comes_back_encrypted_uses_wireguard(secret: DataPlane) -> None:
+    net = secret.add_network(Net("againnet00", "again", VNI + 99, "10.50.8"))
+    secret.run(1, "again.1", {net.id: "10.50.8.11"})
+    secret.run(2, "again.2", {net.id: "10.50.8.12"})
+    net.vni |= ENCRYPTED_VNI
+    secret.send()
+    try:
+        with (
+            listening(secret.lab) as heard,
+            echoing(partial(secret.argv_in, "again.2"), 9000),
+            streaming(partial(secret.argv_in, "again.1"), "x", "10.50.8.12", 9000),
+        ):
+            ping = ("busybox", "ping", "-c1", "-W1", "10.50.8.12")
+            eventually(lambda: not secret.inside("again.1", *ping).returncode, "an answer")
+        assert not heard.words
+    finally:
+        secret.stop("again.1")
+        secret.stop("again.2")
+        secret.remove_network(net)
+        secret.send()
+
+
 def test_views_of_a_leader_without_keys_change_nothing(secret: DataPlane) -> None:
     wait_reached(secret)
     for host in (1, 2):
@@ -145,7 +205,7 @@ def test_wireguard_go_outlives_stack_netd_and_comes_back_without_a_clear_packet(
 ) -> None:
     lab, first = secret.lab, program_of(secret, 1)
     wait_reached(secret)
-    with listening(lab) as heard, streaming(partial(secret.argv_in, "secret.1"), "x", TWO, PORT):
+    with listening(lab) as heard, stream_to(secret, "secret.1", TWO):
         lab.kill_netd(1)
         assert is_reached(secret)
         lab.start_netd(1)

@@ -6,7 +6,13 @@ from cluster.model.encryption import ENCRYPTED_VNI, key_text
 from cluster.model.ids import NodeId
 from cluster.model.network_view import NetworkView, NodeView, PeerNode, TaskEndpoint
 from cluster.network.overlay_plan import plan_tunnel
-from cluster.network.underlay_plan import KEEPALIVE_S, inner_view, plan_underlay, retain_keys
+from cluster.network.underlay_plan import (
+    KEEPALIVE_S,
+    inner_view,
+    plan_underlay,
+    retain_keys,
+    with_keys_in_use,
+)
 from tests.unit.cluster.network.views import back, ingress, task, view
 
 
@@ -57,3 +63,26 @@ def test_a_key_is_retained_for_its_node_and_not_for_its_index() -> None:
     retained = retain_keys(replace(SHARED, nodes=nodes, encryption_port=0), SHARED)
     assert list(keepalives(retained)) == [key(2)]
     assert retained.encryption_port == 4788
+
+
+def announcing(coming: bytes) -> NodeView:
+    own, second, *others = SHARED.nodes
+    return replace(SHARED, nodes=(own, replace(second, next_public_key=key_text(coming)), *others))
+
+
+def test_a_next_key_takes_the_place_of_the_former_when_it_is_in_use() -> None:
+    plan = plan_underlay(announcing(key(9)), 1450)
+    assert (plan.peers.keys(), plan.next_keys) == ({key(2), key(3)}, {key(9): key(2)})
+    after = with_keys_in_use(plan, {key(9)})
+    assert after.peers == {key(9): plan.peers[key(2)], key(3): plan.peers[key(3)]}
+    assert not after.next_keys
+
+
+def test_another_nodes_key_is_no_next_key() -> None:
+    assert not plan_underlay(announcing(key(3)), 1450).next_keys
+
+
+def test_a_next_key_is_retained_with_the_present_one() -> None:
+    old = announcing(key(9))
+    bare = tuple(replace(node, public_key="") for node in SHARED.nodes)
+    assert retain_keys(replace(SHARED, nodes=bare), old) == old
