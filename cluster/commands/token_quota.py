@@ -22,10 +22,13 @@ from cluster.model.token import DeployToken
 from cluster.store.change import Deleted, StoredObject
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.extensions import port_settings_of
 
 MOST_OBJECTS: Final = 5000
 MOST_MIB: Final = 64
 MOST_TASKS: Final = 5_000
+MOST_SOURCES: Final = 1_000
+"""Each allowed source of a port is a rule on every node, and a change loads all of them."""
 
 _COPIES: Final = 3
 _MEMBER_BYTES: Final = 80
@@ -69,10 +72,10 @@ def check_quota(tx: Transaction, before: ClusterState, token: DeployToken, sizes
     if all(isinstance(change, Deleted) for change in tx.changes):
         return
     now = _taken(tx.state, token, sizes)
-    most = (MOST_OBJECTS, MOST_MIB, MOST_TASKS)
+    most = (MOST_OBJECTS, MOST_MIB, MOST_TASKS, MOST_SOURCES)
     if all(count <= limit for count, limit in zip(now, most, strict=True)):
         return
-    names = ("objects", "MiB of the managers' memory", "tasks")
+    names = ("objects", "MiB of the managers' memory", "tasks", "allowed sources of ports")
     for what, count, former, limit in zip(
         names, now, _taken(before, token, sizes), most, strict=True
     ):
@@ -83,12 +86,13 @@ def check_quota(tx: Transaction, before: ClusterState, token: DeployToken, sizes
             )
 
 
-def _taken(state: ClusterState, token: DeployToken, sizes: Sizes) -> tuple[int, int, int]:
-    """Return how many objects, MiB and desired tasks the stacks of a token have."""
+def _taken(state: ClusterState, token: DeployToken, sizes: Sizes) -> tuple[int, ...]:
+    """Return how many objects, MiB, desired tasks and allowed sources the stacks of a token have."""
     own = [item for stack, item in _items_of_stacks(state) if token.covers(stack)]
-    tasks = sum(_wanted_tasks(item) for item in own if isinstance(item, Service))
+    services = [item for item in own if isinstance(item, Service)]
+    tasks, sources = sum(map(_wanted_tasks, services)), sum(map(_sources, services))
     size = sum(map(sizes.of, own))
-    return len(own), -(-size >> 20), tasks
+    return len(own), -(-size >> 20), tasks, sources
 
 
 def _items_of_stacks(state: ClusterState) -> Iterator[tuple[str, StoredObject]]:
@@ -99,6 +103,11 @@ def _items_of_stacks(state: ClusterState) -> Iterator[tuple[str, StoredObject]]:
         yield stack.name, stack
     for revision in state.revisions:
         yield revision.stack, revision
+
+
+def _sources(service: Service) -> int:
+    lists = {(port.allow, port.allow_at) for port in port_settings_of(service.spec.labels)}
+    return sum(len(allow) for allow, _ in lists)  # ports with the same list share its rules
 
 
 def _wanted_tasks(service: Service) -> int:

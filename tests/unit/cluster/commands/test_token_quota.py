@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable
 
 import pytest
@@ -21,6 +22,7 @@ from cluster.model.secrets_configs import Config, ConfigSpec
 from cluster.model.service import ReplicatedMode, Service, ServiceMode
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.extensions import EXTENSION_LABEL
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.support.builders import seconds
 from tests.unit.cluster.commands.test_token_scope import TOKEN, service
@@ -59,6 +61,22 @@ def test_the_number_of_objects_in_the_stacks_of_a_token_is_limited() -> None:
         change_as_token(full, lambda tx: tx.create(config(-1)))
     less = change_as_token(full, lambda tx: tx.delete(config(0)))
     change_as_token(less, lambda tx: tx.create(config(-1)))
+
+
+def test_allowed_sources_are_limited_and_a_shared_list_counts_once() -> None:
+    def create(lists: int) -> None:
+        ports = [
+            {"target": port, "allow": [f"10.{port % lists}.{n}.0/24" for n in range(100)]}
+            for port in range(1, 21)
+        ]
+        stored = replicas(1)
+        labels = {**stored.spec.labels, EXTENSION_LABEL: json.dumps({"ports": ports})}
+        stored = replace(stored, spec=replace(stored.spec, labels=labels))
+        change_as_token(ClusterState(), lambda tx: tx.create(stored))
+
+    create(10)
+    with pytest.raises(PermissionDenied, match=r"may have 1000 allowed sources .* have 1100"):
+        create(11)
 
 
 def test_the_size_of_objects_is_limited() -> None:
