@@ -87,7 +87,7 @@ def check_quota(tx: Transaction, before: ClusterState, token: DeployToken, sizes
 
 
 def _taken(state: ClusterState, token: DeployToken, sizes: Sizes) -> tuple[int, ...]:
-    """Return how many objects, MiB, desired tasks and allowed sources the stacks of a token have."""
+    """Return how many objects, MiB, desired tasks and allowed sources a token's stacks have."""
     own = [item for stack, item in _items_of_stacks(state) if token.covers(stack)]
     services = [item for item in own if isinstance(item, Service)]
     tasks, sources = sum(map(_wanted_tasks, services)), sum(map(_sources, services))
