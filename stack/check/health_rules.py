@@ -9,6 +9,7 @@ from __future__ import annotations
 import posixpath
 import re
 from collections import defaultdict
+from collections.abc import Iterator
 from typing import Final
 
 from stack.check.project import Part, Project, ServicePart
@@ -25,6 +26,7 @@ _DATABASES: Final = frozenset((
     "timescaledb",
 ))  # fmt: skip
 _THEIR_CHECKS: Final = frozenset(("pg_isready", "mysqladmin", "mariadb-admin", "mongosh", "sqlcmd"))
+_OWN_HOST: Final = re.compile(r"LOCALHOST|127\.0\.0\.1|0\.0\.0\.0|\[::1\]")
 _WORD: Final = re.compile(r"[\w-]+")
 
 RULES = RuleTable()
@@ -39,7 +41,7 @@ RULES = RuleTable()
 )
 def _healthcheck(project: Project) -> Found:
     for service in project.services:
-        is_checked = service.has("healthcheck") or _builds_check(project, service.below("build"))
+        is_checked = service.has("healthcheck") or _builds_check(project, project.build_of(service))
         if service.has("ports") and not is_checked:
             text = (
                 f"{service.name} has no healthcheck: unless the image has one, a task counts "
@@ -62,7 +64,7 @@ def _replaces(project: Project) -> Found:
     if found:  # one note says it for all
         names = ", ".join(service.name for service in found)
         text = f"a container of {names} is stopped and replaced when it is unhealthy"
-        yield found[0].at("healthcheck" if found[0].has("healthcheck") else "build"), text
+        yield found[0].at(next(filter(found[0].has, ("healthcheck", "build")), "image")), text
 
 
 def _lacks_start_period(project: Project, service: ServicePart) -> bool:
@@ -70,7 +72,7 @@ def _lacks_start_period(project: Project, service: ServicePart) -> bool:
     test = [text for text, _ in check.texts("test")]
     if check.has("start_period") or check.is_true("disable") or test == ["NONE"]:
         return False
-    inherited = _builds_check(project, service.below("build"))
+    inherited = _builds_check(project, project.build_of(service))
     return bool(test or inherited) and "--START-PERIOD" not in inherited
 
 
@@ -133,6 +135,35 @@ def _seconds(check: Part, key: str) -> float:
     "give the service a healthcheck of its own, or healthcheck: {disable: true}",
 )
 def _inherited(project: Project) -> Found:
+    for worker, server in _workers_of_servers(project):
+        if not _is_doomed(project, worker):
+            text = (
+                f"{worker.name} runs another program in the image of {server.name}: if the "
+                "HEALTHCHECK of the image asks the server, each of its tasks is stopped"
+            )
+            yield worker.at("command" if worker.has("command") else "entrypoint"), text
+
+
+@RULES.add(
+    "healthcheck-worker",
+    Severity.WARNING,
+    "Worker with the health check of a server",
+    "The HEALTHCHECK of the Dockerfile asks a server in the container. A worker that has none "
+    "never becomes healthy: it is replaced again and again, and its deployment fails.",
+    "give the service a healthcheck of its own, or healthcheck: {disable: true}",
+)
+def _worker(project: Project) -> Found:
+    for worker, server in _workers_of_servers(project):
+        if _is_doomed(project, worker):
+            text = (
+                f"{worker.name} has the HEALTHCHECK of the image of {server.name}, which asks a "
+                "server: unless its command answers that, each of its tasks is stopped"
+            )
+            yield worker.at("command" if worker.has("command") else "entrypoint"), text
+
+
+def _workers_of_servers(project: Project) -> Iterator[tuple[ServicePart, ServicePart]]:
+    """Yield each worker that may inherit a health check, with the server of its image."""
     by_image: dict[tuple[str, ...], list[ServicePart]] = defaultdict(list)
     for service in project.services:
         build = [service.below("build").text(key) for key in ("context", "dockerfile", "target")]
@@ -140,14 +171,18 @@ def _inherited(project: Project) -> Found:
     for services in by_image.values():
         server = next(filter(_is_server, services), None)
         workers = list(filter(_is_worker, services))
-        if server is None or not workers or not _may_have_check(project, server, services):
-            continue
-        for worker in workers:
-            text = (
-                f"{worker.name} runs another program in the image of {server.name}: if the "
-                "HEALTHCHECK of the image asks the server, each of its tasks is stopped"
-            )
-            yield worker.at("command" if worker.has("command") else "entrypoint"), text
+        if server is not None and workers and _may_have_check(project, server):
+            yield from ((worker, server) for worker in workers)
+
+
+def _is_doomed(project: Project, worker: ServicePart) -> bool:
+    """Whether a worker's check asks a server; a job may end before the check has failed."""
+    is_job = any(
+        one.below("depends_on").below(worker.name).text("condition")
+        == "service_completed_successfully"
+        for one in project.services
+    )
+    return not is_job and bool(_OWN_HOST.search(_builds_check(project, project.build_of(worker))))
 
 
 def _is_server(service: ServicePart) -> bool:
@@ -167,10 +202,10 @@ def _is_worker(service: ServicePart) -> bool:
     return not (_is_server(service) or ends or check.has("test") or check.is_true("disable"))
 
 
-def _may_have_check(project: Project, server: ServicePart, services: list[ServicePart]) -> bool:
+def _may_have_check(project: Project, server: ServicePart) -> bool:
     """Whether an image has a HEALTHCHECK; for one that is pulled, whether that is likely."""
-    build = next((one.below("build") for one in services if one.has("build")), None)
-    if build is None:  # Docker's official images have none, and a server that has one needs no test
+    build = project.build_of(server)
+    if build.node is None:  # official images have none, and a server that has one needs no test
         name = server.text("image").removeprefix("docker.io/").removeprefix("library/")
         return "/" in name and not server.below("healthcheck").has("test")
     return bool(_builds_check(project, build))

@@ -184,6 +184,14 @@ class Project:
         self.networks = dict(self.root.below("networks").children())
         self.volumes = dict(self.root.below("volumes").children())
 
+    def build_of(self, service: ServicePart) -> Part:
+        """The `build` that makes a service's image, which may be that of another service."""
+        if not service.has("build") and service.has("image"):
+            for other in self.services:
+                if other.has("build") and other.text("image") == service.text("image"):
+                    return other.below("build")
+        return service.below("build")
+
     def as_written(self, path: str) -> str:
         """Return a path that was made absolute as a file has it, if it is in the project."""
         for directory in self._directories[:1]:

@@ -34,19 +34,21 @@ def _build(service: ServicePart) -> FoundInService:
         yield "build", f"without --build the nodes pull {service.text('image')}"
 
 
-@RULES.add_for_services(
+@RULES.add(
     "image-latest",
     Severity.NOTE,
     "Image without a version",
     "Each deployment pulls what the tag refers to at that time, even if the file is unchanged.",
     "add a version tag, such as postgres:17.2",
 )
-def _image_latest(service: ServicePart) -> FoundInService:
-    image = service.text("image")
-    tag = image.rsplit("/", 1)[-1].partition(":")[2]
-    if image and "@" not in image and tag in {"", "latest"}:
-        text = f"{image} has no version tag: the next deployment may pull a different version"
-        yield "image", text
+def _image_latest(project: Project) -> Found:
+    for service in project.services:
+        image = service.text("image")
+        tag = image.rsplit("/", 1)[-1].partition(":")[2]
+        is_built = project.build_of(service).node is not None  # the rule `build` covers it
+        if image and "@" not in image and tag in {"", "latest"} and not is_built:
+            text = f"{image} has no version tag: the next deployment may pull a different version"
+            yield service.at("image"), text
 
 
 @RULES.add_for_services(

@@ -18,6 +18,7 @@ _ON_MANAGERS = (
     "(deploy.placement.constraints: [node.role == manager]), and"
 )
 _OF_ONE_TASK = (".Task.", ".Node.")  # in templates, such as {{.Task.Slot}}
+_OF_CODE = frozenset(("app", "code", "docker-entrypoint-initdb.d", "migrations", "scripts", "src"))
 
 RULES = RuleTable()
 
@@ -40,15 +41,22 @@ def _bind_relative(project: Project) -> Found:
     for _, mount, source in _mounts(project, "bind"):
         if project.is_relative(source, mount.place):
             text = f"{source} is a path on this machine, which other nodes do not have"
-            yield mount.place, text, _instead_of_path(project, source, mount.text("target"))
+            yield mount.place, text, _instead_of_path(project, source, mount)
 
 
-def _instead_of_path(project: Project, source: str, target: str) -> str:
+def _instead_of_path(project: Project, source: str, mount: Part) -> str:
     """Return what takes the place of a mounted file, or else of a folder."""
+    target = mount.text("target")
     try:
         content = project.read_file(source)
     except ComposeError:  # a folder, or too large for a config
         content = None
+    is_code = not _OF_CODE.isdisjoint(path.rpartition("/")[2] for path in (source, target))
+    if not content and (is_code or mount.is_true("read_only")):
+        return (
+            f"copy it into the image (COPY FOLDER {target} in a Dockerfile), or make a config of "
+            "each file; only data that tasks write needs a named volume"
+        )
     if not content:
         return (
             "for data use a named volume, and fill it: tar -C FOLDER -c . | stack volume load "

@@ -27,6 +27,8 @@ def web(*lines: str, top: str = "") -> str:
     return BASE + "".join(f"    {line}\n" for line in lines) + dedent(top)
 
 
+ASKS = 'build: {dockerfile_inline: "HEALTHCHECK CMD curl localhost"}'
+COMPLETED = "{condition: service_completed_successfully}"
 MANY = "deploy: {replicas: 3}"
 FIXED = "networks: {default: {ipv4_address: 10.0.0.9}}"
 PINNED = "deploy: {placement: {constraints: [node.labels.data == true]}}"
@@ -79,6 +81,8 @@ FOUND = [  # rule, file, line
     ("healthcheck-replaces", web("healthcheck: {test: a}"), 4),
     ("healthcheck-replaces", web('build: {dockerfile_inline: "HEALTHCHECK CMD a"}'), 4),
     ("healthcheck-inherited", with_worker("image: 'shop/app:1'"), 5),
+    ("healthcheck-worker", with_worker(ASKS), 5),
+    ("healthcheck-worker", with_worker("image: app", server=ASKS), 5),
     ("healthcheck-inherited", with_worker('build: {dockerfile_inline: "healthcheck CMD a"}'), 5),
     ("network-external", web("networks: [n]", top="networks: {n: {external: true}}"), 5),
     (
@@ -155,6 +159,11 @@ QUIET = [
     ("network-external", web("networks: [n]", top="networks: {n: {external: true, name: host}}")),
     ("network-names", web("networks: [n]", top="networks: {n: {external: true}}")),
     ("image-latest", web()),
+    ("image-latest", "services: {web: {image: app, build: .}, worker: {image: app}}"),
+    ("healthcheck-worker", with_worker('build: {dockerfile_inline: "healthcheck CMD a"}')),
+    ("healthcheck-worker", with_worker(ASKS, server=f"depends_on: {{worker: {COMPLETED}}}")),
+    ("healthcheck-worker", with_worker(ASKS, "healthcheck: {disable: true}")),
+    ("healthcheck-inherited", with_worker(ASKS)),
     ("image-latest", "services: {web: {image: 'nginx@sha256:" + "a" * 64 + "'}}"),
     ("healthcheck", web(ON_HOST, "healthcheck: {test: [CMD, 'true']}")),
     ("hostname", web("hostname: 'web-{{.Task.Slot}}'", MANY)),
@@ -247,7 +256,7 @@ def test_the_dockerfile_decides_whether_a_worker_inherits_a_health_check(
     path.mkdir() if dockerfile is None else path.write_text(dockerfile)
     file = SourceFile(f"{tmp_path}/compose.yml", with_worker("build: .").encode())
     found = check(Source((file,), str(tmp_path), {}), "shop")
-    assert ("healthcheck-inherited" in {one.rule for one in found}) == is_found
+    assert ("healthcheck-worker" in {one.rule for one in found}) == is_found
 
 
 def test_several_files_are_checked_as_one_project() -> None:
@@ -337,3 +346,16 @@ def test_traefik_is_led_to_the_swarm_provider_even_on_a_manager() -> None:
     assert "deploy.labels" in found.instead
     advised = text.replace("/var/run/docker.sock:/s", "/run/stackyard:/run/stackyard")
     assert {one.severity for one in look(advised)} <= {Severity.NOTE}
+
+
+@pytest.mark.parametrize(
+    ("mount", "advice"),
+    [
+        ("./migrations:/sql", "copy it into the image (COPY FOLDER /sql "),
+        ("./site:/www:ro", "copy it into the image (COPY FOLDER /www "),
+        ("./uploads:/uploads", "for data use a named volume"),
+    ],
+)
+def test_the_advice_for_a_folder_fits_its_use(mount: str, advice: str) -> None:
+    [found] = [one for one in look(web(f"volumes: ['{mount}']")) if one.rule == "bind-relative"]
+    assert found.instead.startswith(advice)
