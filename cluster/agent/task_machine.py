@@ -296,7 +296,9 @@ def is_interrupted(step: Step, task: Task) -> bool:
 def _unhealthy(container: ObservedContainer | None) -> Report:
     exit_code = container.exit_code if container is not None else None
     code = 137 if exit_code is None else exit_code
-    return Report(TaskState.FAILED, None, _non_zero_exit(code, "dockerexec: unhealthy container"))
+    cause = "dockerexec: unhealthy container"
+    error = _non_zero_exit(code, cause) if code else f"task: stopped: {cause}"
+    return Report(TaskState.FAILED, None, error)
 
 
 def _non_zero_exit(code: int, cause: str) -> str:

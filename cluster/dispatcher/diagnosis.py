@@ -220,8 +220,13 @@ def _of_ready_node(
         yield _finding("warning", "nodes", node, node.status.message, remedy)
     diagnosis = response.content
     yield from _engine(node, diagnosis)
+    down = {  # they have a finding of their own, and no port of this node is the cause
+        one.manager_status.addr
+        for one in state.nodes
+        if one.manager_status is not None and one.status.state == "down"
+    }
     for addr, error in sorted(diagnosis.managers.items()):
-        if error:
+        if error and addr not in down:
             text = f"cannot connect to the manager at {addr}: {error}"
             remedy = f"open TCP {addr.rpartition(':')[2]} from this node to the manager"
             yield _finding("error", "manager port", node, text, remedy)

@@ -199,7 +199,8 @@ class VolumeCopies:
         async with self._begun(node, step(action="create")):
             report("receiving")
             await self._fill(node, step(action="receive"), data, CLIENT_TIMEOUT_S)
-            report("stopping the service")
+            if users_on(self._store.view(), name, node.id):
+                report("stopping the service")
             async with self._held([name], node, "is being loaded") as hold_id:
                 report("replacing the data")
                 await self._carry_out(node, step(action="place"))

@@ -113,7 +113,7 @@ export function taskOf(task) {
 }
 
 // Docker Swarm's words, with the exit code of a container that was only told to stop.
-const UNHEALTHY = /^task: non-zero exit \(\d+\): dockerexec: unhealthy container/;
+const UNHEALTHY = /^task: (?:non-zero exit \(\d+\)|stopped): dockerexec: unhealthy container/;
 const FINISHED = new Set(["complete", "shutdown", "failed", "rejected", "remove", "orphaned"]);
 
 // {nodes: Map, tasks: Map, missing: [{NodeID, Hostname, Reason}]}: the newest samples by ID, with the

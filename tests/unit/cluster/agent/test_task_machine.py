@@ -123,3 +123,8 @@ def test_a_failure_before_the_start_rejects_and_one_at_the_start_fails() -> None
         "starting container failed: no such file",
     )
     assert report_of_failure(Step.REMOVE, "busy") is None
+
+
+def test_an_unhealthy_container_that_ends_cleanly_has_no_non_zero_exit() -> None:
+    report = report_of_success(Step.STOP_UNHEALTHY, FakeContainer("c", "ended", exit_code=0))
+    assert report == (S.FAILED, None, "task: stopped: dockerexec: unhealthy container")

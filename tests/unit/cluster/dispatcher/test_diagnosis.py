@@ -265,3 +265,10 @@ def test_expired_certificates_are_found() -> None:
     assert found(*healthy, one=with_certificate(80 * day_ns)) == []
     assert found(*healthy, one=with_certificate(day_ns)) == [("warning", "certificates", "a")]
     assert found(*healthy, one=with_certificate(-1)) == [("error", "certificates", "a")]
+
+
+def test_a_manager_that_is_down_is_not_taken_for_a_closed_port() -> None:
+    status = ManagerStatus(raft_id=7, addr="192.0.2.3:2377")
+    manager = replace(node("c", 3, state="down"), manager_status=status)
+    a, b = (response(reach(peer), managers={status.addr: "timed out"}) for peer in (2, 1))
+    assert found(a, b, manager) == [("error", "nodes", "c")]

@@ -370,7 +370,9 @@ async def test_a_saved_archive_can_be_loaded(lab: Lab) -> None:
     for data, error in ((whole[:-600], "incomplete"), (whole, "")):
         job_id = lab.control.load("data", lab.node("a"))
         await lab.control.write(job_id, 0, data, is_end=True)
-        assert error in (await lab.finished(job_id)).error
+        job = await lab.finished(job_id)
+        assert error in job.error
+        assert "stopping the service" not in job.steps  # no task uses the volume
         assert (digest(lab.a.data()) == before) == (not error)
     assert digest(lab.a.data()) == before
 
