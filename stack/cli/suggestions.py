@@ -4,19 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-_FILE = "docker-compose.yml"
 _REMOVES = "'stack rm STACK' removes a stack"
 _STOPS = "'stack service scale SERVICE=0' stops a service, 'stack rm STACK' removes a stack"
 _STARTS = (
-    f"'stack deploy -c {_FILE}' starts the services of a file, 'stack service scale SERVICE=1' a "
+    "'stack deploy' starts the services of a file, 'stack service scale SERVICE=1' a "
     "stopped one"
 )
 
 
 ELSEWHERE = {
-    "up": f"'stack deploy -c {_FILE}' creates and updates a stack",
-    "create": f"'stack deploy -c {_FILE}' creates a stack, 'stack service create' a service",
-    "update": f"'stack deploy -c {_FILE}' updates a stack, 'stack service update' a service",
+    "up": "'stack deploy' creates and updates a stack",
+    "create": "'stack deploy' creates a stack, 'stack service create' a service",
+    "update": "'stack deploy' updates a stack, 'stack service update' a service",
     "down": _REMOVES,
     "remove": _REMOVES,
     "delete": _REMOVES,
@@ -29,7 +28,7 @@ ELSEWHERE = {
     "kill": _STOPS,
     "run": "'stack service create --mode replicated-job IMAGE' runs a job in the cluster, "
     "'docker run' a container on this node",
-    "pull": f"nodes pull images themselves; 'stack deploy -c {_FILE}' updates to new ones",
+    "pull": "nodes pull images themselves; 'stack deploy' updates to new ones",
     "push": "'stack image push' pushes images to the cluster, 'stack deploy --build' builds and "
     "pushes those of a file",
     "port": "'stack services' lists the published ports, on which every node answers",

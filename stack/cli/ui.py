@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import socket
 import sys
 from contextlib import suppress
 from getpass import getuser
@@ -45,19 +46,29 @@ def ui(client: EngineClient, *, port: int, no_browser: bool) -> None:
         raise StackError(f"cannot listen on 127.0.0.1:{port}: {error.strerror or error}") from None
     with relay:
         say(relay.url)
-        if connection := os.environ.get("SSH_CONNECTION"):
-            host = connection.split()[2]  # the address of this machine that the user reaches
-            click.echo(
-                "this is an SSH session: to reach that address, run on your own machine\n"
-                f"  ssh -N -L {relay.server_port}:127.0.0.1:{relay.server_port} {getuser()}@{host}",
-                err=True,
-            )
+        if tunnel := _tunnel(relay.server_port):
+            click.echo(tunnel, err=True)
         elif not no_browser and _has_browser():
             import webbrowser  # only who has a browser needs it
 
             webbrowser.open(relay.url)
         with suppress(KeyboardInterrupt):  # the usual end
             relay.serve_forever()
+
+
+def _tunnel(port: int) -> str:
+    """Say how to reach the port from the user's own machine, if that may be another one."""
+    user = os.environ.get("SUDO_USER")
+    if connection := os.environ.get("SSH_CONNECTION"):
+        when, host = "this is an SSH session:", connection.split()[2]  # the address the user knows
+    elif user:  # sudo drops the variables of SSH
+        when, host = "if this is an SSH session:", socket.gethostname()
+    else:
+        return ""
+    return (
+        f"{when} to reach that address, run on your own machine\n"
+        f"  ssh -N -L {port}:127.0.0.1:{port} {user or getuser()}@{host}"
+    )
 
 
 def _has_browser() -> bool:
