@@ -83,7 +83,8 @@ SECTIONS = {
         "configs": ("secrets_and_configs:configs", "Manage configs of services."),
         "token": ("token:token", "Manage deploy tokens."),
         "audit": ("audit:audit", "Show the audit log of the cluster."),
-        "dashboard": ("ui:ui", "Open the dashboard in a browser; also 'stack ui'."),
+        "dashboard": ("ui:ui", "Open the dashboard in a browser."),
+        "ui": ("ui:ui", "Open the dashboard in a browser."),
     },
     "Tools": {
         "completion": ("completion:completion", "Print a shell completion script."),
@@ -93,7 +94,7 @@ SECTIONS = {
 }
 """The commands as ``stack --help`` groups them: where each is in `stack.cli`, and its summary."""
 
-_ALIASES = {"ui": "dashboard", "secrets": "secret"}
+_ALIASES = {"secrets": "secret"}
 _OF_CONFIGS = ("ls", "create", "inspect", "rm")
 _DETACHING = ("deploy", "rollback")
 _VALUES = {

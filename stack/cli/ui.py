@@ -14,7 +14,7 @@ from stack.engine.client import EngineClient
 from stack.errors import NotFound, StackError
 
 
-@click.command("dashboard")
+@click.command()
 @click.option(
     "--port",
     type=click.IntRange(0, 65535),
@@ -25,7 +25,7 @@ from stack.errors import NotFound, StackError
 @click.option("--no-browser", is_flag=True, help="Print the address, but open no browser.")
 @pass_client
 def ui(client: EngineClient, *, port: int, no_browser: bool) -> None:
-    """Open the dashboard in a browser; also 'stack ui'.
+    """Open the dashboard in a browser.
 
     It has the rights of this command: those of the socket, SSH login, client certificate or token
     that it connects with. The printed address works once, in one browser. Root has to open it by

@@ -284,7 +284,7 @@ def test_what_is_applied_is_read_back(tmp_path: Path, peer: str) -> None:
             assert not network.set_view(view)
             with closing(Netlink(namespace_name(entry.network.id))) as inside:
                 assert inside.read() == plan_ingress(entry, view)
-                mtu = 65535 - (70 if ":" in peer else 50)
+                mtu = 1500 - (70 if ":" in peer else 50)  # however much more the link carries
                 assert inside.tunnel() == plan_tunnel(entry.network, view, mtu)
 
     in_own_world(tmp_path, act)
