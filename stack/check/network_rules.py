@@ -113,8 +113,8 @@ def _port_update(service: ServicePart) -> FoundInService:
     "Port on a loopback address",
     "In host mode clients must run on the node of the task, in ingress mode on any node of the "
     "cluster.",
-    "remove the address and limit the port with x-allow: cluster, or keep both services on "
-    "one node with constraints",
+    "keep it if its clients run there, as services reach each other by name without it; for other "
+    "clients remove the address, and limit the port with x-allow",
 )
 def _port_loopback(service: ServicePart) -> FoundInService:
     for port in service.items("ports"):

@@ -66,7 +66,7 @@ def _pull_policy(service: ServicePart) -> FoundInService:
         yield "pull_policy", f"{policy} is treated as missing"
 
 
-@RULES.add_for_services(
+@RULES.add(
     "depends-on-condition",
     Severity.NOTE,
     "depends_on with a condition",
@@ -74,15 +74,20 @@ def _pull_policy(service: ServicePart) -> FoundInService:
     "met. After a node failure, tasks start in any order.",
     "let the program retry, or exit: its task is replaced",
 )
-def _depends_on(service: ServicePart) -> FoundInService:
-    for name, dependency in service.below("depends_on").children():
-        condition = dependency.text("condition")
-        if condition not in {"", "service_started"}:
-            text = (
-                f"{service.name} waits for {name} ({condition}) when it is deployed, but "
-                "not when its tasks are replaced after a failure"
-            )
-            yield dependency.place, text
+def _depends_on(project: Project) -> Found:
+    waits = [
+        (service.name, dependency.place)
+        for service in project.services
+        for _, dependency in service.below("depends_on").children()
+        if dependency.text("condition") not in {"", "service_started"}
+    ]
+    if waits:
+        names = ", ".join(dict.fromkeys(name for name, _ in waits))
+        text = (
+            f"the conditions of {names} hold for deployments, but not when tasks are replaced "
+            "after a failure"
+        )
+        yield waits[0][1], text
 
 
 @RULES.add_for_services(
@@ -103,20 +108,27 @@ def _start_order(service: ServicePart) -> FoundInService:
         yield "depends_on", text
 
 
-@RULES.add_for_services(
+@RULES.add(
     "restart",
     Severity.NOTE,
     "restart",
     "A cluster does not restart containers, it replaces tasks.",
     "use deploy.restart_policy: {condition: none | on-failure | any}",
 )
-def _restart(service: ServicePart) -> FoundInService:
-    if service.has("restart") and service.deploy.has("restart_policy"):
-        yield "restart", "no effect: deploy.restart_policy overrides it"
-    elif service.text("restart") == "unless-stopped":
-        yield "restart", "treated as always: tasks of a stack cannot be stopped, only scaled down"
-    elif service.text("restart") in {"no", "false"} and service.replicas:
-        yield "restart", "tasks that exit are not replaced, but tasks on failed nodes are"
+def _restart(project: Project) -> Found:
+    always = []
+    for service in project.services:
+        if service.has("restart") and service.deploy.has("restart_policy"):
+            yield service.at("restart"), "no effect: deploy.restart_policy overrides it"
+        elif service.text("restart") == "unless-stopped":
+            always.append(service)
+        elif service.text("restart") in {"no", "false"} and service.replicas:
+            text = "tasks that exit are not replaced, but tasks on failed nodes are"
+            yield service.at("restart"), text
+    if always:
+        names = ", ".join(service.name for service in always)
+        text = f"treated as always for {names}: tasks cannot be stopped, only scaled down"
+        yield always[0].at("restart"), text
 
 
 @RULES.add_for_services(

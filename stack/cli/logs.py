@@ -15,13 +15,13 @@ import msgspec
 from stack.cli.command_context import parse_since, pass_client
 from stack.cli.output.listings import node_name
 from stack.cli.parser import lazy_click as click
-from stack.cli.service_names import add_full_names
+from stack.cli.service_names import add_full_names, services_called
 from stack.cli.stack_argument import stack_here
 from stack.cli.terminal import one_line
 from stack.engine.client import EngineClient
 from stack.engine.log_lines import LogLine
 from stack.engine.log_order import in_order_of_time
-from stack.engine.payloads import Json
+from stack.engine.payloads import Json, Service
 from stack.errors import NotFound, StackError
 from stack.translate.object_names import stack_label
 
@@ -85,11 +85,21 @@ def stack_logs(client: EngineClient, name: str | None, *, shown: _Format) -> Non
     services = client.services({"label": stack_label(stack)})
     if not services and name is None:
         raise StackError(f"nothing found in stack: {stack}")
-    sources = [
+    try:
+        sources = _sources(services) or [_find(client, stack)]
+    except NotFound:
+        called = services_called(client.services(), stack)
+        if len(called) != 1:
+            raise
+        sources = _sources(called)  # without its stack, as for `stack exec`
+    _show(client, sources, shown)
+
+
+def _sources(services: Iterable[Service]) -> list[_Source]:
+    return [
         _Source(f"services/{one['ID']}", _has_terminal(one["Spec"].get("TaskTemplate") or {}))
         for one in sorted(services, key=lambda one: str(one["Spec"]["Name"]))
     ]
-    _show(client, sources or [_find(client, stack)], shown)
 
 
 class _Source(NamedTuple):

@@ -109,12 +109,20 @@ def read_progress(
         raise NotConverged(
             f"services were removed during the deployment: {', '.join(sorted(gone))}"
         )
-    names = {str(service["Spec"]["Name"]) for service in services}
-    return [
-        progress_of(service, current[service["ID"]], everything[service["ID"]], seen, names)
-        for service in services
-        if service["ID"] in wanted
-    ]
+    phases = {str(service["Spec"]["Name"]): "" for service in services}
+
+    def judge() -> list[Progress]:
+        return [
+            progress_of(service, current[service["ID"]], everything[service["ID"]], seen, phases)
+            for service in services
+            if service["ID"] in wanted
+        ]
+
+    found = judge()
+    if not any(one.waiting for one in found):
+        return found
+    phases.update((one.name, one.phase) for one in found)
+    return judge()  # now without the dependencies that are met
 
 
 def notify_changes(

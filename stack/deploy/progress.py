@@ -40,6 +40,11 @@ _CONDITIONS = {
     "service_healthy": "to be healthy",
     "service_completed_successfully": "to complete",
 }
+_MET_IN = {  # the phases of a service that meet a condition
+    "service_started": ("running", "completed"),
+    "service_healthy": ("running",),
+    "service_completed_successfully": ("completed",),
+}
 
 
 class FailedTask(NamedTuple):
@@ -139,7 +144,7 @@ def progress_of(
     current: Collection[Task],
     everything: Collection[Task],
     seen: Collection[str],
-    services: Collection[str] = (),
+    phases: Mapping[str, str] | None = None,
 ) -> Progress:
     """Return the progress of a service.
 
@@ -148,12 +153,12 @@ def progress_of(
         current: its tasks that were made from its present spec.
         everything: all its tasks.
         seen: tasks and updates (see `update_id`) that had ended before the deployment.
-        services: the names of existing services, since it may depend on one that is not required.
+        phases: of the existing services by name, as it may depend on them; "" if not known.
     """
     if job_mode(service):
         iteration = _iteration(service.get("JobStatus") or {})
         current = [task for task in current if _iteration(task) == iteration]
-    waits_for = () if current else _waits_for(service, services)
+    waits_for = () if current else _waits_for(service, phases or {})
     facts = _facts(service, current, everything, seen, waits=bool(waits_for))
     pending = [task for task in current if _is_waiting(task) and _is_wanted(task)]
     blamed = facts.culprits if facts.stopped else facts.hopeless or facts.given_up or facts.failed
@@ -358,16 +363,18 @@ def _place(service: Service, task: Task) -> object:
     return task.get("Slot") or task.get("NodeID")
 
 
-def _waits_for(service: Service, services: Collection[str]) -> tuple[str, ...]:
+def _waits_for(service: Service, phases: Mapping[str, str]) -> tuple[str, ...]:
     """What a service without tasks may be waiting for, as one text."""
     from stack.engine_api.extensions import dependencies_of  # imports msgspec, and is rarely needed
 
     labels: Mapping[str, str] = service["Spec"].get("Labels") or {}
-    names = [
-        f"{name} {_CONDITIONS[dependency.condition]}"
-        for name, dependency in dependencies_of(labels).items()
-        if dependency.required or name in services
-    ]
+    is_met = {
+        f"{name} {_CONDITIONS[one.condition]}": phases.get(name) in _MET_IN[one.condition]
+        for name, one in dependencies_of(labels).items()
+        if one.required or name in phases
+    }
+    # if all are met, the managers have yet to see that
+    names = [text for text in is_met if not is_met[text]] or list(is_met)
     return (f"waits for {', '.join(names)}",) if names else ()
 
 

@@ -359,3 +359,11 @@ def test_traefik_is_led_to_the_swarm_provider_even_on_a_manager() -> None:
 def test_the_advice_for_a_folder_fits_its_use(mount: str, advice: str) -> None:
     [found] = [one for one in look(web(f"volumes: ['{mount}']")) if one.rule == "bind-relative"]
     assert found.instead.startswith(advice)
+
+
+@pytest.mark.parametrize("rule", ["restart", "depends-on-condition"])
+def test_a_note_that_fits_most_services_is_given_once(rule: str) -> None:
+    same = "image: a:1, restart: unless-stopped, depends_on: {db: {condition: service_healthy}}"
+    text = f"services:\n  web: {{{same}}}\n  worker: {{{same}}}\n  db: {{image: a:1}}\n"
+    [found] = (one for one in look(text) if one.rule == rule)
+    assert "web, worker" in found.message

@@ -108,3 +108,14 @@ def test_control_characters_are_escaped_only_in_the_prefix_of_a_line(cli: Cli) -
     cli.engine.log = _frame(1, f"Z {words} \x1b[32mgreen\x1b[0m\n")
     shown = cli("service", "logs", "shop_web")
     assert shown.endswith("@al\\u001b[2J pha | \x1b[32mgreen\x1b[0m\n")
+
+
+def test_the_name_in_the_compose_file_is_enough_if_one_stack_has_it(cli: Cli) -> None:
+    cli(*DEPLOY)
+    cli("logs", "shop_web")
+    cli("logs", "web")
+    by_full_name, by_short_name = cli.engine.log_queries
+    assert by_short_name == by_full_name
+    cli(*(word for word in DEPLOY if word != "shop"), "other")
+    cli("logs", "web", code=1)
+    assert cli.err.endswith("did you mean other_web or shop_web?\n")

@@ -269,3 +269,22 @@ def test_a_service_without_tasks_shows_its_dependencies() -> None:
         "web: 0/2 running: waits for db to be healthy",
     )
     assert judge(waiting, task("a", "preparing")).waiting == ()
+
+
+@pytest.mark.parametrize(
+    ("db", "job", "awaited"),
+    [
+        ("running", "stopped", "job to complete"),
+        ("running", "running", "job to complete"),
+        ("updating", "completed", "db to be healthy"),
+        ("starting", "waiting", "db to be healthy, job to complete"),
+        ("running", "completed", "db to be healthy, job to complete"),
+    ],
+)
+def test_a_dependency_that_is_met_is_not_blamed(db: str, job: str, awaited: str) -> None:
+    conditions = {"db": "service_healthy", "job": "service_completed_successfully"}
+    label = {"depends_on": {name: {"condition": one} for name, one in conditions.items()}}
+    waiting = service()
+    waiting["Spec"]["Labels"] = {EXTENSION_LABEL: json.dumps(label)}
+    progress = progress_of(waiting, (), (), (), {"db": db, "job": job})
+    assert progress.waiting == (f"waits for {awaited}",)
