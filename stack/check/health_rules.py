@@ -177,11 +177,7 @@ def _workers_of_servers(project: Project) -> Iterator[tuple[ServicePart, Service
 
 def _is_doomed(project: Project, worker: ServicePart) -> bool:
     """Whether a worker's check asks a server; a job may end before the check has failed."""
-    is_job = any(
-        one.below("depends_on").below(worker.name).text("condition")
-        == "service_completed_successfully"
-        for one in project.services
-    )
+    is_job = worker.name in project.awaited_jobs
     return not is_job and bool(_OWN_HOST.search(_builds_check(project, project.build_of(worker))))
 
 

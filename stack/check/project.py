@@ -183,13 +183,18 @@ class Project:
         ]
         self.networks = dict(self.root.below("networks").children())
         self.volumes = dict(self.root.below("volumes").children())
+        self._builders = {one.text("image"): one for one in self.services[::-1] if one.has("build")}
+        self.awaited_jobs = {
+            name
+            for service in self.services
+            for name, dependency in service.below("depends_on").children()
+            if dependency.text("condition") == "service_completed_successfully"
+        }
 
     def build_of(self, service: ServicePart) -> Part:
         """The `build` that makes a service's image, which may be that of another service."""
         if not service.has("build") and service.has("image"):
-            for other in self.services:
-                if other.has("build") and other.text("image") == service.text("image"):
-                    return other.below("build")
+            service = self._builders.get(service.text("image"), service)
         return service.below("build")
 
     def as_written(self, path: str) -> str:
