@@ -181,9 +181,6 @@ class Project:
             ServicePart(name, part.node, part.place)
             for name, part in self.root.below("services").children()
         ]
-        self._builders = {  # of each image, the first service that builds it
-            one.text("image"): one for one in reversed(self.services) if one.has("build")
-        }
         self.networks = dict(self.root.below("networks").children())
         self.volumes = dict(self.root.below("volumes").children())
         self._builders = {one.text("image"): one for one in self.services[::-1] if one.has("build")}
