@@ -261,7 +261,8 @@ class NetworkProcess:
             with contextlib.suppress(ClusterError, OSError):  # `_verify` reports it, and retries
                 while (pause_s := await self._call(network.follow_keys)) is not None:
                     with contextlib.suppress(TimeoutError):
-                        await asyncio.wait_for(self._may_expect_keys.wait(), pause_s)
+                        async with asyncio.timeout(pause_s):
+                            await self._may_expect_keys.wait()
                     self._may_expect_keys.clear()
 
     async def _sweep(self, network: NodeNetwork) -> None:

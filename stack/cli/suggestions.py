@@ -7,8 +7,7 @@ from collections.abc import Sequence
 _REMOVES = "'stack rm STACK' removes a stack"
 _STOPS = "'stack service scale SERVICE=0' stops a service, 'stack rm STACK' removes a stack"
 _STARTS = (
-    "'stack deploy' starts the services of a file, 'stack service scale SERVICE=1' a "
-    "stopped one"
+    "'stack deploy' starts the services of a file, 'stack service scale SERVICE=1' a stopped one"
 )
 
 
