@@ -11,7 +11,7 @@ import ctypes
 import os
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -21,6 +21,7 @@ NAMESPACES: Final = Path("/run/netns")
 CLONE_NEWNET: Final = 0x40000000
 MS_BIND: Final = 4096
 MNT_DETACH: Final = 2
+_FSOPEN, _FSCONFIG, _FSMOUNT, _CLOEXEC, _CREATE = 430, 431, 432, 1, 6  # Linux 5.2
 
 _libc = ctypes.CDLL("libc.so.6", use_errno=True)
 
@@ -113,13 +114,25 @@ def write_own_sysctls(values: dict[tuple[str, ...], int]) -> None:
             path.write_text(str(value))
 
 
+def write_device_setting(name: str, device: str, setting: str, value: int) -> None:
+    """Write a file of /sys/class/net in a namespace, through a sysfs that is attached nowhere."""
+    with inside(name), ExitStack() as opened:
+        opened.callback(os.close, context := _check(_libc.syscall(_FSOPEN, b"sysfs", _CLOEXEC)))
+        _check(_libc.syscall(_FSCONFIG, context, _CREATE, None, None, 0))
+        opened.callback(os.close, root := _check(_libc.syscall(_FSMOUNT, context, _CLOEXEC, 0)))
+        path = f"class/net/{device}/{setting}"
+        opened.callback(os.close, file := os.open(path, os.O_WRONLY, dir_fd=root))
+        os.write(file, str(value).encode())
+
+
 def in_thread(act: Callable[[], T]) -> T:
     """Run a function in a thread of its own, which may change its namespaces."""
     with ThreadPoolExecutor(1) as thread:
         return thread.submit(act).result()
 
 
-def _check(result: int) -> None:
+def _check(result: int) -> int:
     if result < 0:
         number = ctypes.get_errno()
         raise OSError(number, os.strerror(number))
+    return result

@@ -7,14 +7,16 @@ process created is used again.
 
 from __future__ import annotations
 
+import contextlib
 from typing import Final
 
 from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition, Unavailable
+from cluster.model.encryption import USER_SPACE
 from cluster.model.ipv6 import Ipv6Subnet
 from cluster.model.network import MIN_IPV6_MTU
-from cluster.network import namespaces, source_guard
+from cluster.network import namespaces, source_guard, wireguard
 from cluster.network.device_names import (
     ROUTER_MAC,
     TUNNEL,
@@ -29,6 +31,9 @@ from cluster.network.netlink import KernelChanges, Netlink
 from cluster.network.overlay_plan import OverlayPlan, Tunnel, difference, reachable
 
 DEFAULT_MTU_BYTES: Final = 1500
+MERGE_WAIT_NS: Final = 100_000
+"""How long a tunnel holds a TCP segment for the next one, unless its sender has pushed it.
+`wireguard-go` hands packets over one by one, so the kernel would merge none."""
 
 ROUTER_SYSCTLS: dict[tuple[str, ...], int] = {
     ("net", "ipv4", "conf", "all", "rp_filter"): 0,
@@ -128,6 +133,11 @@ class Overlay:
             self.netlink.set_up(TUNNEL, mtu=wanted.mtu)
         key = ("net", "ipv4", "conf", TUNNEL, "rp_filter")
         namespaces.write_sysctls(self.name, {key: int(strict)})
+        if self.underlay is not None and wireguard.implementation() == USER_SPACE:
+            with contextlib.suppress(OSError):  # then it is only slower
+                namespaces.write_device_setting(
+                    self.name, TUNNEL, "gro_flush_timeout", MERGE_WAIT_NS
+                )
         self._tunnel = wanted
         self.mtu = wanted.mtu
 

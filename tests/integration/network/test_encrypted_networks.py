@@ -94,6 +94,14 @@ def only_answers(plane: DataPlane, host: int) -> Iterator[None]:
         plane.lab.enter(host, "nft", "delete table inet answers")
 
 
+def test_only_tunnels_through_wireguard_go_wait_to_merge_segments(secret: DataPlane) -> None:
+    assert program_of(secret, 2)
+    for network_id, wait_ns in ((SECRET, "100000"), ("frontnet00", "0")):
+        read = ("ip", "netns", "exec", namespace_name(network_id), "cat")
+        said = secret.inside("h2", *read, "/sys/class/net/vx0/gro_flush_timeout")
+        assert said.stdout.strip() == wait_ns
+
+
 def test_tunnel_packets_from_outside_wireguard_do_not_enter(secret: DataPlane) -> None:
     wait_reached(secret)
     macs = bytes.fromhex((tunnel_mac(2) + tunnel_mac(1)).replace(":", ""))
