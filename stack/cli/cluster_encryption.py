@@ -38,6 +38,8 @@ def encryption(client: EngineClient, *, rotate: bool, port: int | None) -> None:
     Connections stay open during a rotation. Nodes that are down replace their keys when they come
     back.
     """
+    if (rotate or port) and client.endpoint.token:
+        raise StackError("a deploy token may not change the encryption: ask an administrator")
     if (rotate or port) and not any(map(_key_of, client.nodes())):
         raise StackError("no node reports a key for WireGuard: upgrade stackd on the leader")
     if port:
@@ -74,11 +76,13 @@ def summary(client: EngineClient) -> Iterator[str]:
     labels = (client.info()["Swarm"].get("Cluster") or {}).get("Spec", {}).get("Labels") or {}
     port = labels.get(ENCRYPTION_PORT_LABEL, DEFAULT_ENCRYPTION_PORT)
     new = ", and every new network" if labels.get(ENCRYPT_LABEL, "false") != "false" else ""
-    yield f"Encrypted with WireGuard on UDP port {port}: {_named(encrypted)}{new}"
+    has_token = bool(client.endpoint.token)  # it may not see the port, nor the nodes' keys
+    where = "" if has_token else f" on UDP port {port}"
+    yield f"Encrypted with WireGuard{where}: {_named(encrypted)}{new}"
     if plain := [one["Name"] for one in networks if not one.get("Encryption")]:
         yield f"Not encrypted: {_named(plain)}"
     nodes: dict[str, list[str]] = {}
-    for node in client.nodes():
+    for node in () if has_token else client.nodes():
         nodes.setdefault(_wireguard(node).get("Implementation", ""), []).append(_name(node))
     for kind, names in sorted(nodes.items(), reverse=True):
         what = {"": "no WireGuard", "kernel": "the kernel's WireGuard"}.get(kind, kind)

@@ -118,6 +118,16 @@ def test_the_listener_finds_the_canary_of_a_plain_network_and_port_but_not_of_an
     assert [peer["WireGuard"] for peer in back["Peers"]] == [kind, kind]
     assert [has_wireguard(cluster, host) for host in HOSTS] == [False, True, True]
 
+    made = cluster.stack("token", "create", "looks", "--stack", "shop").stdout
+    token, keys = {"STACK_TOKEN": made.split()[0]}, public_keys(cluster)
+    shown = cluster.stack("cluster", "encryption", env=token).stdout
+    refused = cluster.stack("cluster", "encryption", "--rotate", env=token, code=1).stderr
+    cluster.stack("token", "rm", "looks")
+    assert shown.startswith("Encrypted with WireGuard: shop_back\n")
+    assert "no WireGuard" not in shown
+    assert "ask an administrator" in refused
+    assert public_keys(cluster) == keys
+
     networks["front"] = network("10.61.1", is_encrypted=True)
     assert "network shop_front stays not encrypted" in deploy(cluster, services, networks)
 
