@@ -12,7 +12,7 @@ copied, their services continue with one whole side, and the command can be run 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from typing import Final, TypeVar
@@ -38,6 +38,7 @@ from cluster.errors import ClusterError, FailedPrecondition, NotLeader, Unavaila
 from cluster.log import log
 from cluster.model.ids import NewId
 from cluster.model.node import Node
+from cluster.model.spec_struct import Labels
 from cluster.model.volume import Measures, SaveOptions, VolumeHold, VolumeStep
 from cluster.rpc.running_request import RunningRequest
 from cluster.store.transaction import ClusterStore, Transaction
@@ -192,20 +193,58 @@ class VolumeCopies:
         Raises:
             ClusterError: the volume is as it was.
         """
-        check_release(node)
-        self._check_hold([name], node)
-        await self._store.update(lambda tx: claim_home(tx, name))
-        step = partial(VolumeStep, volume=name, copy=self._new_id())
-        async with self._begun(node, step(action="create")):
+
+        async def fill(step: Step) -> None:
             report("receiving")
             await self._fill(node, step(action="receive"), data, CLIENT_TIMEOUT_S)
-            if users_on(self._store.view(), name, node.id):
-                report("stopping the service")
-            async with self._held([name], node, "is being loaded") as hold_id:
-                report("replacing the data")
-                await self._carry_out(node, step(action="place"))
-                await self._store.update(lambda tx: _settle(tx, [name], hold_id, node))
+
+        await self.replace({name: {}}, node, fill, report)
         report("loaded")
+
+    async def replace(
+        self,
+        volumes: Mapping[str, Labels],
+        node: Node,
+        fill: Callable[[Step], Awaitable[None]],
+        report: Report,
+        settle: Callable[[Transaction], None] = lambda _: None,
+    ) -> None:
+        """Give volumes other data on a node, which becomes the home of all in one log entry.
+
+        Nothing changes before the data of all is there.
+
+        Args:
+            volumes: their names, each with its labels in case it is created.
+            node: where their data is to be from now on.
+            fill: called for each with a maker of its steps; fills the directory of "create".
+            report: gets a text for each step.
+            settle: runs in the last transaction, before the homes change; it may refuse.
+
+        Raises:
+            ClusterError: the homes are as they were.
+        """
+        names = tuple(volumes)
+        check_release(node)
+        self._check_hold(names, node)
+        await self._store.update(lambda tx: [claim_home(tx, name) for name in names])
+        step = partial(VolumeStep, copy=self._new_id())
+        async with AsyncExitStack() as begun:
+            for name, labels in volumes.items():
+                create = step(action="create", volume=name, labels=labels)
+                await begun.enter_async_context(self._begun(node, create))
+                await fill(partial(step, volume=name))
+            if any(users_on(self._store.view(), name, node.id) for name in names):
+                report("stopping the service")
+            async with self._held(names, node, "is being loaded") as hold_id:
+                report("replacing the data")
+                for name in names:
+                    await self._carry_out(node, step(action="place", volume=name))
+
+                def end(tx: Transaction) -> None:
+                    settle(tx)
+                    _settle(tx, names, hold_id, node)
+
+                await self._store.update(end)
 
     # -- parts of a move ---------------------------------------------------------------------
 
