@@ -26,6 +26,7 @@ from cluster.model.meta import Meta
 from cluster.model.node import Availability, ManagerStatus, Node, NodeSpec, NodeStatus, Role
 from cluster.store.audit_log import record, record_old_certificate
 from cluster.store.encryption import refuse_old_manager
+from cluster.store.formats import refuse_older_reader
 from cluster.store.transaction import ClusterStore, Transaction
 
 
@@ -53,6 +54,7 @@ class CertificateIssuer:
         availability: Availability,
         manager_addr: str,
         network_addr: str = "",
+        newest_format: int = 1,
     ) -> Issued:
         """Create a node and its certificate; the token determines the role.
 
@@ -65,11 +67,12 @@ class CertificateIssuer:
             availability: initial availability of the node.
             manager_addr: address (host:port) of the node as a manager.
             network_addr: its IP address for the traffic of networks, "" if it does not say.
+            newest_format: of the stored state that the node reads.
 
         Raises:
             InvalidArgument: the join token or the request is invalid; nothing was changed.
             FailedPrecondition: the other nodes have addresses of the other family, or the
-                cluster encrypts and a manager's release does not.
+                release of a manager is too old for this cluster.
             NotLeader: this manager is not the leader.
         """
 
@@ -86,6 +89,7 @@ class CertificateIssuer:
                     raise InvalidArgument("manager_addr: a manager must send its address")
                 if not network_addr:  # releases with encryption send it
                     refuse_old_manager(tx.state, "this node")
+                refuse_older_reader(tx.state, "this node", newest_format)
                 manager_status = ManagerStatus(raft_id=next_raft_id(tx), addr=manager_addr)
             raft_id = manager_status.raft_id if manager_status else 0
             issued = self._sign(cluster, csr_pem, node_id, role, raft_id)

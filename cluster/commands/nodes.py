@@ -13,6 +13,7 @@ from cluster.model.encryption import FEATURE
 from cluster.model.node import NodeSpec
 from cluster.orchestrator.node_removal import drop_node
 from cluster.store.encryption import refuse_old_manager
+from cluster.store.formats import newest_format_of, refuse_older_reader
 from cluster.store.transaction import Transaction
 
 
@@ -26,7 +27,7 @@ def update_node(tx: Transaction, node_text: str, version: int, spec: NodeSpec) -
         NotFound: the node does not exist.
         OutOfSequence: the node has changed since.
         FailedPrecondition: the node is the last manager and would be demoted, or its release is
-            too old to manage a cluster that encrypts.
+            too old to manage this cluster.
     """
     node = find_node(tx.state, node_text)
     if spec.role != node.spec.role:
@@ -35,6 +36,8 @@ def update_node(tx: Transaction, node_text: str, version: int, spec: NodeSpec) -
             raise FailedPrecondition("attempting to demote the last manager of the swarm")
         if spec.role == "manager" and node.description and not node.supports(FEATURE):
             refuse_old_manager(tx.state, f"node {node.shown_name}")
+        if spec.role == "manager":
+            refuse_older_reader(tx.state, f"node {node.shown_name}", newest_format_of(node))
     tx.update(msgspec.structs.replace(node, spec=spec), expected_version=version)
 
 

@@ -52,6 +52,7 @@ from cluster.model.node import NETWORK_PLUGIN, Node, NodeDescription
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import SessionMessage
 from cluster.rpc.settings import SESSION_OPTIONS
+from cluster.store.formats import FORMAT_FEATURES
 from cluster.task_group import TaskGroup
 from stack.version import package_version
 
@@ -302,6 +303,7 @@ class WorkerRole:
             resources=msgspec.structs.replace(resources, generic_resources=generic),
             tls_info=tls_info(self.credentials),
             stackd_version=package_version(),
+            features=(*description.features, *FORMAT_FEATURES),
             full_disks=self._full_disks,
             wireguard=await self._key.describe(),
         )

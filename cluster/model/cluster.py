@@ -162,6 +162,8 @@ class Cluster(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="cluster", 
     subnet_size: int = DEFAULT_SUBNET_SIZE  # their prefix length
     data_port: int = DEFAULT_DATA_PORT  # UDP port of the traffic between nodes
     volume_homes: Mapping[str, VolumeHome] = {}  # by name; written by `store.volume_homes`
+    stored_format: int = 1  # written by `store.formats`, and never lowered
+    format_reason: str = ""  # the feature that first needed it
 
     @property
     def generation(self) -> int:

@@ -101,7 +101,7 @@ def restart_alone(
         alone = encode_conf(ConfState((new_raft_id,)))
         entries = [Entry(last_index + 1, term, alone, changes_members=True)]
         if tx.changes:
-            entries.append(Entry(last_index + 2, term, encode_entry(tx.changes)))
+            entries.append(Entry(last_index + 2, term, encode_entry(tx.changes, tx.state)))
         opened.persist(entries, HardState(term, new_raft_id, entries[-1].index))
 
 

@@ -213,7 +213,7 @@ class ReplicatedStore:
             raise
         changes = transaction.changes
         if changes:
-            entry = encode_entry(changes)
+            entry = encode_entry(changes, transaction.state)
             if len(entry) > MAX_ENTRY_BYTES:
                 raise InvalidArgument(
                     f"the changes have {len(entry) >> 20} MiB; the limit for one request is "

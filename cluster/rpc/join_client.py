@@ -31,6 +31,7 @@ from cluster.rpc.join_messages import (
 )
 from cluster.rpc.settings import JOIN_SERVER_NAME
 from cluster.rpc.tls_context import client_context, unverified_client_context
+from cluster.store.formats import NEWEST_FORMAT
 
 _REDIRECTS: Final = 3
 _TIMEOUT_S: Final = 10.0
@@ -99,6 +100,7 @@ async def request_certificate(
         availability=availability,
         manager_addr=manager_addr,
         network_addr=network_addr,
+        newest_format=NEWEST_FORMAT,
     )
     context = client_context(root_ca_pem)
     target = addr

@@ -33,6 +33,7 @@ class IssueCertificate(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="i
     availability: Availability = "active"
     manager_addr: str = ""  # host:port for other nodes, if the node becomes a manager
     network_addr: str = ""  # IP address for the traffic of networks; earlier releases send none
+    newest_format: int = 1  # of the cluster's state that the node reads
 
     def __repr__(self) -> str:
         """Leave the token out."""

@@ -120,6 +120,7 @@ class JoinServer:
                 request.availability,
                 request.manager_addr,
                 request.network_addr,
+                request.newest_format,
             )
         except InvalidArgument as error:
             self._limit.failed(address, now_s)

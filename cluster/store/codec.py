@@ -2,26 +2,23 @@
 
 Both begin with one byte, the number of the format, and continue with MessagePack. Missing members
 get their defaults, so data of older versions can be read. Data of a newer format is rejected: it
-may have members that this version would ignore, and the managers' states would differ. So the first
-member or kind of object that a release adds needs a new number, unless older managers can pass over
-it without loss (docs/decisions/0030-members-that-old-managers-pass-over.md).
+may have members that this version would ignore, and the managers' states would differ. `formats`
+decides which one is written.
 """
 
 from __future__ import annotations
 
 import functools
-from typing import Final, TypeVar
+from typing import TypeVar
 
 import msgspec
 
 from cluster.model.spec_struct import ObjectStruct
 from cluster.store.change import Change, Created, LogEntry, StoredObject
+from cluster.store.formats import NEWEST_FORMAT, format_of
 from cluster.store.state import ClusterState
 
 T = TypeVar("T")
-
-FORMAT: Final = 1
-"""The format that is written; all formats from 1 up to this one can be read."""
 
 
 class NewerFormat(ValueError):
@@ -42,9 +39,9 @@ def _decoder(kind: type[T]) -> msgspec.msgpack.Decoder[T]:
     return msgspec.msgpack.Decoder(kind)
 
 
-def encode_entry(changes: tuple[Change, ...]) -> bytes:
-    """Encode a log entry."""
-    return bytes((FORMAT,)) + _encoder.encode(LogEntry(changes=changes))
+def encode_entry(changes: tuple[Change, ...], state: ClusterState) -> bytes:
+    """Encode a log entry, in the format of the state after it."""
+    return bytes((format_of(state),)) + _encoder.encode(LogEntry(changes=changes))
 
 
 def decode_entry(data: bytes) -> tuple[Change, ...]:
@@ -61,7 +58,7 @@ def decode_entry(data: bytes) -> tuple[Change, ...]:
 def encode_snapshot(state: ClusterState) -> bytes:
     """Encode the whole state."""
     snapshot = _Snapshot(revision=state.revision, objects=tuple(state.everything()))
-    return bytes((FORMAT,)) + _encoder.encode(snapshot)
+    return bytes((format_of(state),)) + _encoder.encode(snapshot)
 
 
 def decode_snapshot(data: bytes) -> ClusterState:
@@ -79,9 +76,9 @@ def decode_snapshot(data: bytes) -> ClusterState:
 def _body(data: bytes) -> bytes:
     if not data or not data[0]:
         raise ValueError("the data is damaged: it has no format")
-    if data[0] > FORMAT:
+    if data[0] > NEWEST_FORMAT:
         raise NewerFormat(
-            f"a newer stackd has written it, in format {data[0]}; this one reads up to {FORMAT}: "
-            "upgrade stackd on this host"
+            f"a newer stackd has written it, in format {data[0]}; this one reads up to "
+            f"{NEWEST_FORMAT}: upgrade stackd on this host"
         )
     return data[1:]

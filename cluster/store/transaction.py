@@ -21,6 +21,8 @@ Guarantees:
 - IDs are unique within a kind of object. So are the names of services, networks, secrets and
   configs, regardless of case.
 - With `expected_version`, an update fails if the object has changed since the caller read it.
+- An object with a member of a newer format moves the cluster to that format, or is refused as by
+  `formats.use_format`.
 - `tx.changes` has at most one change for each object, with timestamps and versions.
   `ClusterState.apply` needs nothing else, so every manager gets the same state.
 
@@ -39,6 +41,7 @@ import msgspec
 from cluster.errors import AlreadyExists, NotFound, OutOfSequence
 from cluster.model.attachment import Attachment
 from cluster.model.audit import AuditEntry
+from cluster.model.cluster import Cluster
 from cluster.model.meta import Meta
 from cluster.model.network import Network
 from cluster.model.secrets_configs import Config, Secret
@@ -48,7 +51,9 @@ from cluster.model.stack import Stack, StackRevision
 from cluster.model.task import Task
 from cluster.model.token import DeployToken
 from cluster.model.units import Timestamp
+from cluster.store.added_members import additions_in
 from cluster.store.change import Change, Created, Deleted, Plan, StoredObject, Updated
+from cluster.store.formats import NEWEST_FORMAT, format_of, use_format
 from cluster.store.state import ClusterState
 
 T = TypeVar("T")
@@ -70,6 +75,7 @@ class Transaction:
         self.revision = base.revision + 1  # of the state after the commit
         self._base = base
         self._state = base
+        self._format = format_of(base)
         self._changes: dict[tuple[type, str], Change] = {}
 
     @property
@@ -91,6 +97,7 @@ class Transaction:
         if item.id in self._state.table_of(item):
             raise AlreadyExists(f"object {item.id} already exists")
         self._check_name(item)
+        item = self._in_format(item)
         meta = Meta(version=self.revision, created_at=self.now, updated_at=self.now)
         self._record(Created(msgspec.structs.replace(item, meta=meta)))
 
@@ -109,6 +116,7 @@ class Transaction:
         old = self._stored(item)
         if expected_version is not None and old.meta.version != expected_version:
             raise OutOfSequence
+        item = self._in_format(item)
         is_users = expected_version is not None
         if not is_users and msgspec.structs.replace(item, meta=old.meta) == old:
             return
@@ -149,6 +157,19 @@ class Transaction:
         for other in table.find("name", item.spec.name.lower()):
             if other.id != item.id:
                 raise AlreadyExists(f"{_TAKEN[type(item)]} {item.spec.name} already exists")
+
+    def _in_format(self, item: StoredObject) -> StoredObject:
+        """Move to the format that an object needs; a cluster object that was read earlier too."""
+        if isinstance(item, Cluster) and item.stored_format > self._format:
+            self._format = item.stored_format
+            return item
+        if self._format < NEWEST_FORMAT and (added := max(additions_in(item), default=None)):
+            use_format(self, *added)
+        if isinstance(item, Cluster) and (now := self._state.cluster) is not None:
+            return msgspec.structs.replace(
+                item, stored_format=now.stored_format, format_reason=now.format_reason
+            )
+        return item
 
     def _record(self, change: Change) -> None:
         key = (type(change.item), change.item.id)

@@ -34,6 +34,7 @@ from cluster.model.task import Task, TaskStatus
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.store.change import Created, StoredObject
+from cluster.store.formats import FORMAT_FEATURES
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import ContainerExtensions, DeviceRequest, PreStartStep
 
@@ -72,7 +73,7 @@ def make_node(
     generic: tuple[Any, ...] = (),
     arch: str = "x86_64",
     since: float = 0,
-    features: Sequence[str] = (FEATURE,),
+    features: Sequence[str] = (FEATURE, *FORMAT_FEATURES),
 ) -> Node:
     return Node(
         id=NodeId(node_id),

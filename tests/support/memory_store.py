@@ -137,7 +137,7 @@ class MemoryStore:
         tx = Transaction(self._head, self.clock.now())
         result = work(tx)
         if tx.changes:
-            self._head = self._head.apply(decode_entry(encode_entry(tx.changes)))
+            self._head = self._head.apply(decode_entry(encode_entry(tx.changes, tx.state)))
             self._proposed.append((tx.changes, self._head))
         return result, self._head.revision
 

@@ -88,7 +88,7 @@ def test_a_newer_format_is_distinguished_from_damage(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     with monkeypatch.context() as later:
-        later.setattr(codec, "FORMAT", codec.FORMAT + 1)
+        later.setattr(codec, "format_of", lambda _: codec.NEWEST_FORMAT + 1)
         encrypted = encrypt_backup(STATE, PASSPHRASE, NOW)
     with pytest.raises(InvalidArgument, match="cannot be restored: a newer stackd"):
         decrypt_backup(encrypted, PASSPHRASE)

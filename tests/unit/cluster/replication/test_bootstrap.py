@@ -53,7 +53,7 @@ async def test_a_member_continues_alone_with_its_whole_log(tmp_path: Path) -> No
     for index, name in enumerate(("known", "acknowledged-perhaps"), 2):
         tx = Transaction(state, ManualClock().now())
         tx.create(network(name))
-        entries.append(Entry(index, 3, encode_entry(tx.changes)))
+        entries.append(Entry(index, 3, encode_entry(tx.changes, tx.state)))
         state = state.apply(tx.changes)
     storage.persist(entries, HardState(4, 2, 2))
     storage.close()

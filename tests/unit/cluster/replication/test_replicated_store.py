@@ -13,7 +13,8 @@ from cluster.replication.driver import DriverOptions
 from cluster.replication.replicated_store import MAX_ENTRY_BYTES
 from cluster.replication.storage import RaftStorage
 from cluster.store.change import Change, Created
-from cluster.store.codec import FORMAT, encode_entry
+from cluster.store.codec import encode_entry
+from cluster.store.formats import NEWEST_FORMAT
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from tests.unit.cluster.replication.cluster_in_one_process import (
@@ -85,7 +86,7 @@ async def test_a_replaced_leader_confirms_no_update_without_changes(
 async def test_a_manager_stops_at_data_of_a_newer_version(tmp_path: Path) -> None:
     async with running_group(tmp_path, 1) as group:
         store = await group.leader()
-        newer = bytes((FORMAT + 1,)) + encode_entry(())[1:]
+        newer = bytes((NEWEST_FORMAT + 1,)) + encode_entry((), ClusterState())[1:]
         with pytest.raises(FatalStorageError, match=r"entry 7 of the log .* newer stackd"):
             store.apply(7, 1, newer)
         with pytest.raises(

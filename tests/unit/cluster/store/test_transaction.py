@@ -112,7 +112,7 @@ def test_entries_and_snapshots_can_be_encoded_and_decoded() -> None:
     tx = Transaction(ClusterState(), NOW)
     tx.create(service("a"))
     tx.create(Node(id=NodeId("n1"), meta=Meta()))
-    assert decode_entry(encode_entry(tx.changes)) == tx.changes
+    assert decode_entry(encode_entry(tx.changes, tx.state)) == tx.changes
     state = ClusterState().apply(tx.changes)
     again = decode_snapshot(encode_snapshot(state))
     assert again.revision == 1

@@ -1,0 +1,75 @@
+"""Lists what has been added to the stored objects since format 1, and finds it in an object.
+
+`transaction` looks at every object that is written, so no entry holds more than its format says.
+A test fails for a member or kind of object that is neither of format 1 nor listed here.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+import msgspec
+from msgspec import inspect
+
+from cluster.store.change import StoredObject
+
+ADDED: Final[Mapping[str, tuple[int, str]]] = {
+    "Cluster.format_reason": (2, "its format"),
+    "Cluster.stored_format": (2, "its format"),
+}
+"""Kinds ("Class") and members ("Class.member") with their format, and the feature's name in errors.
+
+A member needs its format once it differs from its default. What it contains needs no line.
+"""
+
+PASSED_OVER: Final = frozenset(
+    {
+        "NodeDescription.wireguard",
+        "NodeVolume.writers",
+        "PlainEndpoint.address6",
+        "PortExtensions.allow",
+        "PortExtensions.allow_at",
+    }
+)
+"""Members that need no format, as nothing is lost if a manager drops them: nodes report again."""
+
+
+def additions_in(value: Any) -> Iterator[tuple[int, str]]:
+    """Yield the values of `ADDED` for all that a stored object, or a part of one, makes use of."""
+    if isinstance(value, msgspec.Struct):
+        if kind := ADDED.get(type(value).__name__):
+            yield kind
+        for name, default, added in _watched().get(type(value), ()):
+            if (member := getattr(value, name)) != default:
+                if added:
+                    yield added
+                yield from additions_in(member)
+    elif isinstance(value, tuple | Mapping):
+        for one in value.values() if isinstance(value, Mapping) else value:
+            yield from additions_in(one)
+
+
+@functools.cache
+def _watched() -> dict[type, list[tuple[str, Any, tuple[int, str] | None]]]:
+    """Return for each class the members that are added or lead to such, with their defaults."""
+    found: dict[type, list[tuple[str, Any, tuple[int, str] | None]]] = {}
+
+    def leads_there(kind: inspect.Type) -> bool:
+        if not isinstance(kind, inspect.StructType):
+            inner = [getattr(kind, name, None) for name in ("type", "item_type", "value_type")]
+            inner += [*getattr(kind, "types", ()), *getattr(kind, "item_types", ())]
+            return sum(leads_there(one) for one in inner if one is not None) > 0  # visits all
+        if kind.cls not in found:
+            found[kind.cls] = []
+            for field in kind.fields:
+                added = ADDED.get(f"{kind.cls.__name__}.{field.name}")
+                if leads_there(field.type) or added:
+                    make = field.default_factory
+                    default = make() if callable(make) else field.default
+                    found[kind.cls].append((field.name, default, added))
+        return bool(found[kind.cls]) or kind.cls.__name__ in ADDED
+
+    leads_there(inspect.type_info(StoredObject))
+    return found

@@ -1,0 +1,106 @@
+"""Decides in which format the cluster writes its log, snapshots and backups.
+
+A cluster begins with format 1, which every release reads. It moves to a newer one when it first
+stores something that the older one lacks, and only if all managers read the newer one. It never
+moves back. `added_members` lists what each format has added, and `codec` writes the number.
+"""
+
+from __future__ import annotations
+
+from typing import Final, Protocol
+
+from msgspec.structs import replace
+
+from cluster.errors import FailedPrecondition, Unavailable
+from cluster.model.node import Node
+from cluster.store.change import StoredObject
+from cluster.store.state import ClusterState
+
+NEWEST_FORMAT: Final = 2
+"""This release reads all formats from 1 up to this one."""
+
+FORMAT_FEATURES: Final = tuple(f"format {number}" for number in range(2, NEWEST_FORMAT + 1))
+"""What a node reports among its features. Old leaders store these too, unlike a new member."""
+
+
+class Writer(Protocol):
+    """A `Transaction`, which imports this module."""
+
+    @property
+    def state(self) -> ClusterState:
+        """The state with the changes so far."""
+        ...
+
+    def update(self, item: StoredObject) -> None:
+        """Replace an object."""
+        ...
+
+
+def format_of(state: ClusterState) -> int:
+    """Return the format that the cluster writes."""
+    cluster = state.cluster
+    return cluster.stored_format if cluster is not None else 1
+
+
+def can_use_format(state: ClusterState, number: int) -> bool:
+    """Return whether `use_format` would succeed."""
+    return format_of(state) >= number or all(
+        _reads(node, number) and node.is_reporting for node in _managers(state)
+    )
+
+
+def use_format(tx: Writer, number: int, what: str) -> None:
+    """Make the cluster write this format or a newer one, from this transaction on.
+
+    `what` names the feature that needs it, such as "schedules".
+
+    Raises:
+        FailedPrecondition: a manager cannot read the format.
+        Unavailable: a manager does not report; it may have got an older release meanwhile.
+    """
+    cluster = tx.state.cluster
+    if cluster is None or cluster.stored_format >= number:
+        return
+    managers = _managers(tx.state)
+    if old := [node for node in managers if node.description and not _reads(node, number)]:
+        raise FailedPrecondition(
+            f"the cluster cannot store {what} while a manager has an older release: upgrade"
+            f" {_names(old)} first, with `stack cluster upgrade`"
+        )
+    if silent := [node for node in managers if not (node.description and node.is_reporting)]:
+        raise Unavailable(
+            f"the cluster stores {what} for the first time, which needs all managers: wait until"
+            f" {_names(silent)} is ready, or demote it"
+        )
+    tx.update(replace(cluster, stored_format=number, format_reason=what))
+
+
+def newest_format_of(node: Node) -> int:
+    """Return the newest format that a node reads, as far as this release knows formats."""
+    return 1 + sum(map(node.supports, FORMAT_FEATURES))
+
+
+def refuse_older_reader(state: ClusterState, name: str, newest: int) -> None:
+    """Refuse a new manager that reads formats up to `newest`, if the cluster writes a newer one.
+
+    Raises:
+        FailedPrecondition: it does.
+    """
+    if (cluster := state.cluster) is not None and newest < cluster.stored_format:
+        raise FailedPrecondition(
+            f"{name} has a release that cannot read the state of this cluster, which has stored"
+            f" {cluster.format_reason}: upgrade stackd there before it becomes a manager"
+        )
+
+
+def _managers(state: ClusterState) -> list[Node]:
+    """Return the managers, with those that are being promoted or demoted."""
+    return [node for node in state.nodes if "manager" in (node.role, node.spec.role)]
+
+
+def _reads(node: Node, number: int) -> bool:
+    return newest_format_of(node) >= number
+
+
+def _names(nodes: list[Node]) -> str:
+    return ", ".join(sorted(node.shown_name for node in nodes))
