@@ -12,6 +12,9 @@ from typing import Final, Protocol
 from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition, Unavailable
+from cluster.model.encryption import encrypts_all
+from cluster.model.hooks import extensions_of
+from cluster.model.ipv6 import has_ipv6
 from cluster.model.node import Node
 from cluster.store.change import StoredObject
 from cluster.store.state import ClusterState
@@ -91,6 +94,26 @@ def refuse_older_reader(state: ClusterState, name: str, newest: int) -> None:
             f"{name} has a release that cannot read the state of this cluster, which has stored"
             f" {cluster.format_reason}: upgrade stackd there before it becomes a manager"
         )
+
+
+def needs_of(state: ClusterState) -> tuple[int, str] | None:
+    """Return the format that a release must read to run the cluster, and for which feature.
+
+    None if every release can. Releases of format 1 can read some things that they do not serve.
+    """
+    cluster = state.cluster
+    if cluster is not None and cluster.stored_format > 1:
+        return cluster.stored_format, cluster.format_reason
+    if cluster is not None and encrypts_all(cluster.spec.labels):
+        return 2, "encryption of all networks"
+    for network in state.networks:
+        if network.is_encrypted or has_ipv6(network):
+            what = "encryption" if network.is_encrypted else "IPv6"
+            return 2, f"{what} in network {network.spec.name}"
+    for service in state.services:
+        if any(port.allow for port in extensions_of(service.spec.task_template).ports):
+            return 2, f"x-allow in service {service.spec.name}"
+    return None
 
 
 def _managers(state: ClusterState) -> list[Node]:

@@ -31,6 +31,7 @@ from cluster.ca.node_lock import new_unlock_key
 from cluster.ca.root_rotation import begin
 from cluster.commands.cluster import check_cluster_spec, the_cluster, update_cluster
 from cluster.errors import InvalidArgument, Unavailable
+from cluster.store.formats import needs_of
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import RESTORE_HEADER
 
@@ -43,7 +44,10 @@ async def inspect(api: RequestContext, request: ApiRequest) -> web.StreamRespons
     """Show the cluster with its join tokens."""
     cluster = the_cluster(api.state)
     await api.record_read(api.action)
-    return json_response(swarm_json(cluster, issuer_info(cluster.signing_root.cert_pem)))
+    shown = swarm_json(cluster, issuer_info(cluster.signing_root.cert_pem))
+    if needs := needs_of(api.state):  # no member of Docker's; its clients pass over it
+        shown["StackyardNeeds"] = {"Format": needs[0], "Feature": needs[1]}
+    return json_response(shown)
 
 
 @ROUTES.add("POST", "/swarm/init", audit="cluster init")

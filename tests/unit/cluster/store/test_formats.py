@@ -7,21 +7,30 @@ from collections.abc import Iterator
 import pytest
 from msgspec.structs import replace
 
+from cluster.ca.authority import new_key_and_request
+from cluster.ca.issuer import CertificateIssuer
+from cluster.clock import SystemClock
+from cluster.commands.cluster import the_cluster
 from cluster.commands.nodes import update_node
 from cluster.errors import FailedPrecondition, Unavailable
+from cluster.model.encryption import ENCRYPTED_VNI
 from cluster.model.node import Node
 from cluster.store import added_members
 from cluster.store.codec import decode_snapshot, encode_entry, encode_snapshot
-from cluster.store.formats import can_use_format, format_of, use_format
+from cluster.store.formats import can_use_format, format_of, needs_of, use_format
 from cluster.store.transaction import Transaction
 from tests.support.builders import (
+    counting_ids,
     make_cluster,
+    make_network,
     make_node,
     make_service,
     make_state,
     make_task_spec,
     seconds,
 )
+from tests.support.identities import cluster_object
+from tests.support.memory_store import MemoryStore
 
 NEW = make_node("new", role="manager")
 OLD = make_node("old", role="manager", features=())
@@ -100,3 +109,25 @@ def test_an_added_member_or_kind_needs_its_format_without_a_call() -> None:
         mixed.create(OLD_WORKER)
     upgraded.update(spread)
     assert encode_entry(upgraded.changes, upgraded.state)[0] == 2
+
+
+async def test_an_old_node_joins_a_cluster_of_format_2_as_a_worker_only() -> None:
+    store = MemoryStore(cluster_object())
+    issuer = CertificateIssuer(store, clock=SystemClock(), new_id=counting_ids())
+    cluster, (_, csr) = the_cluster(store.view()), new_key_and_request()
+    store.commit(lambda tx: use_format(tx, 2, "schedules"))
+    await issuer.admit(cluster.worker_token, csr, "active", "")
+    await issuer.admit(cluster.manager_token, csr, "active", "192.0.2.1:2377", "192.0.2.1", 2)
+    with pytest.raises(FailedPrecondition, match="this node has a release that cannot read"):
+        await issuer.admit(cluster.manager_token, csr, "active", "192.0.2.2:2377", "192.0.2.2")
+
+
+def test_what_keeps_a_cluster_from_going_back_is_named() -> None:
+    tx = begin(NEW)
+    tx.create(make_network("plain", subnet="10.1.0.0/24"))
+    tx.create(make_service("web"))
+    assert needs_of(tx.state) is None
+    tx.create(make_network("secret", subnet="10.0.0.0/24", vni=0x100000 | ENCRYPTED_VNI))
+    assert needs_of(tx.state) == (2, "encryption in network secret")
+    use_format(tx, 2, "schedules")
+    assert needs_of(tx.state) == (2, "schedules")
