@@ -32,6 +32,7 @@ from cluster.orchestrator.update_failures import (
     monitor_ns,
     policy_in_force,
 )
+from cluster.store.copy_groups import check_copies
 from cluster.store.mount_conflicts import asked_by, other_options
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
@@ -88,6 +89,7 @@ def create_service(
         spec = replace(spec, name=_free_name(tx.state, new_id))
     spec = validate_service_spec(tx.state, spec, must_start=must_start)
     _check_volumes(tx.state, spec, None)
+    check_copies(tx, spec)
     service = Service(
         id=service_id,
         meta=Meta(),
@@ -133,6 +135,7 @@ def update_service(
     if spec.mode_name != service.spec.mode_name:
         raise Unimplemented("service mode change is not allowed").at("Mode")
     _check_volumes(tx.state, spec, service.spec)
+    check_copies(tx, spec)
     auth = _auth_for(service, credentials)
     # An unchanged spec changes only the version: deploying a file twice keeps the previous spec.
     if spec != service.spec:

@@ -87,7 +87,9 @@ class VolumeControl:
             node = tx.state.node(caller.node_id)
             if node is None:
                 raise not_a_member(caller.node_id)
-            report_volumes(tx, node, request.volumes, request.removed)
+            report_volumes(
+                tx, replace(node, copies=request.copies), request.volumes, request.removed
+            )
 
         await self._store.update(work)
         return Empty()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence, Set
+from collections.abc import Iterable, Sequence, Set
 from shlex import quote
 from typing import Final, NamedTuple
 
@@ -16,10 +16,11 @@ from cluster.model.spec_struct import Labels
 from cluster.model.task import Task
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import FEATURE, Measures, is_own
-from cluster.model.volume_mounts import is_bound, volumes_of, volumes_of_service, volumes_of_slot
+from cluster.model.volume_mounts import is_bound, volumes_of, volumes_of_service
 from cluster.scheduler.filters import Pipeline
 from cluster.scheduler.node_load import NodeLoad
 from cluster.scheduler.requirements import requirements_of
+from cluster.store.copy_groups import needs_of_slots
 from cluster.store.state import ClusterState, carried_key
 from cluster.store.volume_homes import check_free, check_homes, homes_of
 from cluster.store.volume_places import VolumePlaces
@@ -130,7 +131,7 @@ def companions(state: ClusterState, name: str) -> tuple[str, ...]:
         names
         for service in state.services
         if is_bound(service)
-        for names in _needs_of_slots(service)
+        for names in needs_of_slots(service)
         if len(names) > 1
     ]
     found = {name}
@@ -253,13 +254,6 @@ def _check_restart(service: Service) -> None:
             f"service {service.spec.name} would not start again, as its restart condition is"
             " none: remove it first"
         )
-
-
-def _needs_of_slots(service: Service) -> Iterator[set[str]]:
-    """Yield the volumes that bind each task of a service."""
-    is_single = service.spec.replicas <= 1
-    for slot in range(1, max(1, service.spec.replicas) + 1):
-        yield {v.name for v in volumes_of_slot(service, slot) if is_single or v.is_of_slot}
 
 
 def _services_with(state: ClusterState, names: Set[str]) -> list[Service]:

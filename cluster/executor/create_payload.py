@@ -32,6 +32,7 @@ from cluster.model.resources import ResourceRequirements
 from cluster.model.service import DEFAULT_STOP_GRACE_PERIOD_NS
 from cluster.model.task import Task
 from cluster.model.units import SECOND_NS
+from stack.engine_api.copy_policy import without_policy
 from stack.engine_api.well_known import (
     NODE_ID_LABEL,
     PREDEFINED_NETWORKS,
@@ -285,7 +286,9 @@ def _mount(mount: Mount, templates: TemplateContext) -> Json:
         driver = volume.driver_config
         options["VolumeOptions"] = kept(
             NoCopy=volume.no_copy,
-            Labels=_filled(volume.labels, templates, f"ContainerSpec.Mounts {target} label"),
+            Labels=_filled(
+                without_policy(volume.labels), templates, f"ContainerSpec.Mounts {target} label"
+            ),
             DriverConfig=kept(
                 Name=driver.name,
                 Options=_filled(driver.options, templates, f"ContainerSpec.Mounts {target} option"),

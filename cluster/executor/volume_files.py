@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import ctypes
+import errno
 import hashlib
 import os
 import shutil
@@ -97,12 +98,15 @@ def room_at(folder: Path) -> int:
 
 def digest(root: Path) -> str:
     """Return a digest of all that a copy keeps of the files below `root`, but their contents."""
-    with closed_folder(root) as folder:
-        return _digest(os.fsencode(path_of(folder)))
-
-
-def _digest(os_root: bytes) -> str:
     total = hashlib.blake2b()
+    with closed_folder(root) as folder:
+        for *_, facts in walk(os.fsencode(path_of(folder))):
+            total.update(facts)
+    return total.hexdigest()
+
+
+def walk(os_root: bytes) -> Iterator[tuple[bytes, bytes, os.stat_result, bytes]]:
+    """Yield the files in a `closed_folder` in order: name, path, status, and what a copy keeps."""
     linked: dict[tuple[int, int], bytes] = {}
     waiting = [b"."]
     while waiting:
@@ -121,10 +125,21 @@ def _digest(os_root: bytes) -> str:
             [(one, os.getxattr(path, one, follow_symlinks=False))
              for one in sorted(os.listxattr(path, follow_symlinks=False))],
         )  # fmt: skip
-        total.update(repr(facts).encode())
+        yield name, path, status, repr(facts).encode()
         if is_directory:
             waiting += sorted((os.path.join(name, one) for one in os.listdir(path)), reverse=True)  # noqa: PTH118, PTH208
-    return total.hexdigest()
+
+
+def next_data(files: tuple[int, ...], offset: int) -> int:
+    """Return where one of the files has data, from `offset` on: holes may be terabytes."""
+    found = [2**63]
+    for file in files:
+        try:
+            found.append(os.lseek(file, offset, os.SEEK_DATA))
+        except OSError as error:
+            if error.errno != errno.ENXIO:
+                raise
+    return min(found)
 
 
 def disk_usage(root: Path) -> int:

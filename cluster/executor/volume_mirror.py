@@ -26,7 +26,7 @@ import msgspec
 
 from cluster.errors import FailedPrecondition, Unavailable
 from cluster.executor.closed_folder import check_mounts, closed_folder, path_of
-from cluster.executor.volume_files import is_left_out, remove_tree, room_at
+from cluster.executor.volume_files import is_left_out, next_data, remove_tree, room_at
 from cluster.model.units import SECOND_NS
 
 _FICLONE: Final = 0x40049409  # <linux/fs.h>
@@ -92,10 +92,13 @@ class Mirror:
             _check_wanted(self._is_removed)
             check_mounts(self._root)
             self._folder.mkdir(mode=0o700, exist_ok=True)
-            self.files.mkdir(exist_ok=True)
+            if not self.files.exists():
+                self._unchanged = set()
+                self.files.mkdir()
             before = self._root.stat()
             with _both(self._root, self._folder) as (volume, folder):
                 update = _Update(volume, folder, self._unchanged, self._is_removed)
+                self._unchanged = set()  # if it fails, the mirror may lack any of them
                 update.run(
                     is_quiet=is_quiet,
                     notes_changes=self._notes_changes,
@@ -329,7 +332,7 @@ class _Update:
     ) -> None:
         new, old = self._buffers
         offset = 0
-        while (offset := _next_data((original,) if is_new else (original, copy), offset)) < size:
+        while (offset := next_data((original,) if is_new else (original, copy), offset)) < size:
             _check_wanted(self._is_removed)
             data = memoryview(new)[: min(_CHUNK_BYTES, size - offset)]
             data = data[: os.preadv(original, [data], offset)]
@@ -430,18 +433,6 @@ def _differing(data: memoryview, old: bytes | bytearray) -> Blocks:
         else:
             found.append((start, len(block)))
     return found
-
-
-def _next_data(files: tuple[int, ...], offset: int) -> int:
-    """Return where one of the files has data, from `offset` on: holes may be terabytes."""
-    found = [2**63]
-    for file in files:
-        try:
-            found.append(os.lseek(file, offset, os.SEEK_DATA))
-        except OSError as error:
-            if error.errno != errno.ENXIO:
-                raise
-    return min(found)
 
 
 def _clone(original: int, copy: int) -> bool:

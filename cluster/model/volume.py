@@ -20,10 +20,17 @@ LOCAL_DRIVERS: Final = frozenset({"", "local"})
 FEATURE: Final = "volumes"
 """What a node reports if it accepts steps on its volumes."""
 
+COPIES_FEATURE: Final = "copies"
+"""What a node reports if it makes and keeps copies."""
+
+DUMP_FILE: Final = "dump"
+
 MAX_PAUSE_S: Final = 30.0
 MAX_PAUSE_WITHOUT_MIRROR_S: Final = 3600.0
 
 _Bytes = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
+_Number = Annotated[int, msgspec.Meta(ge=0, le=2**62)]
+_Time = Annotated[Timestamp, msgspec.Meta(ge=0, le=2**62)]
 
 
 class NodeVolume(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -63,11 +70,33 @@ class VolumeHold(ObjectStruct, frozen=True, kw_only=True, gc=False):
         return not self.node_id
 
 
+class VolumeCopy(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """A whole copy of a volume that a node keeps: the data from `same_since` to `taken_at`.
+
+    The leader lets `taken_at` only grow, whatever its clock does. Volumes of one round get the
+    same. `digest` is that of `cluster.executor.checksums`.
+    """
+
+    volume: str
+    id: str  # of the round that has made it
+    generation: _Number = 0  # as in the volume's home at that time
+    taken_at: _Time = Timestamp(0)
+    same_since: _Time = Timestamp(0)
+    source: str = ""  # the name of the node
+    labels: Labels = {}  # of the volume
+    size_bytes: _Bytes = 0
+    digest: str = ""
+    is_empty: bool = False
+    is_dump: bool = False  # its only file is `DUMP_FILE`
+    is_damaged: bool = False  # the next round takes nothing from it
+
+
 class VolumeHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The node that has the data of a volume; volumes of that name on other nodes are not used.
 
     With `may_create` the volume may begin empty there, as a user has chosen the node. `copies` are
-    the nodes where the data was before.
+    the nodes where the data was before. The members after that are written by
+    `cluster.dispatcher.copy_rounds`, and `origin` by a recovery.
     """
 
     node_id: NodeId
@@ -75,6 +104,10 @@ class VolumeHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
     may_create: bool = False
     hold: VolumeHold | None = None
     copies: tuple[NodeId, ...] = ()
+    generation: int = 0  # when this data was first copied; see `cluster.store.copy_groups`
+    mark: str = ""  # tells the volume's folder from one that was made anew
+    origin: VolumeCopy | None = None  # the copy that the data was recovered from
+    copy_error: str = ""  # why the last round has failed
 
 
 class VolumeStep(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -92,6 +125,13 @@ class VolumeStep(ObjectStruct, frozen=True, kw_only=True, gc=False):
     is_mirrored: bool = False  # the step reads the volume's mirror, not the volume
     pause_s: float = 0.0  # containers are paused, at most for so long
     is_final: bool = False  # no container may run with the volume
+    keep_s: float = 0.0  # the mirror stays so long, for the next copy
+    record: VolumeCopy | None = None  # the copy that the step is about
+    replaces: tuple[str, ...] = ()  # the IDs of copies that it may build on, and that go
+    attempt: int = 0  # of a transfer: each trusts less in what the target has
+    task_id: str = ""  # in whose container `command` runs
+    command: tuple[str, ...] = ()
+    link: str = ""  # the data goes from node to node; see `cluster.agent.direct_links`
 
 
 class Measures(ObjectStruct, frozen=True, kw_only=True, gc=False):

@@ -20,6 +20,7 @@ from cluster.model.service import Service
 from cluster.model.task import Task
 from cluster.model.units import Timestamp
 from cluster.store.state import ClusterState
+from stack.engine_api.copy_policy import COPIES_LABEL
 from stack.engine_api.extensions import dependencies_of
 
 
@@ -116,12 +117,12 @@ def _without_empty(value: Any) -> Any:
     """Return a spec as plain data without its empty maps, lists and strings; None if it is empty.
 
     The names in references to secrets and configs are left out: the ID identifies them, and the
-    name may have moved to another version.
+    name may have moved to another version. So is the policy of copies, which is the leader's.
     """
     match value:
         case dict():
             named = {"SecretID": "SecretName", "ConfigID": "ConfigName"}
-            names = {name for key, name in named.items() if value.get(key)}
+            names = {name for key, name in named.items() if value.get(key)} | {COPIES_LABEL}
             kept = {k: _without_empty(member) for k, member in value.items() if k not in names}
             return {key: member for key, member in kept.items() if member is not None} or None
         case list() | tuple():

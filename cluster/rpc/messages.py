@@ -36,7 +36,7 @@ from cluster.model.spec_struct import ObjectStruct
 from cluster.model.task import Task, TaskStatus
 from cluster.model.units import DurationNs, Timestamp
 from cluster.model.usage import UsageOrder
-from cluster.model.volume import NodeVolume, VolumeStep
+from cluster.model.volume import NodeVolume, VolumeCopy, VolumeStep
 from cluster.raft.messages import InstallSnapshot, Message
 
 Report = TypeVar("Report")
@@ -248,6 +248,7 @@ class VolumesReport(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     volumes: tuple[NodeVolume, ...] = ()
     removed: tuple[str, ...] = ()
+    copies: tuple[VolumeCopy, ...] = ()
 
 
 class LineRequest(ObjectStruct, frozen=True, kw_only=True, gc=False):

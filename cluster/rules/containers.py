@@ -25,6 +25,7 @@ from cluster.model.resources import GenericResource, Limits, ResourceRequirement
 from cluster.model.units import MILLISECOND_NS
 from cluster.rules.images import image_problems
 from cluster.rules.problem import Problem, of_error, unplaced
+from stack.engine_api.copy_policy import without_policy
 
 CONTAINER: Final = "TaskTemplate.ContainerSpec"
 
@@ -112,7 +113,8 @@ def _of_mount_templates(place: str, mount: Mount) -> Iterator[Problem]:
     volume = mount.volume_options
     if volume is not None:
         options = volume.driver_config.options if volume.driver_config is not None else None
-        for kind, texts in (("Labels", volume.labels), ("DriverConfig.Options", options)):
+        labels = without_policy(volume.labels)
+        for kind, texts in (("Labels", labels), ("DriverConfig.Options", options)):
             for name, text in (texts or {}).items():
                 yield from _of_template(f"{place}.VolumeOptions.{kind}.{name}", text)
     target = mount.target

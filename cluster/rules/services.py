@@ -36,6 +36,7 @@ from cluster.rules.containers import (
     negative_numbers,
     resource_problems,
 )
+from cluster.rules.copies import copy_problems
 from cluster.rules.engine_limits import engine_problems
 from cluster.rules.extensions import PLACE, decode_extensions
 from cluster.rules.problem import Problem, of_error, shown, unplaced
@@ -100,6 +101,7 @@ def _problems(spec: ServiceSpec, former: ServiceSpec | None) -> Iterator[Problem
         yield Problem("TaskTemplate.ContainerSpec", "it is required")
         return
     yield from container_problems(container)
+    yield from copy_problems(spec)
     yield from resource_problems(template.resources)
     if template.restart_policy is not None:
         yield from negative_numbers("TaskTemplate.RestartPolicy", template.restart_policy)

@@ -18,6 +18,10 @@ from cluster.store.change import StoredObject
 ADDED: Final[Mapping[str, tuple[int, str]]] = {
     "Cluster.format_reason": (2, "its format"),
     "Cluster.stored_format": (2, "its format"),
+    "VolumeHome.copy_error": (2, "copies of volumes"),
+    "VolumeHome.generation": (2, "copies of volumes"),
+    "VolumeHome.mark": (2, "copies of volumes"),
+    "VolumeHome.origin": (2, "copies of volumes"),
 }
 """Kinds ("Class") and members ("Class.member") with their format, and the feature's name in errors.
 
@@ -26,6 +30,7 @@ A member needs its format once it differs from its default. What it contains nee
 
 PASSED_OVER: Final = frozenset(
     {
+        "Node.copies",
         "NodeDescription.wireguard",
         "NodeVolume.writers",
         "PlainEndpoint.address6",

@@ -49,7 +49,7 @@ def report_volumes(
         elif home.node_id == node.id and name in removed:
             _forget(tx.state, homes, name)
         elif name in reported and _has_come_back(tx.state, home, node):
-            homes[name] = _home(node, home)
+            homes[name] = replace(_same_data(_home(node, home), home), mark=home.mark)
         elif name in removed and name not in reported and node.id in home.copies:
             copies = _without(home.copies, node.id)
             if copies or not home.may_create:
@@ -196,8 +196,15 @@ def release_volume(tx: Transaction, name: str, hold_id: str, node: Node | None =
     else:
         is_loaded_elsewhere = home.hold.node_id == node.id != home.node_id
         homes[name] = _home(node, None if home.hold.is_new or is_loaded_elsewhere else home)
+        if home.hold.node_id != node.id:  # moved
+            homes[name] = _same_data(homes[name], home)
     _write(tx, homes)
     return True
+
+
+def set_home(tx: Transaction, name: str, home: VolumeHome) -> None:
+    """Store a changed home."""
+    _write(tx, {**homes_of(tx.state), name: home})
 
 
 def release_all(tx: Transaction) -> None:
@@ -291,6 +298,11 @@ def _home(node: Node, former: VolumeHome | None = None) -> VolumeHome:
     known = (*former.copies, former.node_id) if former is not None else ()
     copies = _without(tuple(dict.fromkeys(known)), node.id)
     return VolumeHome(node_id=node.id, node_name=node.shown_name, copies=copies)
+
+
+def _same_data(home: VolumeHome, former: VolumeHome) -> VolumeHome:
+    """Return a new home to which the copies of the `former` one belong."""
+    return replace(home, generation=former.generation, origin=former.origin)
 
 
 def _without(nodes: tuple[NodeId, ...], node_id: NodeId) -> tuple[NodeId, ...]:

@@ -60,6 +60,7 @@ from stack.compose.types import (
     Volume,
 )
 from stack.compose.unsupported import check_keys
+from stack.compose.volume_keys import volume_keys
 from stack.errors import UsageError
 
 if TYPE_CHECKING:
@@ -182,8 +183,8 @@ def _network(key: str, reader: Reader, project: str, context: LoadContext) -> Ne
 
 
 def _volume(key: str, reader: Reader, project: str) -> Volume:
-    name, is_scratch = _own_name(key, reader, project), reader.extension("scratch")
-    return reader.read(Volume, key=key, name=name, is_scratch=is_scratch)
+    name, (is_scratch, policy) = _own_name(key, reader, project), volume_keys(reader)
+    return reader.read(Volume, key=key, name=name, is_scratch=is_scratch, policy=policy)
 
 
 def _file_object(key: str, reader: Reader, project: str, context: LoadContext) -> FileObject:

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final
 
 from stack.engine.payloads import Json, Network, Service
+from stack.engine_api.copy_policy import without_policy
 from stack.engine_api.volume_options import VolumeSettings, changed_values, difference, way_out
 from stack.engine_api.well_known import NAMESPACE_LABEL, VOLUME_LABEL
 
@@ -124,7 +125,8 @@ def other_volumes(services: Iterable[Json], volumes: Iterable[Json]) -> Iterator
     for mount in volume_mounts(services):
         options = mount["VolumeOptions"]
         driver = options.get("DriverConfig") or {}
-        settings = VolumeSettings(driver.get("Name", ""), _options(driver), _labels(options))
+        labels = without_policy(_labels(options))
+        settings = VolumeSettings(driver.get("Name", ""), _options(driver), labels)
         asked.setdefault(mount["Source"], []).append(settings.redacted())
     nodes: dict[tuple[str, str], list[str]] = {}
     for volume in volumes:
@@ -136,7 +138,9 @@ def other_volumes(services: Iterable[Json], volumes: Iterable[Json]) -> Iterator
 
 
 def _volume_differences(volume: Json, mounts: list[VolumeSettings]) -> Iterator[str]:
-    has = VolumeSettings(volume["Driver"], _options(volume), _labels(volume)).redacted()
+    has = VolumeSettings(
+        volume["Driver"], _options(volume), without_policy(_labels(volume))
+    ).redacted()
     if "{{" in repr(mounts):  # each node fills templates in
         return
     if text := difference(has, mounts[0]):

@@ -86,10 +86,10 @@ def _tmpfs_options(mount: Mount) -> Json:
 
 def _volume_options(stack: str, mount: Mount, volume: Volume) -> Json:
     options = filled({"NoCopy": mount.nocopy, "Subpath": mount.subpath})
-    scratch = {VOLUME_LABEL: SCRATCH} if volume.is_scratch else {}
+    own = volume.policy.labels() | ({VOLUME_LABEL: SCRATCH} if volume.is_scratch else {})
     if volume.external:
-        return options | filled({"Labels": scratch})
-    options["Labels"] = labelled(stack, {**volume.labels, **mount.labels, **scratch})
+        return options | filled({"Labels": own})
+    options["Labels"] = labelled(stack, {**volume.labels, **mount.labels, **own})
     if volume.driver or volume.driver_opts is not None:
         options["DriverConfig"] = filled({"Name": volume.driver, "Options": volume.driver_opts})
     return options

@@ -213,6 +213,8 @@ FAILING = [
     web("volumes[0].bind.propagation", "did you mean shared?", "volumes:\n- {type: bind, source: /tmp, target: /a, bind: {propagation: share}} #!"),
     web("volumes[0].volume.subpath", "not within the volume", "volumes:\n- {type: volume, source: data, target: /a, volume: {subpath: /b}} #!\n--\nvolumes: {data: }"),
     volume("driver_opts.opts", "has no option 'opts'", "driver_opts:\n      type: tmpfs\n      device: tmpfs\n      opts: size=1m #!"),
+    volume("x-stack", "every: 1s is not between", "x-stack: {copies: 1, every: 1s} #!"),
+    volume("x-stack", "scratch volume has no data", "x-stack: {copies: 1, scratch: true} #!"),
     volume("driver_opts", "needs type too", "driver_opts: {o: bind, device: /tmp} #!"),
     web("logging.options.max_size", "did you mean max-size?", "logging:\n  driver: json-file\n  options:\n    max_size: 1m #!"),
     web("logging.options.maxsize", "local has no option", "logging:\n  driver: local\n  options:\n    maxsize: 1m #!"),

@@ -1,0 +1,163 @@
+"""Finds the volumes that get copies, and the copies that nodes have reported.
+
+`cluster.dispatcher.copy_rounds` makes the copies. They belong to a generation of a volume's data,
+which its home names. A home that is recorded anew has none yet: a load, a recovery or an empty
+beginning ends a generation, and a move does not. Copies of former generations are never replaced.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+import msgspec
+
+from cluster.model.container import Mount
+from cluster.model.node import Node
+from cluster.model.service import Service, ServiceSpec
+from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.volume import VolumeCopy, VolumeHome
+from cluster.model.volume_mounts import is_bound, mounted_volumes, volumes_of_slot
+from cluster.store.formats import use_format
+from cluster.store.state import ClusterState
+from cluster.store.transaction import Transaction
+from cluster.store.volume_homes import homes_of
+from stack.engine_api.copy_policy import COPIES_LABEL, CopyPolicy, policy_in
+
+
+class Wish(NamedTuple):
+    """The policy of a volume, and the service whose mount has it."""
+
+    policy: CopyPolicy
+    service: Service
+
+
+class Group(NamedTuple):
+    """Volumes with a policy that tasks need together; they are copied at one moment."""
+
+    wishes: Mapping[str, Wish]  # by name, sorted
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        """Of the volumes."""
+        return tuple(self.wishes)
+
+    @property
+    def copies(self) -> int:
+        """On how many other nodes they are kept."""
+        return max(wish.policy.copies for wish in self.wishes.values())
+
+    @property
+    def every_ns(self) -> int:
+        """The time from one copy to the next."""
+        return min(wish.policy.every_s for wish in self.wishes.values()) * SECOND_NS
+
+
+class CopySet(NamedTuple):
+    """Copies of some volumes on one node, which show them all at the moment `taken_at`."""
+
+    node: Node
+    taken_at: Timestamp
+    copies: tuple[VolumeCopy, ...]
+
+
+def check_copies(tx: Transaction, spec: ServiceSpec) -> None:
+    """Accept a service that asks for copies only if every manager would make them.
+
+    Raises:
+        ClusterError: as `use_format`.
+    """
+    if _has_label(spec):
+        use_format(tx, 2, "copies of volumes")
+
+
+def wishes_of(state: ClusterState) -> dict[str, Wish]:
+    """Return the volumes with a policy by name; of several services the first by name counts."""
+    found: dict[str, Wish] = {}
+    asking = (service for service in state.services if _has_label(service.spec))
+    for service in sorted(asking, key=lambda one: one.spec.name):
+        for mount in _mounts(service.spec):
+            policy = policy_of(mount)
+            for name in _names(service, mount) if policy.is_wanted else ():
+                found.setdefault(name, Wish(policy, service))
+    return found
+
+
+def groups_of(state: ClusterState) -> list[Group]:
+    """Return all volumes with a policy, each in one group."""
+    wishes = wishes_of(state)
+    together = {name: frozenset({name}) for name in wishes}
+    for service in filter(is_bound, state.services) if wishes else ():
+        for names in needs_of_slots(service):
+            joined = frozenset().union(*(together.get(name, {name}) for name in names))
+            together.update(dict.fromkeys(joined, joined))
+    sets = {tuple(sorted(together[name] & wishes.keys())) for name in wishes}
+    return [Group({name: wishes[name] for name in names}) for names in sorted(sets)]
+
+
+def needs_of_slots(service: Service) -> Iterator[set[str]]:
+    """Yield the volumes that bind each task of a service."""
+    is_single = service.spec.replicas <= 1
+    for slot in range(1, max(1, service.spec.replicas) + 1):
+        yield {v.name for v in volumes_of_slot(service, slot) if is_single or v.is_of_slot}
+
+
+def policy_of(mount: Mount) -> CopyPolicy:
+    """Return the policy of a mount; earlier releases have stored any label unchecked."""
+    try:
+        policy = policy_in(mount.volume_options.labels if mount.volume_options else None)
+    except msgspec.DecodeError:
+        return CopyPolicy()
+    return CopyPolicy() if any(policy.problems()) else policy
+
+
+def is_current(copy: VolumeCopy, home: VolumeHome | None) -> bool:
+    """Whether a volume's present data descends from a copy, so that a newer one may replace it."""
+    if home is None:
+        return False
+    origin = home.origin
+    is_before = origin and origin.generation == copy.generation and origin.taken_at >= copy.taken_at
+    return copy.generation == home.generation or bool(is_before)
+
+
+def copy_sets(state: ClusterState, names: Sequence[str], *, former: bool = False) -> list[CopySet]:
+    """Return the newest moment that each node has of all these volumes, the newest first.
+
+    Nodes that are down are among them. Copies of former generations only count with `former`.
+    """
+    homes, found = homes_of(state), []
+    for node in state.nodes:
+        kept = [
+            copy
+            for copy in node.copies
+            if copy.volume in names and (former or is_current(copy, homes.get(copy.volume)))
+        ]
+        for moment in sorted({copy.taken_at for copy in kept}, reverse=True):
+            shown = {c.volume: c for c in kept if c.same_since <= moment <= c.taken_at}
+            if len(shown) == len(names):
+                found.append(CopySet(node, moment, tuple(shown[name] for name in names)))
+                break
+    return sorted(found, key=lambda one: (-one.taken_at, one.node.id))
+
+
+def _mounts(spec: ServiceSpec) -> Sequence[Mount]:
+    container = spec.task_template.container_spec
+    return container.mounts if container is not None else ()
+
+
+def _has_label(spec: ServiceSpec) -> bool:
+    options = (mount.volume_options for mount in _mounts(spec))
+    return any(one is not None and COPIES_LABEL in (one.labels or ()) for one in options)
+
+
+def _names(service: Service, mount: Mount) -> Iterator[str]:
+    """Yield the names that a mount has in the slots of its service."""
+    spec, replace = service.spec, msgspec.structs.replace
+    assert spec.task_template.container_spec is not None
+    container = replace(spec.task_template.container_spec, mounts=(mount,))
+    alone = replace(spec.task_template, container_spec=container)
+    for slot in range(1, max(1, spec.replicas if "{{" in mount.source else 1) + 1):
+        for volume in mounted_volumes(
+            alone, slot=slot, service_id=service.id, service_name=spec.name, labels=spec.labels
+        ):
+            yield volume.name

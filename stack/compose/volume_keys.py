@@ -1,0 +1,40 @@
+"""Reads ``x-stack`` of a volume: whether it may begin empty, and which copies it gets."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from stack.compose.reader import Reader
+from stack.engine_api.copy_policy import CopyPolicy
+
+_DURATIONS: Final = "_s"
+_MEMBERS: Final = {name.removesuffix(_DURATIONS): name for name in CopyPolicy.__struct_fields__}
+
+
+def volume_keys(volume: Reader) -> tuple[bool, CopyPolicy]:
+    """Return ``scratch``, and the policy that all other keys make; `cluster.rules` judges it."""
+    reader = volume.below("x-stack")
+    values: dict[str, Any] = {}
+    for key in reader.node.entries if reader.node else ():
+        if key != "scratch" and key not in _MEMBERS:
+            raise reader.fail(key, f"unknown; there are scratch, {', '.join(_MEMBERS)}")
+        if key != "scratch" and reader.has(key):
+            values[_MEMBERS[key]] = _value(reader, key)
+    policy = CopyPolicy(**values)
+    if values and not policy.is_wanted and "copies" not in values:
+        first = next(key for key, member in _MEMBERS.items() if member in values)
+        if policy != CopyPolicy():
+            raise reader.fail(first, "has no effect without copies: add copies: 1")
+    return bool(reader.boolean("scratch")), policy
+
+
+def _value(reader: Reader, key: str) -> object:
+    if _MEMBERS[key].endswith(_DURATIONS):
+        return (reader.duration(key) or 0) // 1_000_000_000
+    match getattr(CopyPolicy(), key):
+        case bool():
+            return reader.boolean(key)
+        case int():
+            return reader.integer(key)
+        case _:
+            return reader.words(key)
