@@ -19,6 +19,7 @@ from tests.support.lab_host import (
     missing_requirement,
 )
 from tests.support.lab_release import VARIABLE
+from tests.support.ssh_hosts import SshHosts
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -61,6 +62,11 @@ def command_line() -> argparse.ArgumentParser:
     up = add("up", do_up, "bring up N hosts with their engines")
     up.add_argument("count", type=int, metavar="N")
     up.add_argument("--stackd", action="store_true", help="start stackd in each host as well")
+    up.add_argument(
+        "--ssh",
+        action="store_true",
+        help="hosts with systemd and sshd only, for 'stack node add'; see the command laptop",
+    )
     up.add_argument("--images", default="hello", help="sets of images to load: hello,guestbook")
     up.add_argument(
         "--families",
@@ -75,6 +81,8 @@ def command_line() -> argparse.ArgumentParser:
     inside = add("exec", do_exec, "run a command inside a host")
     inside.add_argument("host", metavar="HOST")
     inside.add_argument("command", metavar="CMD", nargs=argparse.REMAINDER)
+    laptop = add("laptop", do_laptop, "run a command where 'ssh root@h1' reaches hosts of up --ssh")
+    laptop.add_argument("command", metavar="CMD", nargs=argparse.REMAINDER)
     env = add("env", do_env, 'print variables for a shell: eval "$(scripts/lab env h1)"')
     env.add_argument("host", metavar="HOST")
     port = add("open", do_open, "open a port of a host to this machine, and print where")
@@ -115,7 +123,10 @@ def do_up(lab: Lab, options: argparse.Namespace) -> None:
         raise LabError(f"up {options.count}: want at least 1 host")
     began = time.monotonic()
     images = [name for name in options.images.split(",") if name]
-    lab.up(options.count, stackd=options.stackd, images=images, families=options.families)
+    if options.ssh:
+        SshHosts(lab).up(options.count)
+    else:
+        lab.up(options.count, stackd=options.stackd, images=images, families=options.families)
     print(f"{options.count} hosts are up in {lab.state} after {time.monotonic() - began:.1f} s")
 
 
@@ -143,7 +154,15 @@ def do_check(lab: Lab, options: argparse.Namespace) -> int:
 
 def do_exec(lab: Lab, options: argparse.Namespace) -> None:
     """Become the command inside the host."""
-    command = lab.argv_in(options.host, *(options.command or ["bash"]))
+    hosts = SshHosts(lab)
+    inside = hosts.argv_in if hosts.has(options.host) else lab.argv_in
+    command = inside(options.host, *(options.command or ["bash"]))
+    os.execvpe(command[0], command, environment())
+
+
+def do_laptop(lab: Lab, options: argparse.Namespace) -> None:
+    """Become the command on the laptop."""
+    command = SshHosts(lab).argv_on_laptop(*(options.command or ["bash"]))
     os.execvpe(command[0], command, environment())
 
 

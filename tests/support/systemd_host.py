@@ -32,17 +32,21 @@ sys-kernel-config.mount sys-kernel-debug.mount sys-kernel-tracing.mount tmp.moun
 """
 """Units that would change the machine's kernel, or find nothing here to do."""
 
-# $1 folder, $2 units to mask. Control groups are either one hierarchy or one for each controller.
-BOOT = r"""
-set -eu
-root=$1/root
-mount -t overlay overlay -o "lowerdir=/,upperdir=$1/upper,workdir=$1/work" "$root"
+OWN_NETWORK = """
 hostname host1
 ip link set lo up
 ip link add eth0 type veth peer name eth9
 ip address add 10.0.0.1/24 dev eth0
 ip link set eth9 up
 ip link set eth0 up
+"""
+
+# $1 folder, $2 units to mask, $3 a script that runs on the host before systemd.
+# Control groups are either one hierarchy or one for each controller.
+BOOT = r"""
+set -eu
+root=$1/root
+mount -t overlay overlay -o "lowerdir=/,upperdir=$1/upper,workdir=$1/work" "$root"
 mount -t proc proc "$root/proc"
 mount -t sysfs sysfs "$root/sys"
 groups=$root/sys/fs/cgroup
@@ -79,6 +83,7 @@ mkdir "$root/run/old"
 cd "$root"
 pivot_root . run/old
 umount -l /run/old
+sh -ec "$3"
 exec env -i container=lxc PATH=/usr/sbin:/usr/bin:/sbin:/bin \
     /lib/systemd/systemd --system --unit=multi-user.target --log-target=null --show-status=0
 """
@@ -91,32 +96,20 @@ class SystemdHost:
         """Keep its files in `folder`, which is on a disk."""
         self._folder = folder
         digest = hashlib.sha256(os.fsencode(folder.resolve())).hexdigest()[:8]
-        self._groups = [
-            top / f"sy-{digest}-systemd"
-            for top in (CGROUPS, *CGROUPS.glob("*"))
-            if (top / "cgroup.procs").exists() and (top == CGROUPS or not _is_unified())
-        ]
+        self._groups = control_groups(f"sy-{digest}-systemd")
         self._pid = 0
 
     def __enter__(self) -> Self:
         """Start systemd, and wait until the engine answers."""
         for name in ("root", "upper", "work", "docker"):
             (self._folder / name).mkdir()
-        for group in self._groups:
-            group.mkdir()
-            for name in ("cpuset.cpus", "cpuset.mems"):  # empty at first in a hierarchy of its own
-                if (group / name).exists() and not _is_unified():
-                    (group / name).write_text((group.parent / name).read_text())
-        # Process 1 joins the groups by itself: the one that starts it has to stay outside, as a group
-        # with processes of its own can hand no controllers down.
-        joins = "".join(f"echo 0 >{group}/cgroup.procs; " for group in self._groups)
         spaces = "--mount --pid --uts --ipc --net --fork --kill-child --propagation=private"
-        script = f'set -e; {joins}exec unshare --cgroup sh -c "$@"'
+        script = joining(self._groups)
         with (self._folder / "log").open("w") as log:
             self._starter = subprocess.Popen(
                 ["setpriv", "--pdeathsig=KILL",  # it ends with the tests, even if they are killed
                  "unshare", *spaces.split(), "sh", "-c", script, "sh",
-                 BOOT, "sh", str(self._folder), MASKED],
+                 f"set -e{OWN_NETWORK}{BOOT}", "sh", str(self._folder), MASKED, ""],
                 stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment(),
             )  # fmt: skip
         deadline = time.monotonic() + START_TIMEOUT_S
@@ -162,6 +155,28 @@ class SystemdHost:
     def _process_1(self) -> int:
         children = Path(f"/proc/{self._starter.pid}/task/{self._starter.pid}/children")
         return int((children.read_text().split() or ["0"])[0])
+
+
+def control_groups(name: str) -> list[Path]:
+    """The control groups of a host, one in each hierarchy."""
+    return [
+        top / name
+        for top in (CGROUPS, *CGROUPS.glob("*"))
+        if (top / "cgroup.procs").exists() and (top == CGROUPS or not _is_unified())
+    ]
+
+
+def joining(groups: list[Path]) -> str:
+    """Make control groups; return the script that joins them, and runs its arguments in sh."""
+    for group in groups:
+        group.mkdir(exist_ok=True)
+        for name in ("cpuset.cpus", "cpuset.mems"):  # empty at first in a hierarchy of its own
+            if (group / name).exists() and not _is_unified():
+                (group / name).write_text((group.parent / name).read_text())
+    # Process 1 joins the groups by itself: the one that starts it has to stay outside, as a group
+    # with processes of its own can hand no controllers down.
+    joins = "".join(f"echo 0 >{group}/cgroup.procs; " for group in groups)
+    return f'set -e; {joins}exec unshare --cgroup sh -c "$@"'
 
 
 def _is_unified() -> bool:

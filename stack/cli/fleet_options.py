@@ -1,0 +1,47 @@
+"""What the commands that work on hosts through ssh share: options, questions and progress."""
+
+from __future__ import annotations
+
+import os
+import sys
+
+from stack.cli.command_context import say
+from stack.cli.parser import lazy_click as click
+from stack.cli.terminal import one_line
+from stack.errors import UsageError
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from stack.hosts.fleet import Fleet
+
+package_option = click.option(
+    "--package",
+    "packages",
+    multiple=True,
+    metavar="FILE",
+    help="Archive of Stackyard for the hosts; repeat it for other architectures. Default: the"
+    " package that this command runs from, or the archives in dist/ of its clone.",
+)
+
+
+def open_fleet() -> Fleet:
+    """Return a fleet that prints its progress, and asks on the terminal if there is one."""
+    from stack.hosts.fleet import Fleet  # slow to import
+
+    return Fleet(
+        lambda name, text: say(f"{name}  {one_line(text)}"), _password, may_ask=sys.stdin.isatty()
+    )
+
+
+def _password() -> str:
+    from stack.hosts.host import PASSWORD_VARIABLE
+
+    password = os.environ.get(PASSWORD_VARIABLE, "")
+    if not password and sys.stdin.isatty():
+        from click import prompt
+
+        question = "Password for sudo on the hosts"
+        password = prompt(question, default="", show_default=False, hide_input=True, err=True)
+    if "\n" in password:
+        raise UsageError(f"{PASSWORD_VARIABLE} has several lines: expected the password alone")
+    return password

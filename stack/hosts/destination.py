@@ -1,0 +1,73 @@
+"""Says how ssh reaches a host, and how a node remembers that."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from stack.errors import UsageError
+
+if TYPE_CHECKING:
+    from stack.engine.payloads import Node
+
+SSH_LABEL: Final = "com.stackyard.ssh"
+"""On a node: its destination, as ``stack node add`` was given it."""
+
+# ssh puts both names into commands of its configuration, so no shell may find anything in them.
+_PATTERN: Final = re.compile(
+    r"(?:ssh://)?(?:(?P<user>\w[\w.@-]{0,99})@)?"
+    r"(?:(?P<name>\w[\w.-]{0,252})|\[(?P<address>[0-9a-fA-F:.]{2,45})\])(?::(?P<port>\d{1,5}))?",
+    re.ASCII,
+)
+
+
+class Destination(NamedTuple):
+    """What ssh connects to; its configuration decides what is empty."""
+
+    host: str
+    user: str = ""
+    port: int = 0
+
+    def __str__(self) -> str:
+        """As `parse_destination` reads it."""
+        host = f"[{self.host}]" if ":" in self.host else self.host
+        return f"{self.user}{'@' * bool(self.user)}{host}{f':{self.port}' * bool(self.port)}"
+
+
+THIS_HOST: Final = Destination("")
+"""The machine that the command runs on, which needs no ssh."""
+
+
+def parse_destination(text: str) -> Destination:
+    """Read ``[USER@]HOST[:PORT]``.
+
+    Raises:
+        UsageError: it is something else.
+    """
+    found = _PATTERN.fullmatch(text)
+    if not found or int(found["port"] or 0) > 0xFFFF:
+        shown = re.sub(r":[^/@]*@", "@", text)  # without a password
+        raise UsageError(
+            f"invalid host {shown!r}: expected [USER@]HOST[:PORT], an IPv6 address in brackets"
+        )
+    host = found["name"] or found["address"]
+    return Destination(host, found["user"] or "", int(found["port"] or 0))
+
+
+def remembered_destination(node: Node) -> Destination | None:
+    """Return the destination in a node's label, which only administrators can set.
+
+    Raises:
+        UsageError: the label is invalid.
+    """
+    text = ((node.get("Spec") or {}).get("Labels") or {}).get(SSH_LABEL)
+    try:
+        return parse_destination(text) if text else None
+    except UsageError as error:
+        raise UsageError(f"node {node['ID']}: label {SSH_LABEL}: {error}") from None
+
+
+def address_of(node: Node) -> str:
+    """Return the IP address at which other nodes reach a node."""
+    of_manager = (node.get("ManagerStatus") or {}).get("Addr", "").rpartition(":")[0].strip("[]")
+    return str(of_manager or (node.get("Status") or {}).get("Addr", ""))

@@ -1,0 +1,143 @@
+"""Does the same on many hosts at once: a host that fails drops out, and the others go on."""
+
+from __future__ import annotations
+
+import tempfile
+import threading
+from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, Self, TypeVar
+
+from stack.engine.endpoint import STACKD_SOCKET
+from stack.errors import StackError
+from stack.hosts.destination import THIS_HOST, Destination, remembered_destination
+from stack.hosts.host import Host, LoginRefused
+
+if TYPE_CHECKING:
+    from stack.engine.client import EngineClient
+    from stack.engine.payloads import Node
+
+AT_ONCE: Final = 8
+"""Below the ten logins at a time that a jump host's sshd accepts by default."""
+
+_Result = TypeVar("_Result")
+
+
+class Fleet:
+    """The hosts of one command; `failures` has the reason of each that dropped out."""
+
+    def __init__(
+        self, report: Callable[[str, str], None], password: Callable[[], str], *, may_ask: bool
+    ) -> None:
+        """Prepare to connect.
+
+        Args:
+            report: shows a host's name and a line of its progress; neither is harmless yet.
+            password: returns that of sudo, "" if there is none. Called at most once.
+            may_ask: whether ssh may ask on the terminal, as for a passphrase.
+        """
+        self.failures: dict[Host, StackError] = {}
+        self._report = report
+        self._ask = password
+        self._password: str | None = None
+        self._may_ask = may_ask
+        self._hosts: dict[Destination, Host] = {}
+        self._printing = threading.Lock()
+        self._folder = tempfile.TemporaryDirectory(dir="/tmp")  # paths of sockets must be short
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._close()
+        self._folder.cleanup()
+
+    def connect(self, destinations: Iterable[Destination]) -> list[Host]:
+        """Log in and become root; return a host for each destination, failed ones too.
+
+        All questions are asked here, one at a time.
+        """
+        wanted = list(destinations)
+        new = [self._add(one) for one in dict.fromkeys(wanted) if one not in self._hosts]
+        asking: list[Host] = []
+
+        def log_in(host: Host) -> None:
+            try:
+                host.connect()
+            except LoginRefused:
+                if not self._may_ask:
+                    raise
+                asking.append(host)
+
+        self.each(new[:1], log_in)  # alone, as a jump host may have questions
+        self.each(new[1:], log_in)
+        self.each(asking, lambda host: host.connect(may_ask=True), at_once=1)
+        locked = [host for host, needs in self.each(new, Host.needs_password).items() if needs]
+        if locked and self._password is None:
+            self._password = self._ask()
+        self.each(locked, lambda host: host.use_password(self._password or ""))
+        return [self._hosts[one] for one in wanted]
+
+    def each(
+        self, hosts: Iterable[Host], work: Callable[[Host], _Result], *, at_once: int = AT_ONCE
+    ) -> dict[Host, _Result]:
+        """Do some work on those of the hosts that have not failed; return the results of the rest.
+
+        A `StackError` of the work is reported as that host's failure.
+        """
+        results: dict[Host, _Result] = {}
+
+        def attempt(host: Host) -> None:
+            try:
+                results[host] = work(host)
+            except StackError as error:
+                self.fail(host, error)
+
+        hosts = self.working(hosts)
+        with ThreadPoolExecutor(max(at_once, 1)) as threads:
+            try:
+                list(threads.map(attempt, hosts))
+            except BaseException:  # also Ctrl-C: the threads end with their connections
+                threads.shutdown(wait=False, cancel_futures=True)
+                self._close()
+                raise
+        return {host: results[host] for host in hosts if host in results}
+
+    def working(self, hosts: Iterable[Host]) -> list[Host]:
+        """Return those of the hosts that have not failed."""
+        return [host for host in dict.fromkeys(hosts) if host not in self.failures]
+
+    def fail(self, host: Host, error: StackError) -> None:
+        """Let a host drop out."""
+        self.failures[host] = error
+        host.say(f"failed: {error}")
+
+    def _add(self, destination: Destination) -> Host:
+        folder = Path(self._folder.name, str(len(self._hosts)))
+        folder.mkdir()
+        self._hosts[destination] = Host(destination, folder, self._say)
+        return self._hosts[destination]
+
+    def _say(self, host: Host, text: str) -> None:
+        width = max(len(one.name) for one in self._hosts.values())
+        with self._printing:
+            self._report(host.name.ljust(width), text)
+
+    def _close(self) -> None:
+        for host in self._hosts.values():
+            host.close()
+
+
+def destinations_of(client: EngineClient, nodes: Iterable[Node]) -> dict[str, Destination]:
+    """Return how nodes are reached, by ID; those of which that is unknown are left out.
+
+    The node that `client` talks to is reached in the same way, others as their label says.
+    """
+    found = {node["ID"]: one for node in nodes if (one := remembered_destination(node))}
+    endpoint, own = client.endpoint, (client.info().get("Swarm") or {}).get("NodeID", "")
+    if endpoint.scheme == "unix" and endpoint.address == STACKD_SOCKET:
+        found[own] = THIS_HOST
+    elif endpoint.scheme == "ssh" and not endpoint.path:
+        found[own] = Destination(endpoint.address, endpoint.user, endpoint.port)
+    return found

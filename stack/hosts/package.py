@@ -1,0 +1,159 @@
+"""Finds the package of Stackyard for a host, and unpacks it there beside earlier ones.
+
+`scripts/package` makes the archives. Nothing is started here: ``bin/stackd install`` does that.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import re
+import sys
+import tarfile
+import tempfile
+import threading
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final, NamedTuple, Self
+
+from stack.errors import UsageError
+from stack.hosts.host import Host, HostError
+from stack.version import package_version
+
+_CLONE: Final = Path(__file__).resolve().parents[2]
+_PLATFORM: Final = "uname -sm; getconf GNU_LIBC_VERSION 2>/dev/null || true"
+_IS_WHOLE: Final = """
+cd "$1" 2>/dev/null && [ "$(sha256sum <CONTENTS)" = "$2  -" ] && sha256sum -c --status CONTENTS &&
+    echo whole || true
+"""
+_UNPACK: Final = """
+rm -rf /opt/.stackyard-new.*; mkdir -p /opt; new=$(mktemp -d /opt/.stackyard-new.XXXXXX)
+trap 'rm -rf "$new"' EXIT; trap exit HUP PIPE TERM
+said=$(tar -xzf - -C "$new" --strip-components=1 --no-same-owner 2>&1) ||
+    fail "cannot unpack the package in /opt: $(echo "$said" | grep . | head -n 1)"
+(cd "$new" && sha256sum -c --status CONTENTS) || fail "the package is damaged"
+chmod 755 "$new"
+"$new/bin/stack" --version || fail "the package does not run from /opt"
+sync -f "$new"; rm -rf "$1"; mv "$new" "$1"
+"""
+
+
+class Package(NamedTuple):
+    """An archive, or the folder that this command runs from."""
+
+    path: Path
+    version: str
+    architecture: str
+    glibc: str
+    digest: str  # of its list of contents
+    size_bytes: int  # unpacked
+
+    @property
+    def folder(self) -> str:
+        """Its place on a host; another build of the same version has another."""
+        return f"/opt/stackyard-{self.version}-{self.digest[:8]}"
+
+
+class Packages:
+    """The packages that a command can bring to hosts, all of one `version`."""
+
+    def __init__(self, files: Sequence[str]) -> None:
+        """Read the given archives, else find this client's own package.
+
+        Raises:
+            UsageError: there is none, one is invalid, or their versions differ.
+        """
+        self._packages = [_read(path) for path in [*map(Path, files)] or _own()]
+        versions = sorted({package.version for package in self._packages})
+        if len(versions) > 1:
+            raise UsageError(f"--package: expected one version, not {' and '.join(versions)}")
+        self.version = versions[0]
+        self._packing = threading.Lock()
+        self._scratch = tempfile.TemporaryDirectory()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._scratch.cleanup()
+
+    def fitting(self, host: Host) -> Package:
+        """Return the package that runs on a host; changes nothing.
+
+        Raises:
+            HostError: none does.
+        """
+        system, architecture, *library = [*host.run(_PLATFORM).split(), "", ""]
+        found = next((one for one in self._packages if one.architecture == architecture), None)
+        if system != "Linux" or found is None:
+            raise HostError(
+                f"no package for {system} on {architecture}: pass one with --package"
+                f" stackyard-{self.version}-linux-ARCHITECTURE.tar.gz"
+            )
+        if library[0] != "glibc" or _numbers(library[1]) < _numbers(found.glibc):
+            has = " ".join(library).strip() or "no glibc"
+            raise HostError(f"the package needs glibc {found.glibc}, and the host has {has}")
+        return found
+
+    def bring(self, host: Host) -> str:
+        """Unpack the package on a host, unless it is there and whole; return its folder.
+
+        Raises:
+            HostError: none fits, or that failed. No part of it stays then.
+        """
+        package = self.fitting(host)
+        if "whole" not in host.run(_IS_WHOLE, package.folder, package.digest):
+            host.say(f"copying Stackyard {package.version}")
+            host.run(_UNPACK, package.folder, data=self._archive(package), timeout_s=3600)
+        return package.folder
+
+    def _archive(self, package: Package) -> Path:
+        if not package.path.is_dir():
+            return package.path
+        archive = Path(self._scratch.name, "own.tar.gz")
+        with self._packing:
+            if not archive.exists():
+                with tarfile.open(archive, "w:gz", compresslevel=1) as packed:
+                    packed.add(package.path, "stackyard")
+        return archive
+
+
+def _own() -> list[Path]:
+    root, version = Path(sys.prefix).parent, package_version()
+    if (root / "release.json").exists():
+        return [root]
+    if built := sorted(_CLONE.glob(f"dist/stackyard-{version}-linux-*.tar.gz")):
+        return built
+    raise UsageError(
+        f"no package for the hosts: pass --package stackyard-{version}-linux-x86_64.tar.gz, which"
+        " scripts/package builds in a clone"
+    )
+
+
+def _read(path: Path) -> Package:
+    names = ("release.json", "CONTENTS")
+    try:
+        if path.is_dir():
+            files = {name: (path / name).read_bytes() for name in names}
+            size_bytes = sum(one.lstat().st_size for one in path.rglob("*"))
+        else:
+            files, size_bytes = {}, 0
+            with tarfile.open(path, "r|gz") as archive:
+                for member in archive:
+                    name, size_bytes = member.name.partition("/")[2], size_bytes + member.size
+                    if name in names and (file := archive.extractfile(member)):
+                        files[name] = file.read()
+        release = json.loads(files["release.json"])
+        described = [str(release[name]) for name in ("version", "architecture", "glibc")]
+        if not re.fullmatch(r"[\w.+]+", described[0]):
+            raise ValueError(described[0])
+        digest = hashlib.sha256(files["CONTENTS"]).hexdigest()
+    except OSError as error:
+        raise UsageError(f"--package {path}: {error.strerror or error}") from None
+    except (tarfile.TarError, EOFError, KeyError, TypeError, ValueError):
+        raise UsageError(f"--package {path}: not a whole archive of scripts/package") from None
+    return Package(path, described[0], described[1], described[2], digest, size_bytes)
+
+
+def _numbers(version: str) -> list[int]:
+    return [int(part) for part in re.findall(r"\d{1,9}", version)]
