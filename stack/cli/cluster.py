@@ -1,6 +1,7 @@
 """``stack cluster``: initialize, join, leave and inspect a cluster.
 
-`stack.cli.cluster_backup`, `cluster_encryption` and `cluster_keys` have the other commands.
+`stack.cli.cluster_backup`, `cluster_encryption`, `cluster_keys` and `cluster_upgrade` have the
+other commands.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from pathlib import Path, PurePosixPath
 from stack.cli.cluster_backup import backup, restore
 from stack.cli.cluster_encryption import encryption, init_labels, require_encryption, summary
 from stack.cli.cluster_keys import ca, lock, print_unlock_key, unlock, unlock_key
+from stack.cli.cluster_upgrade import upgrade
 from stack.cli.command_context import api_client, context_of, pass_client, say
 from stack.cli.confirmation import confirm, yes_option
 from stack.cli.files import read_text
@@ -47,7 +49,7 @@ def cluster() -> None:
     """Manage the cluster."""
 
 
-for _command in (ca, encryption, lock, unlock, unlock_key, backup, restore):
+for _command in (ca, encryption, lock, unlock, unlock_key, backup, restore, upgrade):
     cluster.add_command(_command)
 
 

@@ -17,7 +17,7 @@ from stack.errors import StackError, UsageError
 
 _VARIABLE = "STACK_BACKUP_PASSPHRASE"
 
-_passphrase_option = click.option(
+passphrase_option = click.option(
     "--passphrase-file",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
     help=f"File with the passphrase. Default: ${_VARIABLE}, else a prompt.",
@@ -26,7 +26,7 @@ _passphrase_option = click.option(
 
 @click.command("backup")
 @click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
-@_passphrase_option
+@passphrase_option
 @click.option("--force", is_flag=True, help="Overwrite an existing file.")
 @pass_client
 def backup(client: EngineClient, file: Path, *, passphrase_file: Path | None, force: bool) -> None:
@@ -39,7 +39,14 @@ def backup(client: EngineClient, file: Path, *, passphrase_file: Path | None, fo
         raise UsageError(f"{file}: not a regular file")
     if file.exists() and not force:
         raise UsageError(f"{file}: file exists: use --force to overwrite it")
-    passphrase = read_secret(passphrase_file, _VARIABLE, "Passphrase", twice=True)
+    write_backup(client, file, passphrase_file, "Passphrase")
+
+
+def write_backup(
+    client: EngineClient, file: Path, passphrase_file: Path | None, prompt: str
+) -> None:
+    """Ask for a passphrase unless one is given, and back the cluster up to a file."""
+    passphrase = read_secret(passphrase_file, _VARIABLE, prompt, twice=True)
     content = client.backup(passphrase)
     try:
         with whole_file(str(file)) as output:
@@ -51,7 +58,7 @@ def backup(client: EngineClient, file: Path, *, passphrase_file: Path | None, fo
 
 @click.command("restore")
 @click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
-@_passphrase_option
+@passphrase_option
 @click.option(
     "--keep-root",
     is_flag=True,

@@ -47,6 +47,7 @@ class Package(NamedTuple):
     glibc: str
     digest: str  # of its list of contents
     size_bytes: int  # unpacked
+    stored_format: int  # the newest format of a cluster's state that it reads
 
     @property
     def folder(self) -> str:
@@ -68,6 +69,7 @@ class Packages:
         if len(versions) > 1:
             raise UsageError(f"--package: expected one version, not {' and '.join(versions)}")
         self.version = versions[0]
+        self.stored_format = self._packages[0].stored_format
         self._packing = threading.Lock()
         self._scratch = tempfile.TemporaryDirectory()
 
@@ -147,12 +149,15 @@ def _read(path: Path) -> Package:
         described = [str(release[name]) for name in ("version", "architecture", "glibc")]
         if not re.fullmatch(r"[\w.+]+", described[0]):
             raise ValueError(described[0])
+        stored_format = int(release.get("format", 1))
         digest = hashlib.sha256(files["CONTENTS"]).hexdigest()
     except OSError as error:
         raise UsageError(f"--package {path}: {error.strerror or error}") from None
     except (tarfile.TarError, EOFError, KeyError, TypeError, ValueError):
         raise UsageError(f"--package {path}: not a whole archive of scripts/package") from None
-    return Package(path, described[0], described[1], described[2], digest, size_bytes)
+    return Package(
+        path, described[0], described[1], described[2], digest, size_bytes, stored_format
+    )
 
 
 def _numbers(version: str) -> list[int]:

@@ -37,6 +37,14 @@ NOT_TYPED: Final = {
     "stackd uninstall": _SERVICES,
     "stack dashboard": "tests/e2e/managers/test_page.py does, with a browser",
     "stack token create wallboard --read-only --expires 90d": _PAGE,
+    **dict.fromkeys(
+        (
+            "stack cluster upgrade --dry-run",
+            "stack cluster upgrade",
+            "stack cluster upgrade --package stackyard-OLDER-linux-x86_64.tar.gz",
+        ),
+        "tests/e2e/test_cluster_upgrade.py does, on hosts with systemd and sshd",
+    ),
     "systemctl stop stackd": _SYSTEMD,
     "systemctl start stackd": _SYSTEMD,
     **dict.fromkeys(

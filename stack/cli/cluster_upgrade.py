@@ -1,0 +1,131 @@
+"""``stack cluster upgrade``: brings all nodes to one release, by `stack.hosts.upgrade`."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+
+from stack.cli.cluster_backup import passphrase_option, write_backup
+from stack.cli.command_context import pass_client, print_warnings, say
+from stack.cli.confirmation import confirm, yes_option
+from stack.cli.duration_type import seconds_option
+from stack.cli.fleet_options import open_fleet, package_option
+from stack.cli.parser import lazy_click as click
+from stack.cli.terminal import one_line
+from stack.errors import StackError, UsageError
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from stack.engine.client import EngineClient
+    from stack.engine.payloads import Node
+    from stack.hosts.package import Packages
+
+
+@click.command("upgrade")
+@package_option
+@click.option("--dry-run", is_flag=True, help="Check the hosts and show the steps; change nothing.")
+@click.option("--skip", multiple=True, metavar="NODE", help="Leave a node out; repeatable.")
+@click.option(
+    "--user",
+    default="",
+    help="User for ssh on nodes that 'stack node add' has not added. Default: as in -H, or ssh's.",
+)
+@click.option(
+    "--batch", type=click.IntRange(1, 64), default=5, help="Workers at a time. Default: 5."
+)
+@seconds_option("--timeout", "timeout_s", default=120, text="Time for a node to come back.")
+@click.option(
+    "--backup",
+    type=click.Path(dir_okay=False, path_type=Path),
+    help="File for the backup. Default: stackyard-TIME.backup in this directory.",
+)
+@click.option("--no-backup", is_flag=True, help="Make no backup first.")
+@passphrase_option
+@yes_option
+@pass_client
+def upgrade(  # noqa: PLR0913
+    client: EngineClient,
+    *,
+    packages: tuple[str, ...],
+    dry_run: bool,
+    skip: tuple[str, ...],
+    user: str,
+    batch: int,
+    timeout_s: float,
+    backup: Path | None,
+    no_backup: bool,
+    passphrase_file: Path | None,
+    yes: bool,
+) -> None:
+    """Upgrade all nodes to the release of this command, through ssh.
+
+    Makes a backup, then restarts managers one at a time with the leader last, and workers in
+    batches. Containers keep running. It stops at the first node that does not come back; run it
+    again to go on. With the --package of an older release it goes back.
+    """
+    from stack.hosts.package import Packages  # slow to import
+    from stack.hosts.upgrade import Upgrade
+
+    if backup and no_backup:
+        raise UsageError("--backup and --no-backup exclude each other")
+    if backup and backup.exists():
+        raise UsageError(f"--backup {backup}: file exists: name another")
+    if not client.is_stackd():
+        raise StackError(f"{client.endpoint.url} is not stackd: name a manager with -H")
+    nodes, skipped = client.nodes(), {client.node(name)["ID"] for name in skip}
+    with Packages(packages) as brought, open_fleet() as fleet:
+        _check_release(client, nodes, brought, is_named=bool(packages))
+        run = Upgrade(client, fleet, brought, batch=batch, timeout_s=timeout_s)
+        steps = run.survey(nodes, skipped, user or client.endpoint.user)
+        for number, group in enumerate(steps, 1):
+            shown = (f"{one.name} ({one.role}, {one.version or 'older'})" for one in group)
+            say(one_line(f"Step {number}: {', '.join(shown)}"))
+        if dry_run and steps:
+            say(f"These nodes would get {brought.version}. Nothing was changed.")
+            return
+        if steps:
+            confirm(f"Bring these nodes to {brought.version}?", yes=yes)
+            if not no_backup:
+                file = backup or Path(time.strftime("stackyard-%Y%m%d-%H%M%S.backup"))
+                write_backup(client, file, passphrase_file, "Passphrase for the backup")
+            run.bring()
+        has_older = brought.stored_format == 1 or not all(map(_waits_for_restarts, nodes))
+        before = _running_tasks(client)
+        if not dry_run:
+            with run.rarer_heartbeats(is_needed=has_older and bool(steps)):
+                run.restart_all()
+    but = f" but {', '.join(skip)}" if skip else ""
+    say(f"All nodes{but} run {brought.version}.")
+    if steps and (ended := len(before - _running_tasks(client))):
+        print_warnings([f"{ended} of {len(before)} tasks have ended meanwhile: see 'stack ps'"])
+
+
+def _check_release(
+    client: EngineClient, nodes: list[Node], packages: Packages, *, is_named: bool
+) -> None:
+    """Refuse a release that cannot run the cluster, and going back by accident."""
+    from stack.hosts.upgrade_order import is_older, member_of
+
+    needs = client.cluster().get("StackyardNeeds") or {}
+    if needs.get("Format", 1) > packages.stored_format:
+        raise StackError(
+            f"cannot go back to {packages.version}, which does not know {needs['Feature']}: the"
+            " cluster needs a newer release, unless you restore a backup from before"
+        )
+    for one in () if is_named else map(member_of, nodes):
+        if one.version and is_older(packages.version, one.version):
+            raise StackError(
+                f"node {one.name} runs {one.version}, which is newer than this command"
+                f" ({packages.version}): use that release, or name a --package to go back"
+            )
+
+
+def _waits_for_restarts(node: Node) -> bool:
+    """Whether the node, if it became the leader, would wait for one that restarts."""
+    features = (node.get("Description") or {}).get("Features") or ()
+    return "ManagerStatus" not in node or "restart" in features
+
+
+def _running_tasks(client: EngineClient) -> set[str]:
+    tasks = client.tasks({"desired-state": "running"})
+    return {task["ID"] for task in tasks if task["Status"]["State"] == "running"}

@@ -1,0 +1,113 @@
+"""Reads and replaces the installation on the host of a node, for `stack.hosts.upgrade`.
+
+It relies on what ``stackd install`` has recorded, so it does not matter how the package got there.
+"""
+
+from __future__ import annotations
+
+import json
+import shlex
+from pathlib import PurePosixPath
+from typing import Final, NamedTuple
+
+from stack.engine.endpoint import STACKD_SOCKET
+from stack.hosts.host import Host, HostError
+
+_RECORD: Final = """
+[ -d /run/systemd/system ] && [ -e /etc/stackyard/install.json ] && [ -e "$1" ] ||
+    fail "no services of 'stackd install' with systemd: upgrade this host by hand"
+sed -n 's/^ExecStart=//p' "$1"; cat /etc/stackyard/install.json
+"""
+_UNIT: Final = "/etc/systemd/system/stackd.service"
+
+# It goes on if the connection breaks, as it may have restarted only one of the services.
+_INSTALL: Final = """
+trap '' HUP PIPE
+said=$(flock /etc/stackyard "$1/bin/stackd" install 2>&1) || fail "$(echo "$said" |
+    grep -v '^wrote \\|^warning: ' | tr -s '\\n ' ' ' | tail -c 390)"
+"""
+_ASK: Final = """
+export DOCKER_HOST="unix://$2"
+[ -z "$3" ] || STACK_UNLOCK_KEY=$3 timeout 60 "$1/stack" cluster unlock >/dev/null 2>&1 || true
+timeout 20 "$1/stack" node ls --quiet >/dev/null
+"""
+_RUNS: Final = """
+for name in stack-netd stackd; do
+    systemctl is-active --quiet $name || fail "$name does not run"
+    systemctl show --property=InvocationID $name
+done
+"""
+_REMOVE_OTHERS: Final = """
+for folder in /opt/stackyard-*; do
+    case " $* " in *" $folder "*) continue ;; esac
+    [ -e "$folder/release.json" ] && [ -e "$folder/CONTENTS" ] || continue
+    readlink /proc/[0-9]*/exe | grep -qF "$folder/" || rm -rf "$folder"
+done
+"""
+
+
+class Installed(NamedTuple):
+    """What a host had before its upgrade: the folder of the programs, and the API's socket."""
+
+    host: Host
+    programs: str
+    socket: str
+
+    def replace_by(self, folder: str) -> None:
+        """Restart both services from the package in `folder`, with the options that they had.
+
+        Raises:
+            HostError: the host does not suit that release, or it does not start.
+        """
+        self.host.run(_INSTALL, folder, timeout_s=600)
+
+    def ask_manager(self, unlock_key: str) -> None:
+        """Read the cluster's state through this manager, which is unlocked if there is a key.
+
+        The leader's list of nodes is not enough: it may be several heartbeats old.
+
+        Raises:
+            HostError: it does not answer.
+        """
+        self.host.run(_ASK, self.programs, self.socket, unlock_key)
+
+    def processes(self) -> str:
+        """Return a text that changes whenever one of the services starts again.
+
+        Raises:
+            HostError: one does not run.
+        """
+        return self.host.run(_RUNS)
+
+    def last_log_line(self) -> str:
+        """Return what the services have logged last, "" if that cannot be read."""
+        try:
+            script = "journalctl -q -t stackd -t stack-netd -n 1 -o cat --no-pager | cut -c -300"
+            return self.host.run(script).strip()
+        except HostError:
+            return ""
+
+    def remove_older_packages(self, folder: str) -> None:
+        """Remove unpacked packages but the one in `folder`, the one before, and those in use."""
+        self.host.run(_REMOVE_OTHERS, folder, str(PurePosixPath(self.programs).parent))
+
+
+def installed_on(host: Host, node_id: str) -> Installed:
+    """Read the installation of a host; changes nothing.
+
+    Raises:
+        HostError: there is none, or the host is not that node: nodes report their own addresses.
+    """
+    command, _, record = host.run(_RECORD, _UNIT).partition("\n")
+    try:
+        programs = str(PurePosixPath(shlex.split(command)[0]).parent)
+        options = json.loads(record).get("options", {})
+        [socket] = options.get("--socket", [STACKD_SOCKET])
+        [state] = options.get("--state-dir", ["/var/lib/stackyard"])
+        membership = host.run('cat "$1/membership.json" 2>/dev/null || echo {}', str(state))
+        found_id = json.loads(membership).get("node_id")
+    except (ValueError, LookupError, AttributeError, TypeError):
+        raise HostError("the record of 'stackd install' is damaged: run it there") from None
+    if found_id != node_id:
+        raise HostError(f"this host is not node {node_id}")
+    return Installed(host, programs, str(socket))

@@ -1,0 +1,268 @@
+"""Brings all nodes to the release of a package, while their containers keep running.
+
+`upgrade_order` decides who is next, and `installed` works on a host. Nothing is remembered between
+runs: a node is due if it has another release, or is not well.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Callable, Collection, Iterator
+from typing import TYPE_CHECKING, Final
+
+from stack.errors import EngineError, EngineUnreachable, StackError
+from stack.hosts.destination import SSH_LABEL, address_of, parse_destination
+from stack.hosts.fleet import destinations_of
+from stack.hosts.host import HostError
+from stack.hosts.installed import Installed, installed_on
+from stack.hosts.upgrade_order import Member, member_of, obstacle, steps
+
+if TYPE_CHECKING:
+    from stack.engine.client import EngineClient
+    from stack.engine.payloads import Node
+    from stack.hosts.fleet import Fleet
+    from stack.hosts.package import Packages
+
+HEARTBEAT_LABEL: Final = "com.stackyard.upgrade.heartbeat"
+"""On the cluster while heartbeats are rarer: their usual period, for whichever run ends."""
+
+_SECOND_NS: Final = 10**9
+_LONG_PERIOD_NS: Final = 10 * _SECOND_NS
+_STEADY_S: Final = 3.0
+"""A node must be well for so long, without a restart, before the next one's turn."""
+
+_AGAIN: Final = "the same command goes on from here"
+
+
+class Upgrade:
+    """One run: `survey`, which changes nothing, then `bring` and `restart_all`."""
+
+    def __init__(
+        self,
+        client: EngineClient,
+        fleet: Fleet,
+        packages: Packages,
+        *,
+        batch: int,
+        timeout_s: float,
+    ) -> None:
+        """Restart `batch` workers at a time, and wait `timeout_s` for each step."""
+        self._client = client
+        self._fleet = fleet
+        self._packages = packages
+        self._batch = batch
+        self._timeout_s = timeout_s
+        self._hosts: dict[str, Installed] = {}  # by node ID, like all that follows
+        self._due: dict[str, Member] = {}
+        self._broken: set[str] = set()  # managers that did not answer at the start
+        self._skipped: Collection[str] = ()
+        self._folders: dict[str, str] = {}
+        self._unlock_key = ""
+
+    def survey(self, nodes: list[Node], skipped: Collection[str], user: str) -> list[list[Member]]:
+        """Log in to the hosts, and return the steps as they would be now.
+
+        `skipped` has IDs of nodes. `user` logs in where only a node's address is known.
+
+        Raises:
+            StackError: a host cannot be reached or does not suit.
+        """
+        self._skipped = skipped
+        members = [member_of(node) for node in nodes if node["ID"] not in skipped]
+        version = self._packages.version
+        self._due = {one.id: one for one in members if one.version != version or one.trouble}
+        asks_managers = any(one.is_manager for one in self._due.values())
+        needed = [m for m in members if m.id in self._due or (asks_managers and m.is_manager)]
+        known = destinations_of(self._client, nodes)
+        addresses = {node["ID"]: address_of(node) for node in nodes}
+        for one in needed:
+            if one.id not in known:
+                address = addresses[one.id]
+                if not address:
+                    raise StackError(f"node {one.name} has no address yet: --skip {one.name}")
+                host = f"[{address}]" if ":" in address else address
+                known[one.id] = parse_destination(f"{user}@{host}" if user else host)
+        for one, reached in zip(
+            needed, self._fleet.connect(known[m.id] for m in needed), strict=True
+        ):
+            self._hosts[one.id] = Installed(reached, "", "")
+
+        def look_at(one: Member) -> None:
+            host = self._hosts[one.id].host
+            self._hosts[one.id] = installed_on(host, one.id)
+            self._packages.fitting(host)
+            if one.is_manager and self._silence_of(one):
+                self._broken.add(one.id)
+
+        if failed := self._each(needed, look_at):
+            raise StackError(
+                f"nothing was changed, as {_names(failed)} cannot be upgraded: --skip leaves a node"
+                f" out; --user, or the node's label {SSH_LABEL}=USER@HOST, says how to log in"
+            )
+        return steps(self._due.values(), self._batch, self._broken)
+
+    def bring(self) -> None:
+        """Unpack the package on all hosts that are due, beside what runs.
+
+        Raises:
+            StackError: that failed on one.
+        """
+
+        def unpack(one: Member) -> None:
+            self._folders[one.id] = self._packages.bring(self._hosts[one.id].host)
+
+        if failed := self._each(list(self._due.values()), unpack):
+            raise StackError(f"no node was restarted, as {_names(failed)} did not get the package")
+
+    def restart_all(self) -> None:
+        """Restart the nodes from the new package, step by step.
+
+        Raises:
+            StackError: a node did not come back, or a manager is missing; no other one follows.
+        """
+        self._unlock_key = self._client.unlock_key()
+        while self._due:
+            group = self._next_step()
+            for one in group:
+                self._hosts[one.id].host.say(f"restarting the {one.role} {one.name}")
+            failed = self._each(group, self._restart)
+            if failed:
+                programs = self._hosts[failed[0].id].programs
+                raise StackError(
+                    f"stopped at {_names(failed)}; once that is repaired, {_AGAIN}. 'sudo"
+                    f" {programs}/stackd install' on {failed[0].name} brings back what ran before"
+                )
+            for one in group:
+                del self._due[one.id]
+
+    @contextlib.contextmanager
+    def rarer_heartbeats(self, *, is_needed: bool) -> Iterator[None]:
+        """Keep a leader that does not wait for a restart from replacing the node's tasks.
+
+        At the end the period is the usual one, also if an earlier run has left it long.
+
+        Raises:
+            StackError: it cannot be changed.
+        """
+        try:
+            if is_needed and (usual_ns := self._set_period(is_long=True)):
+                time.sleep(2 * usual_ns / _SECOND_NS)  # nodes learn it with a heartbeat
+            yield
+        except BaseException:
+            with contextlib.suppress(StackError):  # the first error says more
+                self._set_period(is_long=False)
+            raise
+        self._set_period(is_long=False)
+
+    def _next_step(self) -> list[Member]:
+        """Wait until the next nodes may restart; another manager may lead by then."""
+        group: list[Member] = []
+
+        def why_not() -> str:
+            members = [member_of(node) for node in self._client.nodes()]
+            due = [one for one in members if one.id in self._due]
+            self._due = {one.id: one for one in due}  # without nodes that were removed meanwhile
+            group[:] = next(iter(steps(due, self._batch, self._broken)), [])
+            if not group or not group[0].is_manager:
+                return ""
+            if group[0].id in self._broken and self._silence_of(group[0]):
+                return ""
+            others = [m for m in members if m.is_manager and m.id in self._hosts and m != group[0]]
+            return obstacle(members, group[0], self._skipped) or next(
+                filter(None, (self._silence_of(one, self._unlock_key) for one in others)), ""
+            )
+
+        if reason := self._wait(why_not):
+            raise StackError(f"stopped, as {reason}; once it is back, {_AGAIN}")
+        return group
+
+    def _restart(self, one: Member) -> None:
+        """Install the package on a node, and wait until it is steadily well."""
+        installed, version = self._hosts[one.id], self._packages.version
+        installed.replace_by(self._folders[one.id])
+        well_since: dict[str, float] = {}  # by what `processes` returns
+
+        def why_not() -> str:
+            processes = installed.processes()
+            if one.is_manager:
+                installed.ask_manager(self._unlock_key)
+            now = member_of(client.node(one.id))
+            if now.trouble or now.version != version:
+                well_since.clear()
+                return f"it {now.trouble or f'still reports {now.version}'}"
+            since = well_since.setdefault(processes, time.monotonic())
+            return "" if time.monotonic() - since >= _STEADY_S else "its services keep restarting"
+
+        with self._client.another() as client:
+            reason = self._wait(why_not)
+        if reason:
+            logged = installed.last_log_line()
+            raise HostError(
+                f"not back after {self._timeout_s:g} s: {reason}"
+                + (f"; its last log line: {logged}" if logged else "")
+            )
+        installed.remove_older_packages(self._folders[one.id])
+        installed.host.say(f"{one.name} runs {version}")
+        if installed.programs.startswith("/usr/lib/stackyard/"):
+            installed.host.say("the .deb stays as it is, and is no longer used")
+
+    def _silence_of(self, manager: Member, unlock_key: str = "") -> str:
+        """Return why a manager does not answer on its own host, "" if it does."""
+        try:
+            self._hosts[manager.id].ask_manager(unlock_key)
+        except HostError as error:
+            return f"manager {manager.name} does not answer: {error}"
+        return ""
+
+    def _set_period(self, *, is_long: bool) -> int:
+        """Lengthen or restore the period of heartbeats; return the one before if it has changed."""
+        before_ns = 0
+
+        def change() -> str:
+            nonlocal before_ns
+            cluster = self._client.cluster()
+            spec = cluster["Spec"]
+            labels = spec["Labels"] = dict(spec.get("Labels") or {})
+            period_ns = (spec.get("Dispatcher") or {}).get("HeartbeatPeriod", 0)
+            if is_long and period_ns < _LONG_PERIOD_NS:
+                labels[HEARTBEAT_LABEL], new_ns = str(period_ns), _LONG_PERIOD_NS
+            elif not is_long and HEARTBEAT_LABEL in labels:
+                usual = labels.pop(HEARTBEAT_LABEL)
+                is_ours = period_ns == _LONG_PERIOD_NS and usual.isdecimal()
+                new_ns = int(usual) if is_ours else period_ns
+            else:
+                return ""
+            before_ns = period_ns or _SECOND_NS
+            spec["Dispatcher"] = {"HeartbeatPeriod": new_ns}
+            self._client.update_cluster(cluster["Version"]["Index"], spec)
+            return ""
+
+        if reason := self._wait(change):
+            raise StackError(f"cannot change the period of heartbeats: {reason}; {_AGAIN}")
+        return before_ns
+
+    def _wait(self, why_not: Callable[[], str]) -> str:
+        """Poll until there is no reason to wait; return the last one when the time is over."""
+        deadline = time.monotonic() + self._timeout_s
+        while True:
+            try:
+                reason = why_not()
+            except (EngineError, EngineUnreachable, HostError) as error:  # as during an election
+                reason = str(error)
+            if not reason or time.monotonic() > deadline:
+                return reason
+            time.sleep(1.0)
+
+    def _each(self, members: list[Member], work: Callable[[Member], None]) -> list[Member]:
+        """Work on the hosts of some nodes at once; return those for which that failed."""
+        of_host = {self._hosts[one.id].host: one for one in members}
+        done = self._fleet.each(
+            of_host, lambda host: work(of_host[host]), at_once=max(8, self._batch)
+        )
+        succeeded = {of_host[host].id for host in done}  # of two nodes with one address, one is not
+        return [one for one in members if one.id not in succeeded]
+
+
+def _names(members: list[Member]) -> str:
+    return ", ".join(one.name for one in members)

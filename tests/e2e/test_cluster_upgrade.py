@@ -1,0 +1,201 @@
+"""`stack cluster upgrade` on hosts with systemd and sshd: forth, back and forth, under load.
+
+The tests share one cluster, and each begins where the one before has ended.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.support.cluster import wait_for
+from tests.support.lab import Lab
+from tests.support.lab_host import environment, in_parallel
+from tests.support.packages import release_archive
+from tests.support.probe_service import load, probe
+from tests.support.small_image import SMALL, busybox_archive
+from tests.support.ssh_hosts import SshHosts
+
+STACK = str(Path(sys.executable).with_name("stack"))
+MANAGERS, HOSTS = (1, 2, 3), (1, 2, 3, 4)
+PASSPHRASE = {"STACK_BACKUP_PASSPHRASE": "long enough"}
+CONTAINERS = "docker inspect -f '{{.Id}} {{.State.StartedAt}}' $(docker ps -aq) | sort"
+# The front asks the back by name for each request.
+SHOP = f"""
+services:
+  front:
+    image: {SMALL}
+    command: [busybox, nc, -ll, -p, "8000", -e, busybox, nc, back, "8000"]
+    ports: ["8080:8000"]
+    deploy: {{mode: global}}
+  back:
+    image: {SMALL}
+    command: [busybox, nc, -ll, -p, "8000", -e, sh, -c, "echo hello; read line; echo $$line"]
+    deploy: {{replicas: 2}}
+"""
+
+
+class Site:
+    """Three managers and a worker that were installed by hand, and a laptop."""
+
+    def __init__(self, hosts: SshHosts) -> None:
+        self.hosts = hosts
+        self.old, self.new = release_archive("f05db087"), release_archive()
+
+    def set_up(self) -> None:
+        hosts = self.hosts
+        hosts.up(len(HOSTS))
+        in_parallel(lambda host: self._install(host.index), [hosts.lab.host(n) for n in HOSTS])
+        first = hosts.lab.host(1).address
+        hosts.run(1, f"stack cluster init --advertise-addr {first}")
+        for host in HOSTS[1:]:
+            role = "manager" if host in MANAGERS else "worker"
+            token = hosts.run(1, f"stack cluster token -q {role}").strip()
+            hosts.run(host, f"stack cluster join --token {token} {first}")
+        hosts.path_in(1, "/root/shop.yml").write_text(SHOP)
+        self.wait_until_well()
+        hosts.run(1, "stack deploy -c /root/shop.yml --resolve-image never shop")
+        for host in HOSTS:
+            ask = f"echo x | busybox nc -w 3 {hosts.lab.host(host).address} 8080"
+            wait_for("the port", lambda ask=ask: hosts.run(1, ask, check=False) == "hello\nx\n")
+
+    def _install(self, host: int) -> None:
+        self.hosts.install(host, "docker.io", "nftables", "rsync")
+        self.hosts.path_in(host, "/root/image.tar").write_bytes(busybox_archive())
+        self.hosts.path_in(host, "/root/old.tar.gz").write_bytes(self.old.read_bytes())
+        self.hosts.run(
+            host,
+            f"docker import /root/image.tar {SMALL}; mkdir /opt/stackyard;"
+            " tar -xzf /root/old.tar.gz -C /opt/stackyard --strip-components=1;"
+            " /opt/stackyard/bin/stackd install --log-level info",
+        )
+
+    def begin(self, package: Path, *options: str) -> subprocess.Popen[str]:
+        backups = self.hosts.home / "backups"
+        backups.mkdir(exist_ok=True)
+        command = (STACK, "-H", "ssh://root@h1", "cluster", "upgrade", "--package", str(package))
+        return subprocess.Popen(
+            self.hosts.argv_on_laptop(*command, *options),
+            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
+            cwd=backups, env={**environment(), **PASSPHRASE},
+        )  # fmt: skip
+
+    def upgrade(self, package: Path, *options: str, code: int = 0) -> str:
+        process = self.begin(package, *options)
+        said = process.communicate()[0]
+        print(said)
+        assert process.returncode == code, said
+        return said
+
+    def nodes(self) -> list[dict[str, str]]:
+        said = self.hosts.run(1, "stack node ls --format json", check=False)
+        return [json.loads(line) for line in said.splitlines()]
+
+    def wait_until_well(self) -> None:
+        wait_for("all nodes", lambda: [n["Status"] for n in self.nodes()] == ["Ready"] * len(HOSTS))
+
+    def having(self, package: Path) -> list[str]:
+        nodes = self.nodes()
+        return [n["Hostname"] for n in nodes if f"-{n['StackdVersion']}-linux" in package.name]
+
+    def leader(self) -> int:
+        [name] = [one["Hostname"] for one in self.nodes() if one["ManagerStatus"] == "Leader"]
+        return int(name[1:])
+
+    @contextlib.contextmanager
+    def undisturbed(self) -> Iterator[None]:
+        """No container starts or ends, no request fails, and the cluster's settings stay."""
+
+        def state() -> list[object]:
+            spec = json.loads(self.hosts.run(1, "stack cluster inspect"))["Spec"]
+            return [spec, *(self.hosts.run(host, CONTAINERS) for host in HOSTS)]
+
+        before, addresses = state(), [self.hosts.lab.host(host).address for host in HOSTS]
+        with load(self.hosts.argv_on_laptop(*probe("load", 8080, *addresses))) as requests:
+            yield
+        print(f"{requests.good} requests, {requests.bad} lost")
+        assert (requests.bad, requests.errors) == (0, [])
+        assert requests.good > 10
+        assert state() == before
+
+
+@pytest.fixture(scope="module")
+def site() -> Iterator[Site]:
+    with Lab("cluster-upgrade", subnet="10.93.0.0/24") as lab:
+        lab.down()  # what a run that was killed has left
+        made = Site(SshHosts(lab))
+        made.set_up()
+        yield made
+
+
+def test_a_dry_run_shows_the_order_and_a_host_that_is_another_node_stops_all(site: Site) -> None:
+    said = site.upgrade(site.new, "--dry-run")
+    steps = [line.split(", 0.")[0] for line in said.splitlines() if line.startswith("Step")]
+    assert [step.split("(")[1] for step in steps] == ["manager", "manager", "leader", "worker"]
+    site.hosts.run(1, "stack node update --label-add com.stackyard.ssh=root@h2 h4")
+    said = site.upgrade(site.new, code=1)
+    site.hosts.run(1, "stack node update --label-rm com.stackyard.ssh h4")
+    assert "this host is not node" in said
+    assert "nothing was changed, as h4 cannot be upgraded" in said
+    assert not any(site.hosts.run(host, "ls /opt | grep stackyard-", check=False) for host in HOSTS)
+    assert not list((site.hosts.home / "backups").iterdir())
+
+
+def test_an_upgrade_goes_on_when_the_leader_is_killed(site: Site) -> None:
+    leader, said = site.leader(), ""
+    with site.undisturbed(), site.begin(site.new) as process:
+        assert process.stdout is not None
+        for line in process.stdout:
+            if " runs " in line and " runs " not in said:  # one manager is new
+                site.hosts.run(leader, "systemctl kill --signal=KILL stackd")
+            said += line
+        print(said)
+        assert process.wait() == 0, said
+    assert said.count("restarting the leader") <= 2
+    assert len(site.having(site.new)) == len(HOSTS)
+    assert len(list((site.hosts.home / "backups").iterdir())) == 1
+    assert "--log-level" in site.hosts.run(4, "systemctl cat stackd")
+    assert site.upgrade(site.new).startswith("All nodes run")
+
+
+def test_the_older_package_goes_back_also_on_locked_managers(site: Site) -> None:
+    site.hosts.run(1, "stack service scale shop_back=3; stack cluster lock on")
+    with site.undisturbed():
+        site.upgrade(site.old)
+    assert len(site.having(site.old)) == len(HOSTS)
+    site.hosts.run(1, "stack cluster lock off; stack service scale shop_back=4")
+
+
+def test_it_stops_at_a_node_that_does_not_come_back_and_then_goes_on(site: Site) -> None:
+    first, second = [host for host in MANAGERS if host != site.leader()]
+    hindrance = "/etc/systemd/system/stackd.service.d"
+    with site.undisturbed():
+        site.hosts.run(
+            second,
+            f"mkdir {hindrance}; printf '[Service]\\nExecStart=\\nExecStart=/bin/sh -c"
+            f' "echo out of order; exit 1"\\n\' >{hindrance}/broken.conf',
+        )
+        process = site.begin(site.new, "--no-backup")
+        said = process.communicate()[0]
+        site.hosts.run(second, f"rm -r {hindrance}")
+        print(said)
+        assert process.returncode == 1
+        assert f"stopped at h{second}" in said
+        assert said.count("restarting") == 2
+        said = site.upgrade(site.new, "--no-backup")
+        assert f"Step 1: h{second} " in said
+        assert f" h{first} (" not in said
+    assert len(site.having(site.new)) == len(HOSTS)
+
+
+def test_there_is_no_way_back_once_a_new_feature_is_in_use(site: Site) -> None:
+    site.hosts.run(1, "stack network create --opt encrypted secret")
+    said = site.upgrade(site.old, code=1)
+    assert "cannot go back to" in said
+    assert len(said.splitlines()) == 1
