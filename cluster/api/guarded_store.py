@@ -11,7 +11,8 @@ operation of `commands`:
 3. The changes are checked against the token's scope, quota and write rate.
 4. With `leased_store`, a change of a stack that another client is deploying is refused: that client
    holds the stack's lease, a lock that expires.
-5. The audit entry is added to the same transaction.
+5. The cluster takes over schedules that the changes have brought.
+6. The audit entry is added to the same transaction.
 
 An exception at any step undoes everything. The token is checked before the lease, because the error
 about a lease names who deploys, which not every token may know.
@@ -24,6 +25,7 @@ from typing import NamedTuple, TypeVar
 
 from cluster.api.write_rates import WriteRates
 from cluster.commands.leases import check_leased_changes
+from cluster.commands.schedules import take_over_schedules
 from cluster.commands.token_quota import Sizes, check_quota
 from cluster.commands.token_scope import check_changes, denied, visible
 from cluster.errors import Unauthenticated
@@ -96,6 +98,7 @@ class GuardedStore:
                 written.append((tx.changes, tx.now))
             if self._lease is not None:
                 check_leased_changes(tx, before, self._lease)
+            take_over_schedules(tx)
             record(tx, before, self._author, self._action)
             return result
 

@@ -66,7 +66,8 @@ JUDGED: Final[Mapping[str, str]] = {
     "RuntimeTarget": "",
     "Ulimit": "name soft hard",
     # settings beyond the Engine API
-    "Extensions": "container depends_on networks ports post_start pre_start pre_stop pull_policy",
+    "Extensions": "container depends_on networks ports post_start pre_start pre_stop pull_policy "
+    "schedule",
     "TaskExtensions": "container ports pull_policy addresses post_start pre_start pre_stop",
     "Dependency": "condition restart required",
     "NetworkExtensions": "ipv4_address ipv6_address link_local_ips mac_address priority "

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from cluster.commands.files import FILE_KINDS, files_of_kind, is_name_of, references_to
 from cluster.commands.ipv6 import with_named_addresses
 from cluster.commands.lookup import find_network
+from cluster.commands.schedules import check_managers
 from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
 from cluster.model.container import ContainerSpec
 from cluster.model.endpoint import EndpointSpec
@@ -36,6 +37,7 @@ from cluster.rules.problem import refuse
 from cluster.rules.services import named_before, service_problems, subnet_problems
 from cluster.store.encryption import refuse_tunnel_ports
 from cluster.store.state import ClusterState
+from stack.engine_api.extensions import schedule_in
 from stack.engine_api.well_known import PREDEFINED_NETWORKS
 
 
@@ -69,6 +71,8 @@ def validate_service_spec(
     networks = template.networks if spec.networks else ()
     spec = replace(spec, task_template=template, networks=networks)
     _check_hooks(state, template)
+    if schedule_in(spec.labels):
+        check_managers(state)
     _check_guards(state, template)
     published = former.endpoint_spec.ports if former and former.endpoint_spec else ()
     refuse_tunnel_ports(state, ports, published)

@@ -175,7 +175,7 @@ def roll_back_service(tx: Transaction, service_text: str, version: int) -> Accep
     auth = service.previous_registry_auth
     service = with_ports(tx.state, with_spec(tx, service, service.previous_spec))
     service = replace(service, registry_auth=auth)
-    if not service.spec.is_job:
+    if not service.spec.is_job and service.timetable is None:
         service = replace(service, update_status=status)
     tx.update(service, expected_version=version)
     return Accepted(service_id=service.id, warnings=service_warnings(tx.state, service.spec))
@@ -221,7 +221,7 @@ def with_spec(tx: Transaction, service: Service, spec: ServiceSpec) -> Service:
         spec_version=tx.revision,
         update_status=None,
     )
-    if not spec.is_job:
+    if not spec.is_job or service.timetable is not None:
         return changed
     return replace(changed, job_iteration=service.job_iteration + 1, job_began_at=tx.now)
 

@@ -19,6 +19,7 @@ from cluster.model.meta import Meta
 from cluster.model.service import Service
 from cluster.model.stack import stack_of
 from cluster.model.token import DeployToken
+from cluster.orchestrator.scheduled_services import tasks_of_run
 from cluster.store.change import Deleted, StoredObject
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
@@ -114,4 +115,4 @@ def _wanted_tasks(service: Service) -> int:
     spec = service.spec
     if spec.is_global:
         return 0  # one task per node is not counted
-    return spec.total_completions if spec.is_job else spec.replicas
+    return max(spec.total_completions if spec.is_job else spec.replicas, tasks_of_run(spec))

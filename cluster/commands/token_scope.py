@@ -164,7 +164,9 @@ def _check_owner(
 
 
 def _continues(former: Service, service: Service) -> bool:
-    """Whether an update that was paused goes on, and so makes new tasks."""
+    """Whether an update that was paused goes on, or a run begins, and so makes new tasks."""
+    if former.job_iteration != service.job_iteration:
+        return True
     return is_paused(former.update_status) and not is_paused(service.update_status)
 
 

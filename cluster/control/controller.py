@@ -64,6 +64,12 @@ each of which reconciles a whole service, would keep the leader from handling he
 MAX_PAUSE_S = 2.0
 """A turn that seems longer was interrupted, as the process was stopped."""
 
+LONGEST_SLEEP_S = 10.0
+"""A sleep does not notice that the wall clock is set, or that the host was suspended."""
+
+SET_BACK_NS = 60 * SECOND_NS
+"""All keys are reconciled when the clock has gone back by more."""
+
 Key = tuple[int, str]  # which reconciler, which of its keys
 
 
@@ -123,6 +129,7 @@ class Controller:
         self._alone: set[Key] = set()  # keys of a refused turn, which get one turn each
         self._own_changes: dict[int, Change] = {}  # of the last turn, by `id`
         self._woken = asyncio.Event()
+        self._looked_at = Timestamp(0)
 
     async def run(self) -> None:
         """Reconcile every key once, then those that a change concerns or that become due.
@@ -131,12 +138,15 @@ class Controller:
             NotLeader: this manager may not write any more.
         """
         async with self._store.subscribe() as feed:
-            for number, reconciler in enumerate(self._reconcilers):
-                for key in reconciler.all_keys(feed.start):
-                    self._queue.add((number, key))
+            self._wake_all(feed.start)
             async with TaskGroup() as group:
                 group.create_task(self._follow(feed))
                 group.create_task(self._work())
+
+    def _wake_all(self, state: ClusterState) -> None:
+        for number, reconciler in enumerate(self._reconcilers):
+            for key in reconciler.all_keys(state):
+                self._queue.add((number, key))
 
     async def _follow(self, feed: Subscription) -> None:
         async for committed in feed:
@@ -247,10 +257,14 @@ class Controller:
         """Return when a key is due."""
         while True:
             self._woken.clear()
+            before, now = self._looked_at, self._clock.now()
+            self._looked_at = now
+            if now < before - SET_BACK_NS:  # the times in the queue may be years away now
+                self._wake_all(self._store.view())
             due = self._queue.next_due()
-            if due is not None and due <= self._clock.now():
+            if due is not None and due <= now:
                 return
-            pause_s = None if due is None else max(0.0, (due - self._clock.now()) / SECOND_NS)
+            pause_s = None if due is None else min(LONGEST_SLEEP_S, (due - now) / SECOND_NS)
             try:
                 async with asyncio.timeout(pause_s):
                     await self._woken.wait()

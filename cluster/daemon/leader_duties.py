@@ -18,6 +18,7 @@ from cluster.orchestrator.constraint_enforcer import ConstraintEnforcer
 from cluster.orchestrator.global_services import GlobalServices
 from cluster.orchestrator.jobs import Jobs
 from cluster.orchestrator.replicated_services import ReplicatedServices
+from cluster.orchestrator.schedules import Schedules
 from cluster.orchestrator.task_reaper import TaskReaper
 from cluster.orchestrator.volume_holds import VolumeHolds
 from cluster.replication.replicated_store import ReplicatedStore
@@ -75,6 +76,7 @@ def all_reconcilers() -> tuple[Reconciler, ...]:
         ReplicatedServices(),
         GlobalServices(),
         Jobs(),
+        Schedules(),
         ConstraintEnforcer(),
         Allocator(),
         Scheduler(),

@@ -21,6 +21,7 @@ from cluster.dispatcher.limit_findings import limit_findings
 from cluster.dispatcher.network_views import mtu_of
 from cluster.dispatcher.node_queries import Response
 from cluster.dispatcher.open_ports import firewall_findings, open_ports
+from cluster.dispatcher.schedule_findings import schedule_findings
 from cluster.dispatcher.service_findings import mount_findings, service_findings, volume_findings
 from cluster.model.address_family import ONE_FAMILY, family_of
 from cluster.model.diagnosis import (
@@ -158,6 +159,7 @@ def findings(
             found += _absence(node, state, now, responds=hosts.get(node.id))
     found += _versions(state)
     found += service_findings(state, now)
+    found += schedule_findings(state)
     found += volume_findings(state)
     found += mount_findings(state)
     found += limit_findings(state, responses)

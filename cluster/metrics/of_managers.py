@@ -49,6 +49,24 @@ JOB_WANTED: Final = gauge(
 JOB_COMPLETED: Final = gauge(
     "stackyard_job_completions", "Tasks of a job that have completed.", *_SERVICE
 )
+SCHEDULE_NEXT: Final = gauge(
+    "stackyard_schedule_next_run_timestamp_seconds",
+    "When a scheduled service runs next; 0 while it is paused.",
+    *_SERVICE,
+)
+SCHEDULE_SUCCEEDED: Final = gauge(
+    "stackyard_schedule_last_success_timestamp_seconds",
+    "When a run of a scheduled service last completed; 0 for never.",
+    *_SERVICE,
+)
+SCHEDULE_RUNNING: Final = gauge(
+    "stackyard_schedule_running", "Whether a run of a scheduled service is under way.", *_SERVICE
+)
+SCHEDULE_FAILED: Final = gauge(
+    "stackyard_schedule_failed",
+    "Whether a run has failed, or was skipped or missed, and none has completed since.",
+    *_SERVICE,
+)
 UPDATE_STATE: Final = gauge(
     "stackyard_service_update_info",
     "Always 1; the state of a service's last update, such as completed or paused.",

@@ -19,6 +19,7 @@ from cluster.model.placement import Placement
 from cluster.model.registry_login import RegistryAuth
 from cluster.model.resources import ResourceRequirements
 from cluster.model.spec_struct import Labels, ObjectStruct, SpecStruct, always
+from cluster.model.timetable import Timetable
 from cluster.model.units import SECOND_NS, DurationNs, Timestamp, Uint64
 from stack.engine_api.extensions import (
     ContainerExtensions,
@@ -250,7 +251,8 @@ class Service(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="service", 
     Writers: `spec`, `previous_spec`, `spec_version` the API's commands, and the rolling update
     when it rolls back; `update_status` the rolling update, and the command that begins a
     rollback; `job_iteration` and `job_began_at` the commands; the credentials as the specs they
-    belong to; `endpoint` the commands for ports, the allocator for addresses.
+    belong to; `endpoint` the commands for ports, the allocator for addresses; `timetable` the
+    commands and the reconciler of schedules, which also counts the iterations of such a service.
     """
 
     id: ServiceId
@@ -264,6 +266,7 @@ class Service(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="service", 
     registry_auth: RegistryAuth | None = None  # as last sent by a client
     previous_registry_auth: RegistryAuth | None = None  # those of `previous_spec`
     endpoint: ServiceEndpoint = ServiceEndpoint()
+    timetable: Timetable | None = None  # while the cluster follows its schedule
 
 
 def task_extensions(

@@ -9,6 +9,7 @@ from cluster.model.node import Node
 from cluster.model.service import ModeName, Service
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
+from cluster.orchestrator.scheduled_services import is_scheduled
 from cluster.store.change import Change, Deleted
 from cluster.store.state import ClusterState
 
@@ -52,9 +53,11 @@ class ServiceKeys:
         return [s.id for s in state.services if s.spec.mode_name in self.modes]
 
     def find(self, state: ClusterState, key: str) -> Service | None:
-        """Return the service of a key, None if it was removed or has another mode."""
+        """Return the service of a key, None if it was removed, has another mode or a schedule."""
         service = state.service(ServiceId(key))
-        return service if service is not None and service.spec.mode_name in self.modes else None
+        if service is None or service.spec.mode_name not in self.modes:
+            return None
+        return None if is_scheduled(state, service) else service
 
 
 def _dependents(state: ClusterState, name: str) -> set[ServiceId]:

@@ -106,6 +106,8 @@ def _is_satisfied(state: ClusterState, name: str, dependency: Dependency) -> boo
     service = state.service_by_name(name)
     if service is None:
         return not dependency.required
+    if service.timetable is not None:  # nobody waits for the night
+        return True
     tasks = present_tasks(state, service)
     if _is_met(service, tasks, dependency.condition):
         return True

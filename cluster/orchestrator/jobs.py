@@ -44,10 +44,10 @@ class Jobs(ServiceKeys):
         service = self.find(state, key)
         if service is None or unmet_dependencies(state, service):
             return NOTHING
-        return _Run(state, service, now, new_id).plan()
+        return JobRun(state, service, now, new_id).plan()
 
 
-class _Run:
+class JobRun:
     """One reconciliation of a job's current iteration."""
 
     def __init__(

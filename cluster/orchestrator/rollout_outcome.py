@@ -15,6 +15,7 @@ from cluster.model.units import SECOND_NS, Timestamp, after
 from cluster.orchestrator.dependencies import unmet_dependencies
 from cluster.orchestrator.outdated_tasks import present_tasks
 from cluster.orchestrator.restart_policy import policy_of
+from cluster.orchestrator.scheduled_services import is_scheduled
 from cluster.orchestrator.update_failures import is_in_progress, is_paused
 from cluster.store.state import ClusterState
 from stack.engine_api.rollout_rules import (
@@ -89,7 +90,9 @@ def has_failed(state: ClusterState, service: Service) -> bool:
 def service_facts(
     state: ClusterState, service: Service, rollout: Rollout, now: Timestamp
 ) -> ServiceFacts:
-    """Describe a service for the rules."""
+    """Describe a service for the rules; the runs of a schedule are no part of a deployment."""
+    if is_scheduled(state, service):
+        return ServiceFacts(name=service.spec.name, tasks=(), wanted=0)
     present = sorted(present_tasks(state, service), key=lambda task: task.meta.created_at)
     is_present = {task.id for task in present}
     known = sorted(state.tasks_of_service(service.id), key=lambda task: task.meta.created_at)

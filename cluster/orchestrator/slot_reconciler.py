@@ -77,7 +77,7 @@ class SlotReconciler:
         is_start_first = policy_in_force(service).order == "start-first"
         self._is_start_first = is_start_first and not VolumePlaces(state, now).is_bound(service)
         self._goal = TaskState.COMPLETE if service.spec.is_job else TaskState.RUNNING
-        self._only_prepares = only_prepares
+        self.only_prepares = only_prepares
 
     def settled_slots(self, tasks: Iterable[Task]) -> set[int]:
         """Return which slots `reconcile` would leave as they are, given all tasks of a service.
@@ -267,9 +267,7 @@ class SlotReconciler:
     def _create(self, slot: Slot, decision: RestartDecision) -> None:
         waits = decision.start_after > self._now
         may_run = (
-            not waits
-            and not self._only_prepares
-            and (self._is_start_first or self.have_ended(slot))
+            not waits and not self.only_prepares and (self._is_start_first or self.have_ended(slot))
         )
         slot.add(
             new_task(
@@ -295,7 +293,7 @@ class SlotReconciler:
         for old in slot.active:
             if old.id != replacement.id and self._may_stop(old, replacement):
                 slot.set_desired(old, TaskState.SHUTDOWN, self._now)
-        if replacement.desired_state is not TaskState.READY or self._only_prepares:
+        if replacement.desired_state is not TaskState.READY or self.only_prepares:
             return
         if replacement.start_after > self._now:
             self.wake_times.append(replacement.start_after)

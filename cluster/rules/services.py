@@ -40,6 +40,7 @@ from cluster.rules.copies import copy_problems
 from cluster.rules.engine_limits import engine_problems
 from cluster.rules.extensions import PLACE, decode_extensions
 from cluster.rules.problem import Problem, of_error, shown, unplaced
+from cluster.rules.schedules import schedule_problems
 from cluster.rules.spec_forms import form_problems
 from cluster.rules.value_checks import value_problems
 from stack.engine_api.extensions import (
@@ -308,6 +309,7 @@ def _of_extensions(extensions: Extensions, name: str, endpoint: EndpointSpec) ->
             yield Problem(place, "another member describes the same port: make one of both")
     for network, membership in extensions.networks.items():
         yield from _of_network_settings(f"{PLACE}.networks.{network}", membership)
+    yield from schedule_problems(extensions.schedule)
     for other in extensions.depends_on:
         if other in {"", name}:
             yield Problem(f"{PLACE}.depends_on.{other}", "a service cannot depend on itself")

@@ -80,7 +80,9 @@ class Rebalancer:
 
     def _next(self, state: ClusterState, cluster: Cluster, progress: Rebalancing) -> Plan:
         services = [
-            s for s in state.services if s.spec.mode_name == "replicated" and not is_bound(s)
+            s
+            for s in state.services
+            if s.spec.mode_name == "replicated" and s.timetable is None and not is_bound(s)
         ]
         settled = [s for s in services if is_settled(state, s)]
         moving = task_to_move(state, settled, self._cache)

@@ -18,6 +18,7 @@ from cluster.store.change import StoredObject
 ADDED: Final[Mapping[str, tuple[int, str]]] = {
     "Cluster.format_reason": (2, "its format"),
     "Cluster.stored_format": (2, "its format"),
+    "Service.timetable": (2, "schedules"),
     "VolumeHome.copy_error": (2, "copies of volumes"),
     "VolumeHome.generation": (2, "copies of volumes"),
     "VolumeHome.mark": (2, "copies of volumes"),

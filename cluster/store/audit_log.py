@@ -31,6 +31,7 @@ from cluster.model.secrets_configs import Config, Secret
 from cluster.model.service import Service
 from cluster.model.stack import Stack, StackRevision, stack_of
 from cluster.model.task import Task
+from cluster.model.timetable import Run, Timetable
 from cluster.model.token import DeployToken
 from cluster.model.units import SECOND_NS, DurationNs, Timestamp
 from cluster.store.change import Change, Created, Deleted, Updated
@@ -216,6 +217,11 @@ def _changes_of(change: Change, before: ClusterState) -> Iterator[AuditedChange]
     item, deed = change.item, _DEEDS[type(change)]
     former: Any = before.table_of(item).get(item.id)
     match item:
+        case Service(timetable=Timetable(last_started=Run(is_manual=True) as run)) if (
+            former is not None and former.job_iteration != item.job_iteration
+        ):
+            name, note = _cut(item.spec.name), f"run {run.number}"
+            yield AuditedChange(deed="updated", kind="service", name=name, note=note)
         case Service() | Network() | Secret() | Config() | Node() if (
             deed == "updated" and item.spec == former.spec
         ):

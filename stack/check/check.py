@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 from msgspec.structs import replace
 
 from stack.check.project import Place, Project, relative_mounts
-from stack.check.refusals import refusals
+from stack.check.refusals import refusals, unfollowed_schedules
 from stack.check.rule import Finding, Severity
 from stack.check.rules import (
     AGAINST_SPECIFICATION,
@@ -138,7 +138,9 @@ def _of_translation(loaded: Loaded, known: Iterable[Finding]) -> Iterator[Findin
     except ComposeError as error:
         yield of_loader(NOT_LOADED, str(error), ())
         return
-    yield from (of_loader(NOT_APPLIED, note, ()) for note in wanted.notes)
+    yield from (
+        of_loader(NOT_APPLIED, note, ()) for note in (*wanted.notes, *unfollowed_schedules(wanted))
+    )
     said = {(one.rule, one.path) for one in known}
     for refusal in refusals(wanted):
         path = refusal.place.path.removesuffix(".published")

@@ -192,6 +192,7 @@ def _is_worker(service: ServicePart) -> bool:
     ends = (
         service.deploy.text("mode").endswith("-job")
         or service.below("x-stack").is_true("pre_deploy")
+        or service.below("x-stack").has("schedule")
         or service.text("restart") in {"no", "false"}
         or service.deploy.below("restart_policy").text("condition") == "none"
     )

@@ -94,6 +94,17 @@ def refusals(wanted: StackSpec, present: Iterable[Json] = ()) -> list[Refusal]:
     return [found[key] for key in sorted(found)]
 
 
+def unfollowed_schedules(wanted: StackSpec) -> Iterator[str]:
+    """Yield a note for each service whose labels of swarm-cronjob would start no job."""
+    for request in wanted.services:
+        if "swarm.cronjob.enable" in request["Labels"]:
+            from cluster.rules.schedules import request_problem
+
+            if problem := request_problem(request):
+                key = request["Name"].removeprefix(f"{wanted.name}_")
+                yield f"services.{key}.deploy.labels: the schedule is not followed: {problem}"
+
+
 def misnamed_images(root: Tree) -> Iterator[str]:
     """Yield an error for each image whose name must not be passed to an engine or a registry."""
     for name, entry in entries_at(root, "services").items():

@@ -8,6 +8,7 @@ from stack.cli.command_context import pass_client
 from stack.cli.output.rows import WORDS
 from stack.cli.output.tables import Listing, list_options
 from stack.cli.parser import lazy_click as click
+from stack.deploy.schedule_status import is_scheduled
 from stack.engine.client import EngineClient
 from stack.engine_api.well_known import NAMESPACE_LABEL
 
@@ -58,6 +59,9 @@ def _trouble(service: Service) -> str:
     """Return how a service differs from what is requested; "" if it runs or has completed."""
     if update := _UPDATES.get((service.get("UpdateStatus") or {}).get("State", "")):
         return update
+    if is_scheduled(service):
+        trouble = service["Schedule"]["Trouble"]
+        return f"last run {trouble['Outcome']}" if trouble else ""
     status, mode = service.get("ServiceStatus"), service["Spec"].get("Mode") or {}
     if not status:
         return "unknown"

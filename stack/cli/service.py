@@ -13,10 +13,11 @@ from stack.cli.command_context import pass_client, print_warnings, say
 from stack.cli.confirmation import confirm, yes_option
 from stack.cli.filters import SERVICE_KEYS, TASK_KEYS, Wanted, filter_option, of_tasks, within
 from stack.cli.logs import logs
-from stack.cli.output.listings import SERVICE_COLUMNS, service_rows, show_tasks
+from stack.cli.output.listings import SERVICE_COLUMNS, service_rows, show_schedules, show_tasks
 from stack.cli.output.tables import Listing, list_options, object_format_option, show_objects
 from stack.cli.parser import lazy_click as click
 from stack.cli.service_names import add_full_names, find_service
+from stack.cli.service_runs import run, runs
 from stack.cli.service_spec import create, rollback, update
 from stack.engine.client import EngineClient
 from stack.engine_api.well_known import SCRATCH, VOLUME_LABEL
@@ -35,6 +36,8 @@ service.add_command(create)
 service.add_command(update)
 service.add_command(rollback)
 service.add_command(logs)
+service.add_command(run)
+service.add_command(runs)
 
 
 @service.command("ls")
@@ -57,9 +60,11 @@ def ps(client: EngineClient, names: tuple[str, ...], *, wanted: Wanted, listing:
 
     Includes tasks that have ended, with full error messages.
     """
-    ids = [find_service(client, name)["ID"] for name in names]
+    services = [find_service(client, name) for name in names]
+    ids = [one["ID"] for one in services]
     found = client.tasks(within(of_tasks(client, wanted), "service", *ids))
     show_tasks(client, found, listing)
+    show_schedules(services, listing)
 
 
 @service.command("inspect")
@@ -69,7 +74,7 @@ def ps(client: EngineClient, names: tuple[str, ...], *, wanted: Wanted, listing:
 def inspect(client: EngineClient, names: tuple[str, ...], *, form: str) -> None:
     """Show services as JSON, as returned by the API."""
     found = [find_service(client, name) for name in names]
-    show_objects(found, form, may_lack=("PreviousSpec", "UpdateStatus", "JobStatus"))
+    show_objects(found, form, may_lack=("PreviousSpec", "UpdateStatus", "JobStatus", "Schedule"))
 
 
 @service.command("scale")

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from stack.cli.command_context import pass_client
 from stack.cli.filters import SERVICE_KEYS, TASK_KEYS, Wanted, filter_option, of_tasks, within
-from stack.cli.output.listings import SERVICE_COLUMNS, service_rows, show_tasks
+from stack.cli.output.listings import SERVICE_COLUMNS, service_rows, show_schedules, show_tasks
 from stack.cli.output.tables import Listing, list_options
 from stack.cli.parser import lazy_click as click
 from stack.cli.stack_argument import stack_argument
+from stack.deploy.schedule_status import is_scheduled
 from stack.engine.client import EngineClient
 from stack.errors import StackError
 from stack.translate.object_names import stack_label
@@ -36,6 +37,8 @@ def services(client: EngineClient, stack: str, *, wanted: Wanted, listing: Listi
 def ps(client: EngineClient, stack: str, *, wanted: Wanted, listing: Listing) -> None:
     """List the tasks of a stack, including those that have ended, with full error messages."""
     tasks = client.tasks(within(of_tasks(client, wanted), "label", stack_label(stack)))
-    if not tasks:
+    found = client.services({"label": stack_label(stack)})
+    if not tasks and not any(map(is_scheduled, found)):
         raise StackError(f"nothing found in stack: {stack}")
     show_tasks(client, tasks, listing)
+    show_schedules(found, listing)

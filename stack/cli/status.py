@@ -49,6 +49,8 @@ def status(client: EngineClient, stack: str, *, listing: Listing) -> None:
     for row in rows if listing.form == "table" else ():
         if row["former"] and not row["running"]:  # the counts are of the new version
             row["reason"] = "; ".join(filter(None, ("the old version still runs", row["reason"])))
+        if row["reason"].startswith("schedule ") and "; next run " in row["reason"]:
+            row |= {"phase": "scheduled", "counts": ""}
     listing.show(rows, _COLUMNS)
     if listing.form == "table":
         is_left = any(row["phase"] == "stopped" for row in found) and not state.get("Lease")

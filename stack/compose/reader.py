@@ -200,16 +200,16 @@ class Reader:
         names = reader.node.entries if reader.node else ()
         return {name: reader.string(name) for name in names if keeps_nulls or reader.has(name)}
 
-    def extension(self, known: str) -> bool:
-        """Our own part of a service or volume, ``x-stack``: one key that is true or false.
+    def extension(self, *known: str) -> Reader:
+        """Our own part of a service, ``x-stack``, with the keys that it may have.
 
         Docker's clients know nothing of it.
         """
         reader = self.below("x-stack")
         for name in reader.node.entries if reader.node else ():
-            if name != known:
-                raise reader.fail(name, f"unknown; there is {known}: true")
-        return bool(reader.boolean(known))
+            if name not in known:
+                raise reader.fail(name, f"unknown; there are {', '.join(known)}")
+        return reader
 
     def _parsed(
         self, key: str, parse: Callable[[str], T], absent: T | None, problem: str = ""

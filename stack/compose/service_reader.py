@@ -70,6 +70,7 @@ def read_service(name: str, reader: Reader, context: LoadContext) -> Service:
     hosts = (text.partition("=") for text in reader.strings("extra_hosts"))
     links = (text.partition(":") for text in reader.strings("links"))
     credentials, logging = reader.below("credential_spec"), reader.below("logging")
+    own = reader.extension("pre_deploy", "schedule")
     return reader.read(
         Service,
         ANY_INTEGER,
@@ -94,7 +95,8 @@ def read_service(name: str, reader: Reader, context: LoadContext) -> Service:
         post_start=_hooks(reader, "post_start"),
         pre_start=_steps(name, reader, context),
         pre_stop=_hooks(reader, "pre_stop"),
-        pre_deploy=reader.extension("pre_deploy"),
+        pre_deploy=bool(own.boolean("pre_deploy")),
+        schedule=_schedule(own),
         links={alias or linked: linked for linked, _, alias in links},
         extra_hosts=tuple((host, address) for host, _, address in hosts),
         ulimits=_ulimits(reader.below("ulimits")),
@@ -225,6 +227,13 @@ def _dependencies(reader: Reader) -> dict[str, Dependency]:
         )
         for name, item in reader.children()
     }
+
+
+def _schedule(own: Reader) -> str:
+    text = own.string("schedule").strip()
+    if own.node and "schedule" in own.node.entries and not text:  # it would run at once instead
+        raise own.fail("schedule", 'is empty: write it like "0 3 * * *", or remove the key')
+    return text
 
 
 def _hooks(reader: Reader, key: str) -> tuple[Hook, ...]:

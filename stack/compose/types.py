@@ -219,6 +219,7 @@ class Service(_Part, frozen=True, kw_only=True):
     pre_start: tuple[PreStart, ...] = ()
     pre_stop: tuple[Hook, ...] = ()
     pre_deploy: bool = False  # x-stack.pre_deploy: must complete before all others are touched
+    schedule: str = ""  # x-stack.schedule: it runs at these times only
     links: Mapping[str, str] = {}  # alias -> service
     network_mode: str = ""  # host, none, bridge, service:NAME, container:NAME
     container_name: str = ""

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from stack.deploy.schedule_status import is_scheduled, schedule_line
 from stack.engine_api.rollout_rules import (
     MOST_CRASHES,
     REQUESTED_ROLLBACK,
@@ -155,6 +156,9 @@ def progress_of(
         seen: tasks and updates (see `update_id`) that had ended before the deployment.
         phases: of the existing services by name, as it may depend on them; "" if not known.
     """
+    if is_scheduled(service):  # its runs are no part of a deployment
+        idle = ServiceFacts(name=service["Spec"]["Name"], tasks=(), wanted=0)
+        return Progress(facts=idle, remark=schedule_line(service))
     if job_mode(service):
         iteration = _iteration(service.get("JobStatus") or {})
         current = [task for task in current if _iteration(task) == iteration]
@@ -174,7 +178,7 @@ def progress_of(
             (task["Status"].get("Timestamp", "") for task in current if _state(task) == "running"),
             default="",
         ),
-        remark=_about_ports(service, facts),
+        remark=_about_ports(service, facts) or schedule_line(service),
     )
 
 

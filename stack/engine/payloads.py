@@ -62,6 +62,7 @@ if TYPE_CHECKING:
         UpdateStatus: UpdateStatus
         ServiceStatus: ServiceStatus
         JobStatus: JobStatus
+        Schedule: Json
 
     class TaskStatus(TypedDict, total=False):
         """The observed status of a task."""

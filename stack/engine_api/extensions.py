@@ -203,6 +203,7 @@ class Extensions(ExtensionStruct, frozen=True, kw_only=True, gc=False):
     pre_start: tuple[PreStartStep, ...] = ()
     pre_stop: tuple[Hook, ...] = ()
     pull_policy: PullPolicy = ""
+    schedule: str = ""
 
 
 def label_text(document: Extensions) -> str:
@@ -348,9 +349,15 @@ def port_settings_of(labels: Mapping[str, str]) -> tuple[PortExtensions, ...]:
     return _for_others(labels.get(EXTENSION_LABEL, "")).ports
 
 
+def schedule_in(labels: Mapping[str, str]) -> str:
+    """Return the times at which a service runs, "" if always; see `dependencies_of`."""
+    return _for_others(labels.get(EXTENSION_LABEL, "")).schedule
+
+
 class _ForOthers(ExtensionStruct, frozen=True, kw_only=True, gc=False):
     """The members that are read where other services are handled."""
 
+    schedule: str = ""
     depends_on: Mapping[str, Dependency] = {}
     ports: tuple[PortExtensions, ...] = ()
 

@@ -42,6 +42,7 @@ def extension_label(compose: Compose, service: Service) -> dict[str, str]:
         pre_start=tuple(_step(compose, service, step) for step in service.pre_start),
         pre_stop=service.pre_stop,
         pull_policy=cast("PullPolicy", policy),
+        schedule=service.schedule,
     )
     text = label_text(document) if document != _NO_SETTINGS else ""  # as most, and faster
     return {EXTENSION_LABEL: text} if text else {}

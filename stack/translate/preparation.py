@@ -21,6 +21,7 @@ def prepared(compose: Compose) -> tuple[Compose, tuple[str, ...]]:
         ComposeError: what no cluster can do.
     """
     compose = _with_ending_services(_with_pre_deploy(compose))
+    compose = replace(compose, services=tuple(map(_with_schedule, compose.services)))
     for service in compose.services:
         for container in (service, *(step.container for step in service.pre_start)):
             _refuse_shared_namespaces(container)
@@ -84,6 +85,15 @@ def _with_ending_services(compose: Compose) -> Compose:
         for one in compose.services
     )
     return replace(compose, services=tuple(services))
+
+
+def _with_schedule(service: Service) -> Service:
+    if service.schedule and service.pre_deploy:
+        raise ComposeError(
+            f"services.{service.name}.x-stack.schedule: a deployment never starts a scheduled "
+            "service: remove pre_deploy, or make two services"
+        )
+    return _run_once(service) if service.schedule else service
 
 
 def _run_once(service: Service) -> Service:

@@ -165,6 +165,8 @@ def service_entry(spec: Json) -> tuple[Json, list[str]]:
     if deploy := _deploy(spec, template):
         entry["deploy"] = deploy
     entry.update({name: document[name] for name in _SAME_IN_FILES if name in document})
+    if "schedule" in document:
+        entry.setdefault("x-stack", {})["schedule"] = document["schedule"]
     return entry, list(_notes(spec, container))
 
 

@@ -23,6 +23,7 @@ TESTS = {
     "click": "stack/cli/test_commands.py stack/cli/test_suggestions.py",
     "docker": "cluster/engine/test_engine.py",
     "jsonschema": "stack/check/test_specification.py",
+    "cronsim": "cluster/model/test_cron.py",
     "tabulate": "stack/cli/output/test_tables.py",
     "msgspec": "stack/engine/test_registry_logins.py cluster/store/test_codec.py",
     "immutables": "cluster/store/test_table.py",

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 _SPEC = "a service has one mode; a rollout restores the specs of its stack, which ends all updates"
+_RUNS = "a rollout restarts only jobs without a timetable"
 
 SHARED_MEMBERS = {
     "Service.endpoint": "a rollout restores the ports, the allocator adds addresses",
+    "Service.job_began_at": _RUNS,
+    "Service.job_iteration": _RUNS,
     "Service.previous_registry_auth": _SPEC,
     "Service.previous_spec": _SPEC,
     "Service.registry_auth": _SPEC,

@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Any, Final, get_args
 
+from cluster.api.convert.schedules import add_schedule
 from cluster.api.convert.services import down_nodes, is_one_shot, service_status
 from cluster.metrics import of_managers, of_nodes
 from cluster.metrics.page import MetricsPage
@@ -93,7 +94,9 @@ def _add_services(page: MetricsPage, state: ClusterState) -> None:
         labels = service_labels(service)
         counts = service_status(service, state.tasks_of_service(service.id), down)
         completed = counts["CompletedTasks"]
-        if service.spec.is_job:
+        if service.timetable is not None:
+            add_schedule(page, service.timetable, labels)
+        elif service.spec.is_job:
             wanted = (
                 completed + counts["DesiredTasks"]
                 if service.spec.is_global

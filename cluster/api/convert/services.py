@@ -9,6 +9,7 @@ import msgspec
 
 from cluster.api.convert.networks import virtual_ip_json
 from cluster.api.convert.objects import common_members, rfc3339
+from cluster.api.convert.schedules import schedule_json
 from cluster.model.ids import NodeId
 from cluster.model.service import (
     DEFAULT_MONITOR_NS,
@@ -49,6 +50,8 @@ def service_json(
         shown["JobStatus"] = {"JobIteration": job_iteration_json(service.job_iteration)}
         if service.job_began_at:
             shown["JobStatus"]["LastExecution"] = rfc3339(service.job_began_at)
+    if schedule := schedule_json(service):
+        shown["Schedule"] = schedule
     return shown
 
 
@@ -74,6 +77,10 @@ def service_status(
     A slot of another one-shot is completed if its last task has ended well, for good.
     """
     tasks = tuple(tasks)
+    if service.timetable is not None:  # it wants tasks only during a run
+        active = [task for task in tasks if task.is_active and task.node_id not in down_nodes]
+        count = sum(task.status.state is TaskState.RUNNING for task in active)
+        return {"RunningTasks": count, "DesiredTasks": len(active), "CompletedTasks": 0}
     running = set()
     wanted = set()
     completed = set()

@@ -45,6 +45,16 @@ export function restart(service) {
   });
 }
 
+export function runNow(service) {
+  return change({
+    title: `Run ${service.name} now?`,
+    text: html`<p>The next time of its schedule stays as it is.</p>`,
+    button: "Run",
+    run: () => act(service, "run"),
+    done: `${service.name} runs.`,
+  });
+}
+
 export function redeploy(service) {
   const tag = service.image.replace(/@sha256:[0-9a-f]+$/, "");
   return change({

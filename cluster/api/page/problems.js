@@ -43,9 +43,9 @@ function serviceProblem(service, tasks, nodes, now) {
     title: task ? taskName(task, { byId: new Map([[service.id, service]]) }, nodes) : service.name,
     href: `#/services/${service.id}`,
     what,
-    why: task ? task.error || task.message : (service.rollout?.message ?? ""),
+    why: task ? task.error || task.message : (service.schedule?.Trouble?.Reason ?? service.rollout?.message ?? ""),
     where: (task && nodes.byId.get(task.nodeId)?.name) ?? "",
-    at: task?.at ?? service.rollout?.startedAt ?? service.updatedAt,
+    at: task?.at ?? service.rollout?.startedAt ?? (Date.parse(service.schedule?.Trouble?.EndedAt) || service.updatedAt),
     times: tasks.filter((one) => hasFailed(one) && now - one.at < LATELY_MS).length,
     service,
     task,
@@ -55,6 +55,11 @@ function serviceProblem(service, tasks, nodes, now) {
 // How a service is, for all views: {kind, what, task, isLacking}. `what` is "" if nothing is to be
 // said, and `task` has the error or the reason to show.
 export function conditionOf(service, tasks, now = serverTime()) {
+  if (service.schedule?.Runs) {
+    const outcome = service.schedule.Trouble?.Outcome;
+    if (!outcome) return { kind: "ok", what: "" };
+    return { kind: outcome === "skipped" ? "warn" : "bad", what: `last run ${outcome}` };
+  }
   const state = service.rollout?.state;
   const missing = service.wanted - service.running - service.completed;
   const last = lastError(tasks);

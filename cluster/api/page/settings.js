@@ -109,6 +109,7 @@ const KNOWN = new Map([
     ["Args", CONTAINER, "Command"],
     ["Dir", CONTAINER, "Working directory", plain],
     ["User", CONTAINER, "User", plain],
+    ["schedule", CONTAINER, "Schedule", plain],
     ["depends_on", CONTAINER, "Depends on", keys],
     ["CapabilityAdd", CONTAINER, "Added capabilities", plain],
     ["CapabilityDrop", CONTAINER, "Dropped capabilities", plain],

@@ -37,7 +37,7 @@ export function nodeOf(node) {
 // {id, name, shortName (without the stack), stack, image, mode: "replicated" | "global" |
 //  "replicated-job" | "global-job", running, completed, wanted (to run or to be complete by now), total
 //  (of a job: all that are to complete), isCompleted (all have ended well), rollout: {state, message, startedAt,
-//  completedAt} | null, canRollBack, ports: [{published, target, protocol, isOfHost, addresses, allow}],
+//  completedAt} | null, schedule (as in the API) | null, canRollBack, ports: [{published, target, protocol, isOfHost, addresses, allow}],
 //  networks: [id], secrets: [id], configs: [id], createdAt, updatedAt}
 export function serviceOf(service) {
   const spec = service.Spec;
@@ -49,7 +49,7 @@ export function serviceOf(service) {
   const mode = Object.keys(modes).find((name) => spec.Mode?.[name]);
   const completed = status.CompletedTasks ?? 0;
   const desired = status.DesiredTasks ?? 0; // of a job: at the same time
-  const job = spec.Mode?.ReplicatedJob;
+  const job = !service.Schedule?.Runs && spec.Mode?.ReplicatedJob;
   // a global service wants no task any more where one has completed
   const total = job ? (job.TotalCompletions ?? job.MaxConcurrent ?? 1) : desired + (mode ? completed : 0);
   return {
@@ -72,6 +72,7 @@ export function serviceOf(service) {
           completedAt: Date.parse(update.CompletedAt ?? "") || 0,
         }
       : null,
+    schedule: service.Schedule ?? null,
     canRollBack: Boolean(service.PreviousSpec ?? service.HasPreviousSpec),
     ports: (service.Endpoint?.Ports ?? []).map((port) => ({
       published: port.PublishedPort ?? 0,
@@ -154,7 +155,7 @@ export function presentTasks(service, tasks) {
   const taken = new Set(present.map(placeOf));
   const ended = tasks.filter((task) => !taken.has(placeOf(task)) && task.desired !== "remove");
   const last = [...Map.groupBy(ended, placeOf).values()].map((all) => all.reduce((one, other) => (other.createdAt > one.createdAt ? other : one)));
-  const isShort = service.running < service.wanted;
+  const isShort = service.running < service.wanted || service.schedule?.Runs;
   return present.concat(last.filter((task) => isShort && ["complete", "failed", "rejected"].includes(task.state)));
 }
 

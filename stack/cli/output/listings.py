@@ -10,6 +10,9 @@ from collections.abc import Iterable, Mapping
 
 from stack.cli.output.rows import is_table
 from stack.cli.output.tables import Listing, age, short_id
+from stack.cli.parser import lazy_click as click
+from stack.cli.terminal import one_line
+from stack.deploy.schedule_status import is_scheduled, schedule_line
 from stack.engine_api.well_known import EXTENSION_LABEL
 
 TYPE_CHECKING = False
@@ -51,7 +54,7 @@ def _service_row(service: Service) -> dict[str, str]:
         "ID": short_id(service["ID"]),
         "Name": spec["Name"],
         "Mode": next((name for key, name in _MODES.items() if key in mode), "replicated"),
-        "Replicas": _counts(mode, service.get("ServiceStatus")),
+        "Replicas": _counts({} if is_scheduled(service) else mode, service.get("ServiceStatus")),
         "Image": _image(spec.get("TaskTemplate") or {}),
         "Ports": _ports(_endpoint_ports(service), _allowed(service)),
     }
@@ -124,6 +127,13 @@ def show_tasks(client: EngineClient, tasks: Iterable[Task], listing: Listing) ->
             row["Name"] = f"\\_ {name}" if name == previous else name
             previous = name
     listing.show(rows, TASK_COLUMNS)
+
+
+def show_schedules(services: Iterable[Service], listing: Listing) -> None:
+    """Say below a table when these services run next, and how their last runs went."""
+    lines = [f"{one['Spec']['Name']}: {line}" for one in services if (line := schedule_line(one))]
+    for line in sorted(lines) if listing.form == "table" else ():
+        click.echo(one_line(line), err=True)
 
 
 def _task_row(

@@ -1,6 +1,6 @@
 // One service: its tasks, logs, settings, usage of the last day, and history, with the actions.
 
-import { redeploy, restart, restartTask, rollBackService, scale } from "../actions.js";
+import { redeploy, restart, restartTask, rollBackService, runNow, scale } from "../actions.js";
 import {
   Ago,
   Badge,
@@ -22,6 +22,7 @@ import { presentTasks, taskName } from "../shape.js";
 import { useLive } from "../store.js";
 import { History } from "./history.js";
 import { Logs } from "./logs.js";
+import { Runs } from "./runs.js";
 import { Settings } from "./settings.js";
 import { Image, LastError, Ports, Running } from "./stacks.js";
 import { Usage } from "./usage.js";
@@ -55,6 +56,7 @@ export default function Service({ params: { id }, query }) {
     <${Tabs} label="Parts of the service" tabs=${tabs} current=${tab} />
     ${tab === "tasks" && html`<${Troubles} service=${service} tasks=${tasks} nodes=${live.nodes} />`}
     ${tab === "tasks" && html`<${Tasks} service=${service} tasks=${tasks} nodes=${live.nodes} />`}
+    ${tab === "tasks" && service.schedule && html`<${Runs} schedule=${service.schedule} />`}
     ${tab === "logs" && html`<${Logs} path=${`/services/${service.id}`} services=${[service]} tasks=${tasks} nodes=${live.nodes} chosen=${query.task} />`}
     ${tab === "settings" && html`<${Settings} service=${service} />`}
     ${tab === "usage" && html`<${Usage} service=${service} />`}
@@ -64,9 +66,9 @@ export default function Service({ params: { id }, query }) {
 
 function Actions({ service }) {
   return html`
-    ${service.mode === "replicated" && html`<button type="button" onClick=${() => scale(service)}>Scale</button>`}
+    ${service.mode === "replicated" && !service.schedule?.Runs && html`<button type="button" onClick=${() => scale(service)}>Scale</button>`}
     <button type="button" onClick=${() => redeploy(service)}>Redeploy</button>
-    <button type="button" onClick=${() => restart(service)}>Restart</button>
+    ${service.schedule?.Runs ? html`<button type="button" onClick=${() => runNow(service)}>Run now</button>` : html`<button type="button" onClick=${() => restart(service)}>Restart</button>`}
     ${service.canRollBack && html`<button type="button" onClick=${() => rollBackService(service)}>Roll back</button>`}
   `;
 }
@@ -196,6 +198,7 @@ function Tasks({ service, tasks, nodes }) {
 const SORT = { column: "Task", isDown: false };
 
 function whyNone(service) {
+  if (service.schedule?.Runs) return "Its schedule starts them.";
   if (service.isCompleted) return "It has completed.";
   if (service.wanted) return "The first ones are being made.";
   return service.mode === "replicated" ? "The service wants none: scale it to start some." : "No node fits its constraints.";

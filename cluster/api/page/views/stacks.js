@@ -128,6 +128,11 @@ export function LastError({ task, nodes }) {
 
 export function Running({ service, tasks }) {
   const { running, wanted, completed, total, mode, isCompleted } = service;
+  if (service.schedule?.Runs) {
+    const { what, kind } = conditionOf(service, tasks);
+    const state = running ? "running" : { ok: "complete", warn: "warning", bad: "failed" }[kind];
+    return html`<${StateDot} state=${state} label=${running ? "running" : what || "scheduled"} />`;
+  }
   if (isCompleted) return html`<${StateDot} state="complete" label="completed" />`;
   const isJob = mode.endsWith("job");
   const { kind, isLacking } = conditionOf(service, tasks);

@@ -63,6 +63,7 @@ SAMPLES: dict[str, Any] = {
     "container_name": "x",
     "platform": "linux",
     "pull_policy": "always",
+    "schedule": "@daily",
     "annotations": {"a": "1"},
     "domainname": "x",
     "mac_address": "02:42:ac:11:00:02",

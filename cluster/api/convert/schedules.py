@@ -1,0 +1,52 @@
+"""Converts the schedule of a service and its runs to the API's JSON, and to metrics."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from cluster.api.convert.objects import rfc3339
+from cluster.metrics import of_managers
+from cluster.metrics.page import MetricsPage
+from cluster.model.service import Service
+from cluster.model.timetable import Run, Timetable, schedule_of
+from cluster.model.units import SECOND_NS
+from cluster.rules.schedules import label_problem
+
+
+def schedule_json(service: Service) -> dict[str, Any] | None:
+    """Return the member ``Schedule`` of a service; it has ``Runs`` if the cluster follows it."""
+    schedule, table = schedule_of(service.spec.labels), service.timetable
+    if schedule is None:
+        return None
+    if table is None:
+        problem = label_problem(service.spec)
+        note = f"not followed: {problem}" if problem else "left to swarm-cronjob"
+        return {"Expression": schedule.text, "Note": note}
+    return {
+        "Expression": schedule.text,
+        "Note": table.problem or ("paused" if table.handled_until and not table.schedule else ""),
+        "NextAt": rfc3339(table.next_at) if table.next_at else "",
+        "SucceededAt": rfc3339(table.succeeded_at) if table.succeeded_at else "",
+        "Trouble": _run_json(table.trouble) if table.trouble else None,
+        "Runs": [_run_json(run) for run in reversed(table.runs)],
+    }
+
+
+def add_schedule(page: MetricsPage, table: Timetable, labels: tuple[str, str]) -> None:
+    """Add the metrics of a scheduled service."""
+    page.add(of_managers.SCHEDULE_NEXT, table.next_at // SECOND_NS, *labels)
+    page.add(of_managers.SCHEDULE_SUCCEEDED, table.succeeded_at // SECOND_NS, *labels)
+    page.add(of_managers.SCHEDULE_RUNNING, table.is_running, *labels)
+    page.add(of_managers.SCHEDULE_FAILED, bool(table.trouble or table.problem), *labels)
+
+
+def _run_json(run: Run) -> dict[str, Any]:
+    return {
+        "Number": run.number,
+        "DueAt": rfc3339(run.due_at),
+        "StartedAt": rfc3339(run.began_at) if run.began_at else "",
+        "EndedAt": rfc3339(run.ended_at) if run.ended_at else "",
+        "Outcome": run.outcome,
+        "Reason": run.reason,
+        "IsManual": run.is_manual,
+    }

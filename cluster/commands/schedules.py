@@ -1,0 +1,81 @@
+"""Takes over the schedules of services, starts a run by hand, and says why one is not followed."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from cluster.commands.lookup import find_service
+from cluster.errors import ClusterError, FailedPrecondition
+from cluster.model.service import Service, ServiceSpec
+from cluster.model.timetable import Timetable, schedule_of
+from cluster.model.units import Timestamp
+from cluster.orchestrator.scheduled_services import (
+    FORMAT,
+    has_swarm_cronjob,
+    is_swarm_cronjob,
+    schedule_to_follow,
+    tasks_of_run,
+    with_new_run,
+)
+from cluster.rules.schedules import label_problem
+from cluster.store.formats import can_use_format, use_format
+from cluster.store.state import ClusterState
+from cluster.store.transaction import Transaction
+
+
+def take_over_schedules(tx: Transaction) -> None:
+    """Give timetables to services at the end of a request that concerns schedules.
+
+    Only then is it known whether a deployment brings swarm-cronjob too.
+    """
+    specs = (change.item.spec for change in tx.changes if isinstance(change.item, Service))
+    if not any(schedule_of(spec.labels) or is_swarm_cronjob(spec) for spec in specs):
+        return
+    for service in tx.state.services if can_use_format(tx.state, FORMAT) else ():
+        if service.timetable is None and schedule_to_follow(tx.state, service.spec):
+            use_format(tx, FORMAT, "schedules")
+            tx.update(replace(service, timetable=Timetable()))
+
+
+def check_managers(state: ClusterState) -> None:
+    """Raise what `use_format` would, if the managers cannot store schedules."""
+    use_format(Transaction(state, Timestamp(0)), FORMAT, "schedules")
+
+
+def run_now(tx: Transaction, text: str) -> int:
+    """Begin a run of a scheduled service, and return its number; the next time stays.
+
+    Raises:
+        NotFound: the service does not exist.
+        FailedPrecondition: the cluster follows no schedule of it, or a run is under way.
+    """
+    service = find_service(tx.state, text)
+    name = service.spec.name
+    if service.timetable is None:
+        why = why_not_followed(tx.state, service.spec) or (
+            f"it has no schedule in force: 'stack service update --force {name}' starts it anew"
+        )
+        raise FailedPrecondition(f"service {name} cannot be run: {why}")
+    if service.timetable.is_running:
+        raise FailedPrecondition(
+            f"service {name} is running already: 'stack service ps {name}' shows its tasks"
+        )
+    started = with_new_run(service, tx.now, tx.now, by_hand=True)
+    tx.update(started)
+    return started.job_iteration
+
+
+def why_not_followed(state: ClusterState, spec: ServiceSpec) -> str:
+    """Return why the schedule of a service starts no runs; "" if nothing stands in its way."""
+    schedule = schedule_of(spec.labels)
+    if schedule is None:
+        return ""
+    if not schedule.is_own and has_swarm_cronjob(state, spec):
+        return "its schedule is left to swarm-cronjob, which runs in the cluster"
+    if problem := label_problem(spec):
+        return f"its schedule is not followed: {problem}"
+    try:
+        check_managers(state)
+    except ClusterError as error:
+        return f"its schedule is not followed: {error}"
+    return "" if tasks_of_run(spec) else "its schedule is paused while it has 0 replicas"

@@ -1,0 +1,101 @@
+"""Calculates the times of a schedule, such as ``0 3 * * *`` or ``@every 15m``.
+
+`cronsim` matches the fields, and has Debian's rule for daylight saving time. This module adds the
+forms that swarm-cronjob accepts. It reads no clock; time zones come from the host's database.
+"""
+
+from __future__ import annotations
+
+import functools
+import re
+from datetime import UTC, datetime, tzinfo
+from typing import Final
+
+from cluster.model.units import SECOND_NS, Timestamp
+
+_MAX_LENGTH: Final = 256
+_WORDS: Final = {
+    "@yearly": "0 0 1 1 *",
+    "@annually": "0 0 1 1 *",
+    "@monthly": "0 0 1 * *",
+    "@weekly": "0 0 * * 0",
+    "@daily": "0 0 * * *",
+    "@midnight": "0 0 * * *",
+    "@hourly": "0 * * * *",
+}
+_UNITS_S: Final = {"d": 86_400, "h": 3600, "m": 60, "s": 1}
+_PART: Final = r"([0-9]{1,8}(?:\.[0-9]{1,8})?)([dhms])"
+_LONGEST_S: Final = 366 * 86_400
+_FORMS: Final = 'write it like "0 3 * * *" (minute, hour, day, month, weekday) or "@every 15m"'
+
+
+def next_time(schedule: str, after: Timestamp) -> Timestamp:
+    """Return the first time of a schedule that is later than `after`.
+
+    Raises:
+        ValueError: the schedule is invalid, or has no further time; the message says why.
+    """
+    if len(schedule) > _MAX_LENGTH:
+        raise ValueError(f"it has more than {_MAX_LENGTH} characters")
+    fields = schedule.split()
+    zone: tzinfo = UTC
+    if fields and fields[0].startswith(("CRON_TZ=", "TZ=")):
+        zone = _zone(fields.pop(0).partition("=")[2])
+    if fields[:1] == ["@every"]:
+        step_ns = _interval_s(" ".join(fields[1:])) * SECOND_NS
+        return Timestamp((after // step_ns + 1) * step_ns)
+    fields = _WORDS.get(" ".join(fields), " ".join(fields)).replace("?", "*").split()
+    second = 0
+    if len(fields) == 6 and re.fullmatch("[0-5]?[0-9]", fields[0]):
+        second = int(fields.pop(0))  # cronsim has Debian's rule for five fields only
+    found_s = _next_s(" ".join(fields), zone, after // SECOND_NS - second)
+    return Timestamp((found_s + second) * SECOND_NS)
+
+
+@functools.lru_cache(maxsize=1024)
+def schedule_problem(schedule: str) -> str:
+    """Return why a schedule is invalid; "" if it is valid."""
+    try:
+        next_time(schedule, Timestamp(0))
+    except ValueError as error:
+        return f"{schedule[:_MAX_LENGTH]!r} is no schedule: {error}"
+    return ""
+
+
+def time_text(at: Timestamp) -> str:
+    """Return a time for messages."""
+    return f"{datetime.fromtimestamp(at // SECOND_NS, UTC):%Y-%m-%d %H:%M:%S} UTC"
+
+
+def _next_s(fields: str, zone: tzinfo, after_s: int) -> int:
+    from cronsim import CronSim, CronSimError  # few clusters have schedules
+
+    try:
+        for moment in CronSim(fields, datetime.fromtimestamp(after_s, zone)):
+            if moment.timestamp() > after_s:  # in a repeated hour it begins with the first pass
+                return int(moment.timestamp())
+    except (CronSimError, TypeError, AssertionError) as error:  # the last two for "5L/2"
+        problem = str(error).lower() if isinstance(error, CronSimError) else "bad day-of-week"
+        raise ValueError(f"{problem}; {_FORMS}") from None
+    raise ValueError("no day matches it")
+
+
+def _interval_s(text: str) -> int:
+    parts = re.findall(_PART, text) if re.fullmatch(f"(?:{_PART})+", text) else ()
+    seconds = round(sum(float(number) * _UNITS_S[unit] for number, unit in parts))
+    if not 1 <= seconds <= _LONGEST_S:
+        raise ValueError("@every needs a duration from 1s to 366d, such as 15m or 1h30m")
+    return seconds
+
+
+def _zone(name: str) -> tzinfo:
+    from zoneinfo import ZoneInfo
+
+    try:
+        if name[:1].isupper():  # "localtime" would differ between managers
+            return UTC if name == "UTC" else ZoneInfo(name)
+    except (KeyError, ValueError, OSError):
+        pass
+    raise ValueError(
+        f"time zone {name!r} is unknown: name one like Europe/Berlin, and install tzdata"
+    )

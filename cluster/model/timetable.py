@@ -1,0 +1,99 @@
+"""The schedule that the labels of a service ask for, and the stored record of its runs.
+
+`cluster.orchestrator.schedules` starts the runs; `cron` calculates their times.
+"""
+
+from __future__ import annotations
+
+from typing import Final, Literal, NamedTuple
+
+from msgspec.structs import replace
+
+from cluster.model.spec_struct import Labels, ObjectStruct
+from cluster.model.units import Timestamp
+from stack.engine_api.extensions import schedule_in
+
+CRONJOB: Final = "swarm.cronjob."
+"""The prefix of the labels of swarm-cronjob."""
+
+KEPT_RUNS: Final = 20
+
+Outcome = Literal["running", "completed", "failed", "skipped", "missed"]
+
+
+class Run(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """One time of a schedule, or a start by hand, and what came of it."""
+
+    due_at: Timestamp
+    outcome: Outcome
+    number: int = 0  # the `job_iteration` of its tasks; 0 if it was not started
+    began_at: Timestamp = Timestamp(0)
+    ended_at: Timestamp = Timestamp(0)
+    reason: str = ""
+    is_manual: bool = False
+
+
+class Timetable(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """What a service has while the cluster follows its schedule."""
+
+    schedule: str = ""  # from which `next_at` was calculated
+    next_at: Timestamp = Timestamp(0)  # 0 while it is paused, or has a `problem`
+    handled_until: Timestamp = Timestamp(0)  # no time up to this one starts a run any more
+    problem: str = ""  # why the leader cannot calculate the next time
+    runs: tuple[Run, ...] = ()  # the oldest first
+    succeeded_at: Timestamp = Timestamp(0)
+
+    @property
+    def last_started(self) -> Run | None:
+        """The newest run that was started; only that one can be running."""
+        return next((run for run in reversed(self.runs) if run.number), None)
+
+    @property
+    def is_running(self) -> bool:
+        """Whether a run is under way."""
+        return (run := self.last_started) is not None and run.outcome == "running"
+
+    @property
+    def trouble(self) -> Run | None:
+        """The newest run that did not complete, unless one has completed since."""
+        ended = [run for run in self.runs if run.outcome != "running"]
+        last = max(reversed(ended), key=lambda run: run.ended_at, default=None)
+        return last if last is not None and last.outcome != "completed" else None
+
+    def with_run(self, run: Run) -> Timetable:
+        """Return the timetable with a new run, or with a new state of the one with its number."""
+        if run.number and any(one.number == run.number for one in self.runs):
+            runs = [run if one.number == run.number else one for one in self.runs]
+        else:
+            runs = [*self.runs, run]
+        if len(runs) > KEPT_RUNS:  # skipped ones never push out the one that they waited for
+            del runs[1 if runs[0] == self.last_started else 0]
+        succeeded_at = run.ended_at if run.outcome == "completed" else self.succeeded_at
+        return replace(self, runs=tuple(runs), succeeded_at=succeeded_at)
+
+
+class Schedule(NamedTuple):
+    """What the labels of a service ask for; the text may be invalid."""
+
+    text: str
+    is_own: bool = True  # else it is from the labels of swarm-cronjob
+    skips_running: bool = True  # else a run stops the one before
+    replicas: int = 0  # the tasks of a run; 0 for as many as the service has
+
+
+def schedule_of(labels: Labels) -> Schedule | None:
+    """Return the schedule in the labels of a service; the own key comes first."""
+    if own := schedule_in(labels):
+        return Schedule(own)
+    if labels.get(f"{CRONJOB}enable") not in _TRUE:
+        return None
+    count = labels.get(f"{CRONJOB}replicas", "")
+    return Schedule(
+        labels.get(f"{CRONJOB}schedule", ""),
+        is_own=False,
+        skips_running=labels.get(f"{CRONJOB}skip-running") in _TRUE,
+        replicas=max(1, int(count)) if count.isdecimal() and len(count) <= 5 else 1,
+    )
+
+
+_TRUE: Final = frozenset({"1", "t", "T", "true", "True", "TRUE"})  # as for Go's ParseBool

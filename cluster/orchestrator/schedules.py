@@ -1,0 +1,304 @@
+"""Starts the runs of scheduled services at their times, and records how they end.
+
+A run is an iteration of a job (`jobs`). One change of the service both begins it and moves the
+timetable past its time. So a new leader finds either both or neither, and no time starts two runs,
+or none. The tasks follow from the stored run, like those of any job.
+
+A task is first prepared, and starts only when its node has reported that. If the node is lost
+before, another one takes over. After that the run waits for the node, which alone knows whether the
+task has started, until the next time or for an hour; unless the restart policy allows a repetition.
+
+A run that has ended gets no more tasks, whatever happens to the service or the nodes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from msgspec.structs import replace
+
+from cluster.model.cron import next_time, time_text
+from cluster.model.ids import NewId, ServiceId
+from cluster.model.node import Node
+from cluster.model.service import Service
+from cluster.model.task import Task
+from cluster.model.task_state import TaskState
+from cluster.model.timetable import Outcome, Run, Schedule, Timetable, schedule_of
+from cluster.model.token import DeployToken
+from cluster.model.units import SECOND_NS, Timestamp, after
+from cluster.orchestrator.affected_services import ServiceKeys
+from cluster.orchestrator.dependencies import unmet_dependencies
+from cluster.orchestrator.global_services import fitting_nodes
+from cluster.orchestrator.jobs import JobRun
+from cluster.orchestrator.restart_policy import policy_of
+from cluster.orchestrator.scheduled_services import (
+    as_job,
+    is_scheduled,
+    is_swarm_cronjob,
+    schedule_to_follow,
+    tasks_of_run,
+    with_new_run,
+)
+from cluster.orchestrator.slots import TASK_WRITES, Slot, with_desired_state
+from cluster.store.change import NOTHING, Change, Plan
+from cluster.store.state import ClusterState
+from stack.engine_api.redaction import redacted
+
+MAKE_UP_NS: Final = 3600 * SECOND_NS
+"""Times that were missed by less are made up for, by one run."""
+
+CORRECTION_NS: Final = 3 * 3600 * SECOND_NS
+"""A clock that goes back by more was wrong, and the new time counts at once, as in Debian."""
+
+_MAX_REASON: Final = 300
+_LOST: Final = "its node was lost"
+
+
+class Schedules(ServiceKeys):
+    """Starts jobs at their times; one key a service."""
+
+    name = "schedules"
+    writes = TASK_WRITES | {
+        "Service.job_began_at",
+        "Service.job_iteration",
+        "Service.timetable",
+        "Service.update_status",
+    }
+
+    def keys_of(self, change: Change, state: ClusterState) -> Iterable[str]:
+        match change.item:
+            case Service() as service:
+                specs = filter(None, (service.spec, service.previous_spec))
+                concerns_all = any(map(is_swarm_cronjob, specs))
+            case Task():
+                concerns_all = False
+            case item:
+                concerns_all = isinstance(item, Node | DeployToken) or item is state.cluster
+        return self.all_keys(state) if concerns_all else super().keys_of(change, state)
+
+    def all_keys(self, state: ClusterState) -> Iterable[str]:
+        return [service.id for service in state.services if is_scheduled(state, service)]
+
+    def find(self, state: ClusterState, key: str) -> Service | None:
+        service = state.service(ServiceId(key))
+        return service if service is not None and is_scheduled(state, service) else None
+
+    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:
+        stored = self.find(state, key)
+        if stored is None:
+            return NOTHING
+        schedule = schedule_to_follow(state, stored.spec)
+        if schedule is None:
+            return _release(state, stored, now)
+        service = replace(stored, timetable=stored.timetable or Timetable(), update_status=None)
+        service, plan = _advance(state, service, now, new_id)
+        number = service.job_iteration
+        service = _follow_clock(state, service, schedule, now)
+        if service.job_iteration != number:
+            service, plan = _advance(state, service, now, new_id)
+        wakes = filter(None, (plan.wake_at, _timetable(service).next_at))
+        changed = (service,) if service != stored else ()
+        return replace(plan, update=(*plan.update, *changed), wake_at=min(wakes, default=None))
+
+
+def _release(state: ClusterState, service: Service, now: Timestamp) -> Plan:
+    """Make an ordinary service of one that has no schedule to follow any more."""
+    released = replace(service, timetable=None)
+    if service.spec.is_job:  # it runs for the changed spec, as every job does
+        number = service.job_iteration + (schedule_of(service.spec.labels) is None)
+        return Plan(update=(replace(released, job_iteration=number),))
+    tasks = (task for task in state.tasks_of_service(service.id) if task.is_of_job)
+    removed = (with_desired_state(task, TaskState.REMOVE, now) for task in tasks)
+    return Plan(update=(*removed, replace(released, job_iteration=0, job_began_at=Timestamp(0))))
+
+
+# The clock
+
+
+def _follow_clock(
+    state: ClusterState, service: Service, schedule: Schedule, now: Timestamp
+) -> Service:
+    """Handle the times that have come, and calculate the next one."""
+    table = _timetable(service)
+    text = schedule.text if tasks_of_run(service.spec) else ""
+    is_corrected = now < table.handled_until - CORRECTION_NS
+    is_same = text == table.schedule and not table.problem and not is_corrected
+    if is_same and not 0 < table.next_at <= now:
+        return service
+    until = now if is_corrected else max(now, table.handled_until)
+    try:
+        next_at = next_time(text, until) if text else Timestamp(0)
+    except ValueError as error:  # this manager lacks the time zone; the next one may have it
+        return replace(service, timetable=replace(table, problem=str(error), next_at=Timestamp(0)))
+    if is_same:
+        service = _handle_due(state, service, schedule, now)
+    table = _timetable(service)
+    table = replace(table, schedule=text, next_at=next_at, handled_until=until, problem="")
+    return replace(service, timetable=table)
+
+
+def _handle_due(
+    state: ClusterState, service: Service, schedule: Schedule, now: Timestamp
+) -> Service:
+    due_at = _timetable(service).next_at
+    if due_at <= now - MAKE_UP_NS:
+        reason = f"no manager led from then until {time_text(now)}, or the clock was set"
+        service = _with(service, Run(due_at=due_at, outcome="missed", ended_at=now, reason=reason))
+        due_at = next_time(schedule.text, Timestamp(now - MAKE_UP_NS))
+        if due_at > now:
+            return service
+    tasks = state.tasks_of_service(service.id)
+    nodes = [state.node(task.node_id) for task in tasks if task.is_active]
+    is_lost = bool(nodes) and all(node and node.status.state == "down" for node in nodes)
+    if is_lost and _timetable(service).is_running:
+        service = _ended(service, "failed", now, _LOST)
+    table = _timetable(service)
+    if schedule.skips_running and (
+        table.is_running or any(_is_inherited(service, t) for t in tasks)
+    ):
+        waiting = (task.status.error for task in tasks if task.is_active and task.status.error)
+        detail = next(waiting, "") or " and ".join(unmet_dependencies(state, as_job(service)))
+        reason = _short(f"the run before had not ended{detail and f': waiting: {detail}'}")
+        return _with(service, Run(due_at=due_at, outcome="skipped", ended_at=now, reason=reason))
+    if table.is_running:
+        service = _ended(service, "failed", now, "it was stopped for the next run")
+    return with_new_run(service, due_at, now, by_hand=False)
+
+
+# The run
+
+
+def _advance(
+    state: ClusterState, service: Service, now: Timestamp, new_id: NewId
+) -> tuple[Service, Plan]:
+    """Plan the tasks of the last run, and record its end."""
+    table, job = _timetable(service), as_job(service)
+    tasks = state.tasks_of_service(service.id)
+    number = table.last_started.number if table.last_started else None
+    if not table.is_running and any(t.is_active and t.job_iteration == number for t in tasks):
+        # its node is back
+        return _advance(state, _ended(service, "running", Timestamp(0)), now, new_id)
+    run = _ScheduledRun(state, job, now, new_id)
+    others = [t for t in tasks if not (table.is_running and t.job_iteration == number)]
+    stops = tuple(
+        with_desired_state(task, TaskState.SHUTDOWN, now)
+        for task in others
+        if task.is_wanted and task.job_iteration != number and not _is_inherited(service, task)
+    )
+    if not table.is_running or not run.have_ended(others) or unmet_dependencies(state, job):
+        return service, Plan(update=stops, wake_at=run.wake_at)
+    plan = run.plan()
+    plan = replace(plan, update=(*plan.update, *stops))
+    # after an election the nodes register one by one
+    is_early = job.spec.is_global and any(
+        node.status.state == "unknown" for node in fitting_nodes(state, job)
+    )
+    if run.is_active or plan.wake_at is not None or is_early:
+        return service, plan
+    failure = run.failure()
+    return _ended(service, "failed" if failure else "completed", now, failure), plan
+
+
+def _is_inherited(service: Service, task: Task) -> bool:
+    """Whether a task was started before the cluster took the schedule over, and may go on."""
+    is_before = _timetable(service).last_started is None
+    return is_before and task.is_active and task.spec_version == service.spec_version
+
+
+class _ScheduledRun(JobRun):
+    """The iteration of a job that a deployment neither stops nor repeats."""
+
+    @property
+    def is_active(self) -> bool:
+        """Whether a task is wanted and has not ended, after `plan`."""
+        return any(slot.active for slot in self._slots.values())
+
+    @property
+    def wake_at(self) -> Timestamp | None:
+        """When to ask `have_ended` again."""
+        return min(self._reconciler.wake_times, default=None)
+
+    def have_ended(self, others: list[Task]) -> bool:
+        """Whether the tasks of earlier runs have stopped, or should have by now."""
+        return self._reconciler.have_ended(Slot(0, others))
+
+    def failure(self) -> str:
+        """Return why the run has failed, "" if it has not."""
+        for slot in self._slots.values():
+            task = slot.latest
+            if task is None or any(t.status.state is TaskState.COMPLETE for t in slot.tasks):
+                continue
+            node = self._state.node(task.node_id)
+            reason = task.status.error or "its task was stopped"
+            if self._reconciler.is_lost(task) and not task.status.state.is_terminal:
+                reason = _LOST
+            return _short(f"{reason} (on {node.shown_name})" if node else reason)
+        return "" if any(slot.tasks for slot in self._slots.values()) else "no node suits it"
+
+    def _reconcile(self, slot: Slot, *, may_create: bool = True) -> None:
+        reconciler = self._reconciler
+        for task in slot.active:  # one that was only prepared is replaced under any policy
+            if task.desired_state is TaskState.READY and self._is_gone(task):
+                slot.set_desired(task, TaskState.REMOVE, self._now)
+                slot.stored = tuple(slot.tasks)
+        if self._awaits_node(slot):
+            return
+        last = slot.latest
+        if (
+            last is not None
+            and last.desired_state is not TaskState.READY
+            and (last.spec_version != self._service.spec_version or reconciler.is_outdated(last))
+        ):  # it may have begun its work, with the settings of before
+            state = last.status.state
+            if self._is_gone(last) or (state.is_terminal and state is not TaskState.COMPLETE):
+                slot.set_desired(last, TaskState.SHUTDOWN, self._now)
+            return
+        reconciler.only_prepares = not any(
+            task.status.state >= TaskState.READY and not reconciler.is_stale(task)
+            for task in slot.active
+        )
+        super()._reconcile(slot, may_create=may_create)
+
+    def _stop_on_node(self, slot: Slot) -> None:
+        if not self._awaits_node(slot):
+            super()._stop_on_node(slot)
+
+    def _is_gone(self, task: Task) -> bool:
+        return self._reconciler.is_lost(task) or self._reconciler.is_on_drained_node(task)
+
+    def _awaits_node(self, slot: Slot) -> bool:
+        """Whether only a node that is down knows if a task has run, and it must not run twice."""
+        for task in slot.active:
+            node = self._state.node(task.node_id)
+            if node and node.status.state == "down" and policy_of(task).condition == "none":
+                until = after(node.status.since, MAKE_UP_NS)
+                if until > self._now and node.spec.availability != "drain":
+                    self._reconciler.wake_times.append(until)
+                    return True
+        return False
+
+    def _is_active(self, slot: Slot) -> bool:
+        return super()._is_active(slot) and bool(slot.active or self._reconciler.wake_times)
+
+    def _retire(self, slot: Slot) -> None:
+        """Leave earlier runs to `_advance`, which keeps their tasks for their logs."""
+
+
+def _ended(service: Service, outcome: Outcome, at: Timestamp, reason: str = "") -> Service:
+    run = _timetable(service).last_started
+    assert run is not None
+    return _with(service, replace(run, outcome=outcome, ended_at=at, reason=reason))
+
+
+def _with(service: Service, run: Run) -> Service:
+    return replace(service, timetable=_timetable(service).with_run(run))
+
+
+def _timetable(service: Service) -> Timetable:
+    assert service.timetable is not None
+    return service.timetable
+
+
+def _short(reason: str) -> str:
+    return str(redacted(reason))[:_MAX_REASON]

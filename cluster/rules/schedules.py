@@ -1,0 +1,51 @@
+"""The rules of a service's schedule.
+
+An invalid own key is refused. The labels of swarm-cronjob never are, as they mean nothing to Docker
+Swarm: a service whose labels cannot be followed stays an ordinary one, with a warning.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import msgspec
+
+from cluster.model.service import ServiceSpec
+from cluster.model.timetable import CRONJOB, schedule_of
+from cluster.rules.extensions import PLACE
+from cluster.rules.problem import Problem
+
+
+def schedule_problems(schedule: str) -> Iterator[Problem]:
+    """Yield what is wrong with the own key."""
+    if schedule:
+        from cluster.model.cron import schedule_problem  # `stack` starts faster without it
+
+        if problem := schedule_problem(schedule):
+            yield Problem(f"{PLACE}.schedule", problem, "limit")
+
+
+def request_problem(request: object) -> str:
+    """Return the `label_problem` of a service in the API's JSON; "" if that is invalid."""
+    try:
+        return label_problem(msgspec.convert(request, ServiceSpec))
+    except msgspec.ValidationError:
+        return ""
+
+
+def label_problem(spec: ServiceSpec) -> str:
+    """Return why the labels of swarm-cronjob cannot be followed; "" if they can, or are absent."""
+    schedule = schedule_of(spec.labels)
+    if schedule is None or schedule.is_own:
+        return ""
+    from cluster.model.cron import schedule_problem
+
+    if problem := schedule_problem(schedule.text):
+        return f"{CRONJOB}schedule: {problem}"
+    policy = spec.task_template.restart_policy
+    if spec.is_job or not spec.replicas or (policy is not None and policy.condition == "none"):
+        return ""
+    return (
+        "it is restarted when it ends, like a server: a job needs replicas: 0 or "
+        "restart_policy: {condition: none}"
+    )
