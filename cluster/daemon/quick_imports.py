@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from cluster.daemon.deferred_modules import deferred
+from cluster.daemon.missing_calls import add_missing_calls
 from stack.lean_imports import Unused, lazy_patterns, stand_ins
 
 UNUSED: Final = (
@@ -64,6 +65,7 @@ def quick_imports() -> Iterator[None]:
     later. aiohttp reads all root certificates of the machine, twice, for servers of the web; ours
     only speaks to sockets of this machine.
     """
+    add_missing_calls()
     before = os.environ.get(_ROOTS_VARIABLE)
     gc.disable()
     os.environ[_ROOTS_VARIABLE] = os.devnull

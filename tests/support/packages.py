@@ -1,4 +1,4 @@
-"""Builds the archive of a release for tests, once for each state of the source."""
+"""Builds the packages of a release for tests, once for each state of the source."""
 
 from __future__ import annotations
 
@@ -13,25 +13,51 @@ from stack.version import source_version
 ROOT = Path(__file__).resolve().parents[2]
 _BUILT = ROOT / ".lab/packages/for-tests"
 
+WHOLE_PACKAGE = r"""
+import importlib, inspect, pkgutil, re, cluster, stack
+from cluster.daemon.missing_calls import add_missing_calls
+add_missing_calls()
+OF_THE_SYSTEM = r"(?<![\w.`/-])(errno|fcntl|mmap|os|resource|select|signal|socket|termios|time)\.(\w+)"
+for package in (cluster, stack):
+    for found in pkgutil.walk_packages(package.__path__, f"{package.__name__}."):
+        if found.name != "stack.__main__":
+            module = importlib.import_module(found.name)
+            for library, name in re.findall(OF_THE_SYSTEM, inspect.getsource(module)):
+                if inspect.ismodule(getattr(module, library, None)):
+                    getattr(getattr(module, library), name)
+"""
+"""A program that fails if a Python lacks what a module imports, or uses of the system's calls."""
+
 
 def release_archive(source: str | Path = ROOT) -> Path:
     """Return the archive for this machine of a checkout, or of a commit of this history."""
-    place = _BUILT / hashlib.sha256(str(source).encode()).hexdigest()[:16]
+    return _built("archive", source)
+
+
+def release_deb(source: str | Path = ROOT) -> Path:
+    """Return the same as a package for Debian."""
+    return _built("deb", source)
+
+
+def _built(kind: str, source: str | Path) -> Path:
+    place = _BUILT / hashlib.sha256(f"{kind} {source}".encode()).hexdigest()[:16]
     place.mkdir(parents=True, exist_ok=True)
     with (_BUILT / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         folder = place / _state_of(source)
         if not (folder / "SHA256SUMS").exists():  # which is written last
             shutil.rmtree(place)
-            command = [ROOT / "scripts/package", "--quick", "--source", source, "--output", folder]
+            command = [ROOT / "scripts/package", "--quick", kind, "--source", source]
+            command += ["--output", folder]
             done = subprocess.run(command, capture_output=True, text=True, check=False)
             assert done.returncode == 0, done.stderr
-    (archive,) = folder.glob("*.tar.gz")
-    return archive
+    (package,) = folder.glob("stackyard*")
+    return package
 
 
 def _state_of(source: str | Path) -> str:
-    files = [ROOT / "scripts/package", *(ROOT / "packaging").rglob("*")]
+    files = [ROOT / "scripts/package", ROOT / "cluster/daemon/missing_calls.py"]
+    files += (ROOT / "packaging").rglob("*")
     digest = hashlib.sha256()
     if (tree := Path(source)).is_dir():
         digest.update(source_version(tree).encode())

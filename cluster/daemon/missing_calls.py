@@ -1,0 +1,30 @@
+"""Adds to the standard library what the daemons use and a Python built for old systems lacks.
+
+Such are conda-forge's builds. `quick_imports` calls this, and scripts/package makes this file the
+``sitecustomize`` of the packages' interpreter: so it imports next to nothing.
+"""
+
+import _socket
+import os
+import sys
+
+
+def add_missing_calls() -> None:
+    """Add what is missing; nothing is replaced."""
+    vars(os).setdefault("MFD_CLOEXEC", 1)
+    vars(os).setdefault("memfd_create", _memfd_create)
+    for module in (_socket, sys.modules.get("socket", _socket)):
+        vars(module).setdefault("TCP_NOTSENT_LOWAT", 25)
+
+
+def _memfd_create(name: str, flags: int = 1) -> int:
+    import ctypes
+
+    handle: int = ctypes.CDLL(None, use_errno=True).memfd_create(os.fsencode(name), flags)
+    if handle < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return handle
+
+
+if __name__ == "sitecustomize":
+    add_missing_calls()
