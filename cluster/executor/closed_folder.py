@@ -13,10 +13,11 @@ import contextlib
 import ctypes
 import os
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from cluster.errors import FailedPrecondition
 
@@ -44,6 +45,17 @@ _ESCAPED: Final = re.compile(rb"\\([0-7]{3})")
 _libc = ctypes.CDLL(None, use_errno=True)
 _text = ctypes.c_char_p
 _libc.mount.argtypes = (_text, _text, _text, ctypes.c_ulong, _text)
+
+
+class Extras(NamedTuple):
+    """What else a program has in a `closed_host`, by its path there; `files` are in memory.
+
+    Of the host's paths, those to be `read` may be missing.
+    """
+
+    read: Mapping[str, Path] = {}
+    written: Mapping[str, Path] = {}
+    files: Mapping[str, bytes] = {}
 
 
 @contextlib.contextmanager
@@ -79,7 +91,7 @@ def check_mounts(folder: Path) -> None:
 
 
 @contextlib.contextmanager
-def closed_host(folder: Path, *, is_writable: bool) -> Iterator[int]:
+def closed_host(folder: Path, *, is_writable: bool, extras: Extras | None = None) -> Iterator[int]:
     """Yield a mount namespace in which a program sees no data but that of `folder`, at `FOLDER`.
 
     The other end of a copy decides which paths tar and rsync open.
@@ -87,10 +99,8 @@ def closed_host(folder: Path, *, is_writable: bool) -> Iterator[int]:
     Raises:
         FailedPrecondition: as for `closed_folder`.
     """
-    with (
-        closed_folder(folder),  # checks the kernel
-        _in_own_namespace(lambda: _change_root(folder, is_writable=is_writable)) as namespace,
-    ):
+    change = partial(_change_root, folder, extras or Extras(), is_writable=is_writable)
+    with closed_folder(folder), _in_own_namespace(change) as namespace:  # the first checks Linux
         yield namespace
 
 
@@ -128,12 +138,12 @@ def _open_closed(folder: Path) -> int:
     return descriptor
 
 
-def _change_root(folder: Path, *, is_writable: bool) -> int:
+def _change_root(folder: Path, extras: Extras, *, is_writable: bool) -> int:
     with open("/proc/thread-self/ns/mnt", "rb") as namespace:  # noqa: PTH123
         top = Path("/proc")  # exists everywhere, and hides nothing that is needed below
         _mount("tmpfs", top, 0, b"tmpfs")
-        for name in _NEEDED:
-            outside, inside = Path("/", name), top / name
+        for name, outside in {**{one: Path("/", one) for one in _NEEDED}, **extras.read}.items():
+            inside = top / name
             inside.parent.mkdir(exist_ok=True)
             if outside.is_dir():
                 inside.mkdir()
@@ -142,6 +152,13 @@ def _change_root(folder: Path, *, is_writable: bool) -> int:
             else:
                 continue
             _bind(outside, inside, _MS_RDONLY)
+        for name, outside in extras.written.items():
+            (top / name).mkdir()
+            _bind(outside, top / name, _CLOSED)
+        for name, content in extras.files.items():
+            (top / name).parent.mkdir(exist_ok=True)
+            (top / name).touch(mode=0o600)
+            (top / name).write_bytes(content)
         inside = top / FOLDER.lstrip("/")
         inside.mkdir()
         _bind(folder, inside, _CLOSED | (0 if is_writable else _MS_RDONLY))

@@ -57,6 +57,7 @@ def _write_server_settings(folder: Path, port: int, environment: Mapping[str, st
         f"HostKey {folder / 'host_key'}",
         f"AuthorizedKeysFile {folder / 'authorized'}",
         "PidFile none",
+        "Subsystem sftp internal-sftp",
         "UsePAM no",
         "StrictModes no",
         "PasswordAuthentication no",

@@ -1,0 +1,136 @@
+"""The real restic, with a folder and with another host; S3 is in tests/e2e/test_elsewhere.py."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from cluster.errors import FailedPrecondition, NotFound, Unauthenticated
+from cluster.executor.restic import Restic
+from cluster.executor.volume_files import digest
+from cluster.model.elsewhere import Destination, Generation
+from cluster.model.units import SECOND_NS, Timestamp
+from cluster.task_group import TaskGroup
+from tests.support.free_port import free_port
+from tests.support.ssh_server import ssh_server
+from tests.support.tools import tool
+
+PASSWORD = "a password of some length"
+
+
+@pytest.fixture(autouse=True)
+def _restic(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Debian's, unless this machine has one."""
+    monkeypatch.setenv("PATH", f"{os.environ['PATH']}:{tool('restic')}/usr/bin")
+
+
+@pytest.fixture
+def data(tmp_path: Path) -> Path:
+    folder = tmp_path / "data"
+    (folder / "below").mkdir(parents=True)
+    (folder / "below/large").write_bytes(os.urandom(3_000_000))
+    (folder / "canary").write_text("the canary sings")
+    (folder / "hard").hardlink_to(folder / "canary")
+    (folder / "link").symlink_to("/etc/hostname")
+    os.chown(folder, 70, 70)
+    folder.chmod(0o750)
+    return folder
+
+
+@pytest.fixture
+def small_disk(tmp_path: Path) -> Iterator[Path]:
+    disk = tmp_path / "disk"
+    disk.mkdir()
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=1m", "tmpfs", disk], check=True)
+    yield disk
+    subprocess.run(["umount", "--lazy", disk], check=True)
+
+
+def generation(second: int, line: int = 1) -> Generation:
+    return Generation(at=Timestamp((1_700_000_000 + second) * SECOND_NS), line=Timestamp(line))
+
+
+async def test_a_folder_comes_back_from_another_host_as_it_was(data: Path, tmp_path: Path) -> None:
+    keys, back = tmp_path / "ssh", tmp_path / "back"
+    back.mkdir()
+    with ssh_server(keys, {"UNUSED": "1"}) as server:
+        files = {"SSH_KEY": "key", "SSH_KNOWN_HOSTS": "known_hosts"}
+        given = {name: (keys / file).read_text() for name, file in files.items()}
+        url = f"{server.replace('ssh:', 'sftp:')}/{tmp_path}/there"
+        there = Destination(url=url, password=PASSWORD, credentials=given)
+        restic = Restic(there, tmp_path / "state")
+        await restic.create()
+        await restic.save(data, generation(0), {"more": b"text"})
+        [saved] = await restic.generations()
+        await restic.fetch(saved.id, back)
+        assert await restic.read(saved.id, "more") == b"text"
+        stranger = replace(there, credentials={**given, "SSH_KNOWN_HOSTS": "none"})
+        with pytest.raises(FailedPrecondition, match="ssh cannot log in"):
+            await Restic(stranger, tmp_path / "state").open()
+    assert digest(back) == digest(data)
+    assert (back / "below/large").read_bytes() == (data / "below/large").read_bytes()
+    for secret in (PASSWORD, "canary", given["SSH_KEY"].splitlines()[2]):
+        search = ["grep", "-rqF", secret, f"{tmp_path}/state", f"{tmp_path}/there"]
+        assert subprocess.run(search, check=False).returncode == 1
+
+
+async def test_a_killed_run_blocks_nothing_and_only_the_own_line_is_forgotten(
+    data: Path, tmp_path: Path
+) -> None:
+    folder = tmp_path / "there"
+    folder.mkdir()
+    restic = Restic(Destination(url=str(folder), password=PASSWORD), tmp_path / "state")
+    await restic.create()
+    await restic.save(data, generation(9, line=1))
+    with (data / "endless").open("wb") as file:
+        file.truncate(1 << 40)
+    async with TaskGroup() as group:
+        saving = group.create_task(restic.save(data, generation(1, line=2)))
+        while not list(folder.glob(f"locks/{'?' * 64}")):
+            await asyncio.sleep(0.05)
+        saving.cancel()
+    (data / "endless").unlink()
+    assert list(folder.glob("locks/*"))
+    for second in (2, 3):
+        await restic.save(data, generation(second, line=2))
+    await restic.forget(Timestamp(2), {"last": 1}, prunes=True)
+    left = [replace(one, id="") for one in await restic.generations()]
+    assert left == [generation(9, line=1), generation(3, line=2)]
+
+
+async def test_each_fault_of_a_destination_is_named(
+    data: Path, small_disk: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    there, state = Destination(url=str(small_disk), password=PASSWORD), tmp_path / "state"
+    with pytest.raises(NotFound, match="no repository: all nodes must have the same share"):
+        await Restic(there.repository("data"), state).open()
+    await Restic(there, state).create()
+    with pytest.raises(Unauthenticated, match="the password is wrong"):
+        await Restic(replace(there, password="another"), state).open()
+    with pytest.raises(FailedPrecondition, match="no space left on device"):
+        await Restic(there, state).save(data, generation(0))
+    keys = {"AWS_ACCESS_KEY_ID": "the-id", "AWS_SECRET_ACCESS_KEY": "the-key"}
+    closed = replace(there, url=f"s3:http://127.0.0.1:{free_port()}/bucket", credentials=keys)
+    with pytest.raises(FailedPrecondition, match="connection refused"):
+        await Restic(closed, state).open()
+    with pytest.raises(FailedPrecondition, match="the folder is missing"):
+        await Restic(replace(there, url=f"{tmp_path}/none"), state).create()
+    with monkeypatch.context() as patch:
+        patch.setenv("PATH", str(tmp_path))
+        with pytest.raises(FailedPrecondition, match="restic is missing"):
+            await Restic(there, state).open()
+
+
+async def test_a_link_in_a_shared_folder_leads_nowhere(small_disk: Path, tmp_path: Path) -> None:
+    (outside := tmp_path / "outside").mkdir()
+    (small_disk / "volumes").symlink_to(outside)
+    there = Destination(url=str(small_disk), password=PASSWORD).repository("data")
+    with pytest.raises(FailedPrecondition, match="symbolic links"):
+        await Restic(there, tmp_path / "state").create()
+    assert not list(outside.iterdir())
