@@ -58,9 +58,9 @@ class Saved(ObjectStruct, frozen=True, kw_only=True, gc=False):
 class Elsewhere(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The setting of a cluster; written by `cluster.store.elsewhere`.
 
-    `line` is the time from which this cluster writes there, 0 after a restore. Generations carry it,
-    or the later time at which a volume got other data, and only those of the present line are ever
-    removed. `keep` has restic's rules, such as {"daily": 7}.
+    `line` is the time from which this cluster writes there, 0 after a restore. Generations carry
+    it, or the later time at which a volume got other data, and only those of the present line are
+    ever removed. `keep` has restic's rules, such as {"daily": 7}.
     """
 
     destination: Destination
