@@ -81,6 +81,13 @@ class TaskController(Protocol):
         """
         ...
 
+    async def restore(self) -> HookResult:
+        """Fill the volumes that were recovered from dumps, once the container is healthy.
+
+        Raises as `run_hook` does.
+        """
+        ...
+
     async def check_output(self) -> str:
         """Return the last lines of the health check that failed last, "" if there are none."""
         ...

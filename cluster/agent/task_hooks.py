@@ -23,6 +23,9 @@ from cluster.model.hooks import (
 )
 from cluster.model.task import Task
 from cluster.model.units import SECOND_NS
+from cluster.store.lost_volumes import policies_of
+
+_RESTORE = "the restore of the dump"
 
 OnProgress = Callable[[int, str], None]
 """Called with the number of hooks that have succeeded, and with what runs now."""
@@ -33,8 +36,11 @@ class HookFailed(ClusterError):
 
 
 def has_post_start(task: Task, done: int) -> bool:
-    """Whether `post_start` hooks are left when `done` hooks have succeeded."""
-    number = len(extensions_of(task.spec).post_start)
+    """Whether `post_start` hooks are left when `done` hooks have succeeded.
+
+    The restore of a dump precedes them, and counts as one if there are none.
+    """
+    number = len(extensions_of(task.spec).post_start) or int(_may_restore(task))
     return number > 0 and done < len(task.steps) + number
 
 
@@ -73,6 +79,16 @@ class TaskHooks:
             Unavailable: retry.
         """
         hooks = extensions_of(task.spec).post_start
+        if _may_restore(task):
+            report(done, f"{_RESTORE}{IS_RUNNING}")
+            try:
+                result = await self._controller.restore()
+            except Unavailable:
+                raise
+            except ClusterError as error:
+                raise HookFailed(f"{_RESTORE}: {error}") from error
+            _check(_RESTORE, result)
+            report(done if hooks else len(task.steps) + 1, "")
         for position, hook in enumerate(hooks):
             if len(task.steps) + position < done:
                 continue
@@ -118,6 +134,10 @@ class TaskHooks:
     def _runs(self) -> bool:
         container = self._controller.container
         return container is not None and container.phase == "running"
+
+
+def _may_restore(task: Task) -> bool:
+    return any(policy.restore for _, policy in policies_of(task))
 
 
 def _check(name: str, result: HookResult) -> None:

@@ -8,6 +8,7 @@ from typing import Protocol
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.volume import SaveOptions, VolumeJob
+from cluster.store.copy_groups import CopySet
 
 
 class VolumeControl(Protocol):
@@ -49,6 +50,19 @@ class VolumeControl(Protocol):
             FailedPrecondition: the volume is being copied.
             NotLeader: the leader has just changed.
         """
+        ...
+
+    def plan_recovery(self, name: str, node: Node | None) -> tuple[CopySet, list[str]]:
+        """Return the newest copies of a lost volume, or those on `node`, and the consequences.
+
+        Raises:
+            NotFound: there are none.
+            FailedPrecondition: the volume is not lost, or they cannot be taken.
+        """
+        ...
+
+    def recover(self, name: str, node: Node | None) -> str:
+        """Begin to take those copies, and return the ID of the job; raises as `move` does."""
         ...
 
     def load(self, name: str, node: Node) -> str:

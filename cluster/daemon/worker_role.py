@@ -43,12 +43,15 @@ from cluster.executor.executor import DockerExecutor, follow_settings
 from cluster.executor.node_volumes import NodeVolumes
 from cluster.executor.usage_reader import UsageReader
 from cluster.executor.usage_sampler import UsageSampler
+from cluster.executor.volume_fences import ASK_TIMEOUT_S
 from cluster.executor.volume_steps import VolumeSteps
 from cluster.images.blob_source import BlobSource
 from cluster.images.pull_registry import PullRegistry
 from cluster.log import log
 from cluster.model.ids import NewId
 from cluster.model.node import NETWORK_PLUGIN, Node, NodeDescription
+from cluster.model.volume_recovery import Lease
+from cluster.rpc import methods
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import SessionMessage
 from cluster.rpc.settings import SESSION_OPTIONS
@@ -123,6 +126,7 @@ class WorkerRole:
             engine_networks,
             config.forbidden,
             pushed_images=self._registry,
+            ask_lease=self._ask_lease,
         )
         self.agent = Worker(self._executor, LocalState(tasks_dir, sealer), clock, files, networks)
         self.session = Session(
@@ -259,6 +263,9 @@ class WorkerRole:
             await asyncio.sleep(NETWORK_CHECK_INTERVAL_S)
             if self._had_networks or self.networks.is_available():  # it may have another key
                 self._description_changed.set()
+
+    async def _ask_lease(self, lease: Lease) -> Lease:
+        return await self.session.call(methods.RENEW_LEASE, lease, timeout_s=ASK_TIMEOUT_S)
 
     def _connect(self, addr: str) -> NodeChannel:
         return NodeChannel(

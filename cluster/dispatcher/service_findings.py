@@ -16,10 +16,11 @@ from cluster.model.node import Node
 from cluster.model.stack import Rollout, stack_of
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume_mounts import volumes_of_service
+from cluster.model.volume_recovery import ASIDE_LABEL
 from cluster.orchestrator.rollout_outcome import service_facts
 from cluster.store.mount_conflicts import other_options, other_writers
 from cluster.store.state import ClusterState
-from cluster.store.volume_homes import homes_of
+from cluster.store.volume_homes import homes_of, left_volumes
 from stack.engine_api.rollout_rules import (
     MOST_CRASHES,
     NOT_HEALTHY_YET,
@@ -76,7 +77,8 @@ def service_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
 
 
 def volume_findings(state: ClusterState) -> Iterator[Finding]:
-    """Yield the volumes that services need and whose node is gone or has them no more."""
+    """Yield the volumes that services need and miss, and those that recoveries have left."""
+    yield from _left_findings(state)
     needed = {
         name
         for service in state.services
@@ -114,6 +116,21 @@ def mount_findings(state: ClusterState) -> Iterator[Finding]:
             yield _of_volume(one.node, severity, text, way_out(name))
         if service.spec.is_global or service.spec.replicas:
             for node, text, remedy in other_writers(state, service.spec):
+                yield _of_volume(node, "warning", text, remedy)
+
+
+def _left_findings(state: ClusterState) -> Iterator[Finding]:
+    left = {(one.name, node.id) for one, node in left_volumes(state)}
+    for node in state.nodes:
+        for volume in node.volumes or () if node.status.state == "ready" else ():
+            name = volume.name
+            if (name, node.id) in left:
+                text = f"volume {name} was recovered elsewhere, and is not set aside here yet"
+                remedy = "stop the containers that have it there, or see the leader's log"
+                yield _of_volume(node, "warning", text, remedy)
+            elif former := volume.labels.get(ASIDE_LABEL):
+                text = f"volume {name} was set aside: it has what {former} had here after its copy"
+                remedy = f"save what you need of it, then: stack volume rm {name}"
                 yield _of_volume(node, "warning", text, remedy)
 
 

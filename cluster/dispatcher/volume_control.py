@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -20,6 +21,7 @@ from cluster.clock import Clock
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.dispatcher.volume_copies import VolumeCopies, Write
 from cluster.dispatcher.volume_plans import companions
+from cluster.dispatcher.volume_recovery import VolumeRecovery
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, NotLeader, Unavailable
 from cluster.log import log
 from cluster.model.ids import NewId, NodeId
@@ -29,6 +31,8 @@ from cluster.rpc import methods
 from cluster.rpc.bounded_stream import BoundedStream
 from cluster.rpc.messages import Empty, VolumesReport
 from cluster.rpc.server import RpcServer
+from cluster.store.copy_groups import CopySet
+from cluster.store.lost_volumes import lost_with
 from cluster.store.transaction import ClusterStore, Transaction
 from cluster.store.volume_homes import check_free, forget_home, release_all, report_volumes
 from cluster.task_group import TaskGroup
@@ -54,12 +58,14 @@ class VolumeControl:
         self._requests = requests
         self._new_id = new_id
         self._copies = VolumeCopies(store, requests, clock, new_id)
+        self._recovery = VolumeRecovery(store, requests, self._copies, clock)
         self._group: TaskGroup | None = None
         self._jobs: dict[str, _Job] = {}
 
     def serve_on(self, server: RpcServer) -> None:
         """Add the handler to a server that is not started yet."""
         server.handle(methods.REPORT_VOLUMES, self.report)
+        server.handle(methods.RENEW_LEASE, self._recovery.lease)
 
     async def run(self) -> None:
         """Run jobs until cancelled; run while this manager leads.
@@ -70,6 +76,8 @@ class VolumeControl:
         await self._store.update(release_all)
         try:
             async with TaskGroup() as self._group:
+                by_itself = partial(self.recover, node=None, is_automatic=True)
+                self._group.create_task(self._recovery.run(by_itself), name="recovery")
                 await asyncio.Event().wait()
         finally:
             self._group = None
@@ -141,6 +149,14 @@ class VolumeControl:
             purpose,
             lambda job: self._copies.move(name, target, job.report, is_mirrored=is_mirrored),
         ).id
+
+    def plan_recovery(self, name: str, node: Node | None) -> tuple[CopySet, list[str]]:
+        return self._recovery.plan(name, node)
+
+    def recover(self, name: str, node: Node | None, *, is_automatic: bool = False) -> str:
+        work = partial(self._recovery.recover, name, node, is_automatic=is_automatic)
+        names = lost_with(self._store.view(), name)
+        return self._start(names, "", lambda job: work(job.report)).id
 
     def load(self, name: str, node: Node) -> str:
         data: BoundedStream[bytes] = BoundedStream(MAX_CHUNKS)

@@ -208,6 +208,8 @@ class VolumeCopies:
         fill: Callable[[Step], Awaitable[None]],
         report: Report,
         settle: Callable[[Transaction], None] = lambda _: None,
+        *,
+        settled: Callable[[Transaction], None] = lambda _: None,
     ) -> None:
         """Give volumes other data on a node, which becomes the home of all in one log entry.
 
@@ -219,6 +221,7 @@ class VolumeCopies:
             fill: called for each with a maker of its steps; fills the directory of "create".
             report: gets a text for each step.
             settle: runs in the last transaction, before the homes change; it may refuse.
+            settled: runs there after they have changed.
 
         Raises:
             ClusterError: the homes are as they were.
@@ -226,7 +229,8 @@ class VolumeCopies:
         names = tuple(volumes)
         check_release(node)
         self._check_hold(names, node)
-        await self._store.update(lambda tx: [claim_home(tx, name) for name in names])
+        for name in names:
+            await self._store.update(partial(claim_home, name=name))
         step = partial(VolumeStep, copy=self._new_id())
         async with AsyncExitStack() as begun:
             for name, labels in volumes.items():
@@ -243,6 +247,7 @@ class VolumeCopies:
                 def end(tx: Transaction) -> None:
                     settle(tx)
                     _settle(tx, names, hold_id, node)
+                    settled(tx)
 
                 await self._store.update(end)
 

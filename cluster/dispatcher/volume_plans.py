@@ -181,6 +181,18 @@ def plan_moves(
     return sorted(moves, key=rank), refusals
 
 
+def why_not_on(state: ClusterState, node: Node, names: Sequence[str]) -> str:
+    """Return why the services of some volumes could not run on a node, "" if they could."""
+    if not node.accepts_tasks:
+        return "it accepts no tasks"
+    services = _services_with(state, set(names))
+    for service in services:
+        placement = service.spec.task_template.placement or Placement()
+        if not node_fits(placement.constraints, node):
+            return f"it does not meet the constraints of service {service.spec.name}"
+    return _scheduling(state, node, services, set(names))
+
+
 def no_way(name: str, target: Node | None, refusals: Sequence[str]) -> FailedPrecondition:
     """Return the error for a move that all nodes refuse."""
     reasons = "; ".join(refusals)[:_SHOWN]
@@ -277,13 +289,8 @@ def _refusal(state: ClusterState, move: Move, names: Sequence[str]) -> str:
         return "it does not report its volumes: upgrade stackd there"
     if not node.supports(FEATURE):
         return "it has an older release of stackd: finish the upgrade first"
-    services = _services_with(state, set(names))
-    for service in services:
-        placement = service.spec.task_template.placement or Placement()
-        if not node_fits(placement.constraints, node):
-            return f"it does not meet the constraints of service {service.spec.name}"
     other_data = (_other_data(state, node, name) for name in move.names)
-    return next(filter(None, other_data), "") or _scheduling(state, node, services, set(names))
+    return why_not_on(state, node, names) or next(filter(None, other_data), "")
 
 
 def _scheduling(

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final
@@ -20,6 +20,7 @@ import msgspec
 from cluster.engine.api_version import ApiVersion
 from cluster.engine.client import EngineClient, RunningEngine
 from cluster.engine.errors import EngineFailure, response_error
+from cluster.engine.exchange import upgraded_exchange
 from cluster.engine.log_reader import LogReader
 from cluster.engine.sdk_calls import CALL_TIMEOUT_S, SdkCalls
 from cluster.errors import InvalidArgument, NotFound, Unavailable
@@ -136,7 +137,9 @@ class Engine:
         """Send a signal to the container's first process."""
         await self._sdk.call(lambda sdk: sdk.kill(container_id, signal))
 
-    async def execute(self, container: str, payload: Json) -> tuple[int, bytes]:
+    async def execute(
+        self, container: str, payload: Json, stdin: AsyncIterator[bytes] | None = None
+    ) -> tuple[int, bytes]:
         """Run a command in a container; return its exit code and the end of its output.
 
         `payload` is the body of ``POST /containers/ID/exec``, with the output attached.
@@ -147,15 +150,25 @@ class Engine:
             FailedPrecondition: the container does not run.
         """
         path = f"/containers/{quote(container, safe='')}/exec"
-        created = await self._client.request("POST", path, content=payload)
+        content = payload if stdin is None else {**payload, "AttachStdin": True}
+        created = await self._client.request("POST", path, content=content)
         if created.status >= 400:
             raise response_error(created.status, created.body)
         path = f"/exec/{created.json()['Id']}"
         output = b""
         headers = {"Content-Type": "application/json"}
         body = msgspec.json.encode({"Detach": False, "Tty": False})
-        async with self._client.chunks("POST", f"{path}/start", headers=headers, body=body) as sent:
-            rest = b""
+        start, rest = ("POST", f"{path}/start"), b""
+        async with AsyncExitStack() as stack:
+            if stdin is None:
+                opening = self._client.chunks(*start, headers=headers, body=body)
+                sent = await stack.enter_async_context(opening)
+            else:
+                upgrade = [*headers.items(), ("Upgrade", "tcp")]
+                both = upgraded_exchange(
+                    self._client, *start, headers=upgrade, body=body, sent=stdin
+                )
+                sent = (await stack.enter_async_context(both)).chunks()
             async for chunk in sent:
                 frames, rest = split_frames(rest + chunk)
                 output = (output + b"".join(data for _, data in frames))[-_KEPT_OUTPUT_BYTES:]

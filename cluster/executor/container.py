@@ -60,6 +60,8 @@ from cluster.executor.node_policy import check_policy
 from cluster.executor.node_volumes import check_volumes
 from cluster.executor.observed_container import failed_check, without_secrets
 from cluster.executor.task_files import TaskFiles
+from cluster.executor.volume_dumps import has_dump, prepare_restore, restore
+from cluster.executor.volume_fences import VolumeFences
 from cluster.log import log
 from cluster.model.hooks import HookResult, extensions_of, step_task
 from cluster.model.ids import ClusterId, SecretId
@@ -93,6 +95,7 @@ class NodeParts(msgspec.Struct, frozen=True, kw_only=True):
     networks: NetworkSource
     engine_networks: EngineNetworks
     describe: Callable[[], Awaitable[NodeDescription]]
+    fences: VolumeFences
 
 
 class ContainerController:
@@ -128,14 +131,20 @@ class ContainerController:
 
     @property
     def container(self) -> ObservedContainer | None:
-        return self._monitor.container(self._task.id)
+        found = self._monitor.container(self._task.id)
+        if found and found.exit_code and (cause := self._node.fences.why_ended(self._task)):
+            return msgspec.structs.replace(found, cause=cause)
+        return found
 
     async def examine(self) -> None:
         await self._monitor.wait_synced()
+        self._node.fences.follow(self._task, self.container)
         if self.container is None or self.container.phase in _WITHOUT_FILES:
             self._files.discard(self._task.id)
 
     async def prepare(self) -> None:
+        if not self._exists():
+            await prepare_restore(self._engine, self._task)
         await self._make()
         if has_volumes(self._task):  # last, so that the image is there when the wait ends
             await check_former_writers(self._engine, self._task, self._id())
@@ -232,6 +241,7 @@ class ContainerController:
         if step.container is None or step.container.phase in {"created", "removed"}:
             await step.prepare()
             await step.start()
+        self._node.fences.follow(step.task, step.container)
         await step.wait_end()
         ended = step.container
         if ended is None or ended.exit_code is None:
@@ -257,6 +267,14 @@ class ContainerController:
             raise
         await self._monitor.refresh(self._task.id, container_id)
         return code, shown_lines(output) if code else ""
+
+    async def restore(self) -> HookResult:
+        if not await has_dump(self._engine, self._task):
+            return 0, ""
+        while self._runs() and self.container is not None and self.container.health == "starting":
+            self._changed.clear()
+            await self._changed.wait()
+        return await restore(self._engine, self._task, self._id())
 
     async def check_output(self) -> str:
         spec = self._task.spec.container_spec
@@ -290,11 +308,13 @@ class ContainerController:
             await self._node.networks.wait_task_networks(self._task)  # and for the list of nodes
             order = ContainerGuards(container_id=container_id, guards=guards)
             await self._node.networks.guard_ports(order)
+        await self._node.fences.arm(self._task, container_id)
         try:
             await self._engine.start(container_id)
         except ClusterError as error:
             if not isinstance(error, Unavailable):  # then it may start yet
                 await self._drop_guards(container_id)
+                self._node.fences.end(self._task.id)
             with contextlib.suppress(ClusterError):  # the engine may have set an exit code
                 await self._monitor.refresh(self._task.id, container_id)
             raise
@@ -335,6 +355,7 @@ class ContainerController:
         for step in self._steps.values():
             step.close()
         self._files.discard(self._task.id)
+        self._node.fences.forget(lambda one: one == self._task.id)
         self._monitor.forget(self._task.id, self._on_container_change)
 
     def _step(self, number: int) -> ContainerController:
@@ -355,6 +376,7 @@ class ContainerController:
 
     def _on_container_change(self) -> None:
         self._changed.set()
+        self._node.fences.follow(self._task, self.container)
         if self.container is not None and self.container.phase in _WITHOUT_FILES:
             self._files.discard(self._task.id)
         self._on_change()

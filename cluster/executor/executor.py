@@ -32,6 +32,7 @@ from cluster.executor.node_description import node_description
 from cluster.executor.node_volumes import compared_since_s
 from cluster.executor.task_files import TaskFiles, file_rules
 from cluster.executor.usage_reader import RunningContainer
+from cluster.executor.volume_fences import AskLease, VolumeFences, no_lease
 from cluster.log import log
 from cluster.model.container_request import FEATURE as CONTAINERS
 from cluster.model.encryption import FEATURE as ENCRYPTION
@@ -47,6 +48,8 @@ from cluster.model.port_guard import FEATURE as PORTS
 from cluster.model.task import Task
 from cluster.model.usage import FEATURE as USAGE
 from cluster.model.volume import FEATURE as VOLUMES
+from cluster.model.volume_recovery import FEATURE as RECOVERY
+from cluster.task_group import run_beside
 
 STEP_PAUSE_S: Final = 0.5
 """Before a followed log looks again whether the next step, or the container, has started."""
@@ -73,6 +76,7 @@ class DockerExecutor:
         forbidden: frozenset[str] = frozenset(),
         *,
         pushed_images: ClusterImages | None = None,
+        ask_lease: AskLease = no_lease,
     ) -> None:
         """Run containers on `engine`, which the caller opens; those of others are never touched.
 
@@ -95,6 +99,7 @@ class DockerExecutor:
             networks=networks,
             engine_networks=engine_networks,
             describe=self._known_description,
+            fences=VolumeFences(files_dir.with_name(f"{files_dir.name}.leases"), ask_lease),
         )
         self.engine_directory = ""  # the engine's own directory, once it was described
         self.directories: tuple[str, ...] = ()  # that one, and others with its data
@@ -104,7 +109,7 @@ class DockerExecutor:
 
     async def run(self) -> None:
         """Follow the engine's containers until cancelled."""
-        await self._monitor.run()
+        await run_beside(self._monitor.run(), self._parts.fences.run())
 
     async def wait_unreachable(self) -> None:
         await self._monitor.wait_unreachable()
@@ -121,6 +126,7 @@ class DockerExecutor:
                 USAGE,
                 CONTAINERS,
                 VOLUMES,
+                RECOVERY,
                 IPV6,
                 ENCRYPTION,
                 ANNOUNCES_RESTART,
@@ -226,6 +232,7 @@ class DockerExecutor:
                 self._monitor.forget(task_id)
         if failures:
             raise failures[0]
+        self._parts.fences.forget(lambda task_id: not keep(owner_of(task_id)))
 
     async def _known_description(self) -> NodeDescription:
         """Return the description of the engine that runs now; it is requested once per start."""

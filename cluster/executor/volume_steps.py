@@ -10,6 +10,7 @@ action
 sizes    returns the bytes of all volumes, or of one
 measure  returns the `Measures` of `volumes`
 remove   removes a volume
+aside    gives the data of a volume to a new one, whose name is `copy`
 digest   describes the files of a volume, or with `copy` those that it has brought
 at the source of a copy
 mirror   lasts as long as the volume's mirror is needed
@@ -22,6 +23,7 @@ create   lasts as long as the copy; it grows in a directory beside the volume
 receive  unpacks an archive there
 patch    takes what "changes" returns
 stage    is the receiving end of rsync
+recover  fills it with a copy that this node keeps
 clean    empties the directory
 place    makes the directory the volume's data
 =======  ========================================================================================
@@ -44,7 +46,10 @@ from cluster.engine.engine import Engine
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unavailable, Unimplemented
 from cluster.executor.closed_folder import closed_folder
 from cluster.executor.container_pauses import ContainerPauses
+from cluster.executor.copy_folders import CopyFolders
 from cluster.executor.disks import measure, wait_full
+from cluster.executor.recovery_steps import set_aside, take_copy
+from cluster.executor.volume_dumps import check_restored, place_dump, staged_dump
 from cluster.executor.volume_files import (
     digest,
     disk_usage,
@@ -87,6 +92,7 @@ class VolumeSteps:
             state_dir: directory for this node alone that survives a reboot.
         """
         self._engine = engine
+        self.folders = CopyFolders(engine)
         self._former_records = state_dir / "copied-volumes"  # of tar, in earlier releases
         self._pauses = ContainerPauses(engine, state_dir / "paused-containers")
         self._mirrors: dict[tuple[str, str], Mirror] = {}  # by copy and volume
@@ -108,6 +114,8 @@ class VolumeSteps:
             "push": self._push,
             "create": self._create,
             **dict.fromkeys(("receive", "patch", "stage"), self._receive),
+            "recover": lambda step, *_: self._take_copy(step),
+            "aside": lambda step, *_: self._set_aside(step),
             "clean": lambda step, *_: self._change(self._make_staged, step),
             "place": lambda step, *_: self._change(self._place, step),
         }
@@ -189,6 +197,10 @@ class VolumeSteps:
                         await self._engine.remove(str(container["Id"]))
         await self._engine.remove_volume(volume)
 
+    async def _set_aside(self, step: VolumeStep) -> None:
+        await self._pauses.check_unused([step.volume])
+        await set_aside(self._engine, step.volume, step.copy, self._remove)
+
     async def _digest(self, step: VolumeStep) -> str:
         root = await self._root(step.volume)
         return await in_thread(digest, _beside(root, _STAGED, step) if step.copy else root)
@@ -197,6 +209,7 @@ class VolumeSteps:
 
     async def _keep_mirror(self, step: VolumeStep, _: Received, send: Send) -> None:
         root = await self._root(step.volume)
+        check_restored(root, step.volume)
         mirror = Mirror(root, _beside(root, _MIRROR, step), notes_changes=step.is_move)
         self._mirrors[step.copy, step.volume] = mirror
         try:
@@ -268,7 +281,11 @@ class VolumeSteps:
         await push(root, received, send, is_quiet=is_quiet, by_content=_by_content(step))
 
     async def _source(self, step: VolumeStep, name: str) -> Path:
-        return self._mirror(step, name).files if step.is_mirrored else await self._root(name)
+        if step.is_mirrored:
+            return self._mirror(step, name).files
+        root = await self._root(name)
+        check_restored(root, name)
+        return root
 
     def _mirror(self, step: VolumeStep, name: str) -> Mirror:
         if (step.copy, name) not in self._mirrors:
@@ -331,6 +348,9 @@ class VolumeSteps:
             work = take(staged, received, send, by_content=_by_content(step))
         await run_beside(work, _watch_room(staged.parent, step.volume))
 
+    async def _take_copy(self, step: VolumeStep) -> None:
+        await take_copy(self.folders, step, _beside(await self._root(step.volume), _STAGED, step))
+
     async def _change(self, work: Callable[[Path, VolumeStep], None], step: VolumeStep) -> None:
         """Change the directories of a volume; its data only while no container has it."""
         if step.is_move or step.action == "place":
@@ -361,11 +381,13 @@ class VolumeSteps:
                 )
             else:
                 staged.rename(root)  # in one step, too
+            place_dump(staged)
             write_out(root)  # before anybody relies on it
 
     def _remove_staged(self, root: Path, step: VolumeStep) -> None:
         with self._changing:
-            remove_tree(_beside(root, _STAGED, step))
+            remove_tree(staged := _beside(root, _STAGED, step))
+            remove_tree(staged_dump(staged))
 
     async def _root(self, name: str) -> Path:
         """Return the directory with a volume's files.

@@ -131,6 +131,7 @@ class VolumeStep(ObjectStruct, frozen=True, kw_only=True, gc=False):
     attempt: int = 0  # of a transfer: each trusts less in what the target has
     task_id: str = ""  # in whose container `command` runs
     command: tuple[str, ...] = ()
+    service: str = ""  # the name of the one that restores a dump
     link: str = ""  # the data goes from node to node; see `cluster.agent.direct_links`
 
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
 from cluster.errors import InvalidArgument
-from cluster.model.container import Mount
+from cluster.model.container import ContainerSpec, Mount
 from cluster.model.service import Service, ServiceSpec, TaskSpec
 from cluster.model.spec_struct import Labels
 from cluster.model.task import Task
@@ -84,10 +84,10 @@ def has_volumes(task: Task) -> bool:
     )
 
 
-def volumes_of(task: Task) -> Iterator[MountedVolume]:
-    """Yield the volumes of a task; see `mounted_volumes`."""
+def volumes_of(task: Task, only: Mount | None = None) -> Iterator[MountedVolume]:
+    """Yield the volumes of a task, or that of `only` one mount; see `mounted_volumes`."""
     return mounted_volumes(
-        task.spec,
+        task.spec if only is None else TaskSpec(container_spec=ContainerSpec(mounts=(only,))),
         slot=task.slot,
         service_id=task.service_id,
         service_name=task.service_name,

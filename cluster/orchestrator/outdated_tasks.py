@@ -8,6 +8,7 @@ was updated after the task was created.
 
 from __future__ import annotations
 
+import contextlib
 from typing import Any, Literal
 
 import msgspec
@@ -20,7 +21,7 @@ from cluster.model.service import Service
 from cluster.model.task import Task
 from cluster.model.units import Timestamp
 from cluster.store.state import ClusterState
-from stack.engine_api.copy_policy import COPIES_LABEL
+from stack.engine_api.copy_policy import COPIES_LABEL, policy_in
 from stack.engine_api.extensions import dependencies_of
 
 
@@ -117,13 +118,17 @@ def _without_empty(value: Any) -> Any:
     """Return a spec as plain data without its empty maps, lists and strings; None if it is empty.
 
     The names in references to secrets and configs are left out: the ID identifies them, and the
-    name may have moved to another version. So is the policy of copies, which is the leader's.
+    name may have moved to another version. So is the policy of copies, which is the leader's,
+    except `recover_after`: a container has its lease from its start.
     """
     match value:
         case dict():
             named = {"SecretID": "SecretName", "ConfigID": "ConfigName"}
             names = {name for key, name in named.items() if value.get(key)} | {COPIES_LABEL}
             kept = {k: _without_empty(member) for k, member in value.items() if k not in names}
+            if COPIES_LABEL in value:
+                with contextlib.suppress(msgspec.DecodeError):  # no mount's label
+                    kept[COPIES_LABEL] = policy_in(value).recover_after_s or None
             return {key: member for key, member in kept.items() if member is not None} or None
         case list() | tuple():
             return [_without_empty(member) for member in value] or None

@@ -12,6 +12,7 @@ from cluster.model.network_counters import CountersReport
 from cluster.model.node import Role
 from cluster.model.node_images import ImagesReport
 from cluster.model.usage import UsageReport
+from cluster.model.volume_recovery import Lease
 from cluster.rpc import messages
 from cluster.rpc.settings import MAX_MESSAGE_BYTES
 
@@ -170,6 +171,9 @@ REPORT_VOLUMES = Method(
     roles=ANY_NODE,
     is_stored=True,
     max_request_bytes=MAX_DESCRIPTION_BYTES,
+)
+RENEW_LEASE = Method(
+    "Volumes/RenewLease", Lease, Lease, roles=ANY_NODE, max_request_bytes=MAX_DESCRIPTION_BYTES
 )
 ORDER_LINE = Method("Containers/OrderLine", messages.LineRequest, messages.Empty)
 OPEN_LINE = Method(

@@ -60,6 +60,7 @@ from cluster.scheduler.preferences import GroupPicker, Tree
 from cluster.scheduler.ranking import Accepts, Group, RecentFailures
 from cluster.scheduler.requirements import NodeRequirements, Requirements, requirements_of
 from cluster.store.change import NOTHING, Change, Deleted, Plan
+from cluster.store.lost_volumes import offer_for
 from cluster.store.state import ClusterState
 from cluster.store.volume_places import Place, VolumePlaces
 
@@ -119,7 +120,7 @@ class Scheduler:
             else:
                 scheduling.assign(group, pipeline)
         scheduling.explain_refusals()
-        return Plan(update=tuple(scheduling.updated))
+        return Plan(update=tuple(scheduling.updated), wake_at=min(scheduling.ages, default=None))
 
 
 def _groups(tasks: Iterable[Task]) -> list[list[Task]]:
@@ -138,7 +139,9 @@ class _Pass:
         self, state: ClusterState, pending: list[Task], now: Timestamp, cache: LoadCache
     ) -> None:
         self.updated: list[Task] = []
+        self.ages: list[Timestamp] = []  # when a reason names another age of a copy
         self._state = state
+        self._now = now
         self._nodes = NodeSet(state, pending, cache)
         self._failures = RecentFailures(state, now)
         self._refused: list[tuple[list[Task], Pipeline, list[NodeLoad] | None]] = []
@@ -228,9 +231,12 @@ class _Pass:
             place = places.place_of(task) if is_bound else NO_PLACE
             if place.refusal:
                 # clients count a missing node as a failed deployment, but not a short wait
-                why = f"waiting: {place.refusal}"
+                why = place.refusal
+                if place.lost and (offer := offer_for(self._state, place.lost, self._now)):
+                    why += f"; {offer.text}"
+                    self.ages.append(offer.until)
                 self._refuse(
-                    [task], why if place.is_brief else f"{NO_SUITABLE_NODE} ({place.refusal})"
+                    [task], f"waiting: {why}" if place.is_brief else f"{NO_SUITABLE_NODE} ({why})"
                 )
             elif place.nodes:
                 if not self._assign_among(task, place.nodes, pipeline):

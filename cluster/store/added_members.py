@@ -17,6 +17,7 @@ from cluster.store.change import StoredObject
 
 ADDED: Final[Mapping[str, tuple[int, str]]] = {
     "Cluster.format_reason": (2, "its format"),
+    "Cluster.left_volumes": (2, "recoveries"),
     "Cluster.stored_format": (2, "its format"),
     "Service.timetable": (2, "schedules"),
     "VolumeHome.copy_error": (2, "copies of volumes"),

@@ -60,6 +60,11 @@ class CopySet(NamedTuple):
     taken_at: Timestamp
     copies: tuple[VolumeCopy, ...]
 
+    @property
+    def names(self) -> tuple[str, ...]:
+        """Of the volumes."""
+        return tuple(copy.volume for copy in self.copies)
+
 
 def check_copies(tx: Transaction, spec: ServiceSpec) -> None:
     """Accept a service that asks for copies only if every manager would make them.

@@ -23,6 +23,7 @@ from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.model.volume import NodeVolume, VolumeHold, VolumeHome
 from cluster.model.volume_mounts import is_bound, volumes_of, volumes_of_service
+from cluster.model.volume_recovery import LeftVolume
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from cluster.store.volume_places import VolumePlaces
@@ -31,6 +32,15 @@ from cluster.store.volume_places import VolumePlaces
 def homes_of(state: ClusterState) -> Mapping[str, VolumeHome]:
     """Return the recorded homes by name of the volume."""
     return state.cluster.volume_homes if state.cluster is not None else {}
+
+
+def left_volumes(state: ClusterState) -> Iterator[tuple[LeftVolume, Node]]:
+    """Yield the volumes that recoveries have left behind, with their nodes or hosts if members."""
+    for left in state.cluster.left_volumes if state.cluster is not None else ():
+        hosts = (node for node in state.nodes if node.hostname == left.node_name)
+        node = state.node(left.node_id) or next(hosts, None)
+        if node is not None:
+            yield left, node
 
 
 def report_volumes(

@@ -39,12 +39,14 @@ class Place(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """Where a bound task may run: on any node if `nodes` is empty, on none with a `refusal`.
 
     `reason` explains the restriction. A refusal that `is_brief` ends by itself within moments.
+    `lost` is the volume whose data is out of reach.
     """
 
     nodes: frozenset[NodeId] = ANYWHERE
     reason: str = ""
     refusal: str = ""
     is_brief: bool = False
+    lost: str = ""
 
 
 class VolumePlaces:
@@ -133,6 +135,13 @@ class VolumePlaces:
         home = self._homes.get(name)
         if home is not None:
             return self._on_home(name, home)
+        for left in self._state.cluster.left_volumes if self._state.cluster else ():
+            having = (n for n in self._nodes_with(name) if n.shown_name == left.node_name)
+            if left.name == name and any(having):
+                return Place(
+                    refusal=f"{left.node_name} has volume {name} as it was before a recovery: wait"
+                    f" until that is set aside, or choose: `stack volume use {name} NODE`"
+                )
         last = self._last_run(task, name)
         if last is not None and (place := self._on_last(name, last)) is not None:
             return place
@@ -151,7 +160,7 @@ class VolumePlaces:
     def _on_home(self, name: str, home: VolumeHome) -> Place:
         node = self._state.node(home.node_id)
         if node is None:
-            return Place(refusal=_removed(name, home.node_name))
+            return Place(refusal=_removed(name, home.node_name), lost=name)
         if (
             not home.may_create
             and node.status.state == "ready"
@@ -160,7 +169,8 @@ class VolumePlaces:
         ):
             return Place(
                 refusal=f"volume {name} was on {node.shown_name} and is missing there: restore it, "
-                f"or begin with an empty one: `stack volume use {name} NODE`"
+                f"or begin with an empty one: `stack volume use {name} NODE`",
+                lost=name,
             )
         return self._on_node(name, node.id)
 
@@ -182,7 +192,8 @@ class VolumePlaces:
             return Place(refusal=_removed(name, node_id))
         where = f"volume {name} is on {node.shown_name}"
         if not node.accepts_tasks:
-            return Place(refusal=f"{where}, which {self._condition(node, name)}")
+            lost = name if node.status.state == "down" else ""
+            return Place(refusal=f"{where}, which {self._condition(node, name)}", lost=lost)
         if self._is_still_used(name, node_id):
             return Place(refusal=f"{where}, where another task still uses it", is_brief=True)
         return Place(nodes=frozenset({node_id}), reason=where)

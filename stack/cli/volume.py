@@ -15,6 +15,7 @@ from stack.cli.output.tables import (
 )
 from stack.cli.parser import lazy_click as click
 from stack.cli.volume_copies import load, move, save
+from stack.cli.volume_recover import recover
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.errors import NotFound, StackError
@@ -76,7 +77,7 @@ def _state(one: Json) -> str:
     if one["Use"] == "data" and "NodeState" not in one:
         return "begins empty"
     words = {"data": "data", "copy": "old copy", "own": ""}[one["Use"]]
-    notes = [one.get("Hold", "")]
+    notes = [one.get("Aside", ""), one.get("Hold", "")]
     if one.get("NodeState", "ready") != "ready":
         notes.append(f"node is {one['NodeState']}")
     return ", ".join(filter(None, (words, *notes)))
@@ -141,7 +142,7 @@ def prune(client: EngineClient, *, everything: bool, yes: bool) -> None:
     for one in volumes:
         if one["Use"] == "copy" and one["Name"] in there:
             found.append(one)
-        elif everything and not one["Services"]:
+        elif everything and not (one["Services"] or one.get("Aside")):
             (kept if one.get("RestorableBy") else found).append(one)
     if kept:
         stacks = ", ".join(sorted({stack for one in kept for stack in one["RestorableBy"]}))
@@ -202,5 +203,6 @@ def _remove(client: EngineClient, found: Iterable[Json]) -> None:
 
 
 volume.add_command(move)
+volume.add_command(recover)
 volume.add_command(save)
 volume.add_command(load)

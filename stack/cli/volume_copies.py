@@ -59,7 +59,7 @@ def move_volume(
     for attempt in range(1, _ATTEMPTS + 1):
         try:
             job_id = client.move_volume(name, node, source=source, no_mirror=no_mirror)
-            _follow(client, name, job_id, poller)
+            follow_job(client, name, job_id, poller)
         except (NotFound, Unavailable) as error:
             is_lost = "leader has changed" in str(error) or (
                 job_id and isinstance(error, Unavailable)
@@ -72,7 +72,7 @@ def move_volume(
             return
 
 
-def _follow(client: EngineClient, name: str, job_id: str, poller: Poller) -> None:
+def follow_job(client: EngineClient, name: str, job_id: str, poller: Poller) -> None:
     """Print the steps of a job until it is done.
 
     Raises:
@@ -243,7 +243,7 @@ def load(
             _send(client, job_id, itertools.chain([first], chunks))
         except DamagedArchive as error:
             raise StackError(f"volume {name} was not loaded: {error}") from None
-    _follow(client, name, job_id, Poller())
+    follow_job(client, name, job_id, Poller())
 
 
 def _send(client: EngineClient, job_id: str, chunks: Iterable[bytes]) -> None:

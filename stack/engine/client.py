@@ -412,6 +412,16 @@ class EngineClient(Connection):
         }
         return self.request("POST", path, query)["ID"]
 
+    def volume_recovery(self, name: str, node: str = "") -> Json:
+        """Return which copies would take the place of a lost volume, and what that means."""
+        path = f"/stackyard/volumes/{percent_encode(name)}/recovery"
+        return self.request("GET", path, {"node": node or None})
+
+    def recover_volume(self, name: str, node: str) -> str:
+        """Begin to take a node's copies for a lost volume; returns the job's ID."""
+        path = f"/stackyard/volumes/{percent_encode(name)}/recover"
+        return self.request("POST", path, {"node": node})["ID"]
+
     def load_volume(self, name: str, node: str = "") -> str:
         """Begin to replace the data of a volume; returns the job's ID."""
         path = f"/stackyard/volumes/{percent_encode(name)}/load"

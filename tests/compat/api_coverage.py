@@ -271,6 +271,8 @@ OWN_OPERATIONS: dict[str, str] = {
     "DELETE /stackyard/volumes/{name}": _VOLUMES,
     "POST /stackyard/volumes/{name}/use": _VOLUMES,
     "POST /stackyard/volumes/{name}/move": _VOLUME_DATA,
+    "GET /stackyard/volumes/{name}/recovery": _VOLUME_DATA,
+    "POST /stackyard/volumes/{name}/recover": _VOLUME_DATA,
     "GET /stackyard/volumes/{name}/archive": _VOLUME_DATA,
     "POST /stackyard/volumes/{name}/load": _VOLUME_DATA,
     "GET /stackyard/volume-jobs/{id}": _VOLUME_DATA,

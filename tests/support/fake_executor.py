@@ -168,6 +168,9 @@ class FakeController:
             return await asyncio.shield(self._executor.hooks[hook.command[0]])
         return 0, ""
 
+    async def restore(self) -> tuple[int, str]:
+        return 0, ""
+
     async def check_output(self) -> str:
         return "" if self._executor.is_away else self._executor.check_output
 

@@ -95,6 +95,9 @@ class IdleController:
         del hook
         return 0, ""
 
+    async def restore(self) -> tuple[int, str]:
+        return 0, ""
+
     async def check_output(self) -> str:
         return ""
 

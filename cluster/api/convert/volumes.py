@@ -14,8 +14,9 @@ from cluster.model.stack import plain_name
 from cluster.model.units import Timestamp
 from cluster.model.volume import NodeVolume
 from cluster.model.volume_mounts import is_bound, volumes_of_service, volumes_of_slot
+from cluster.model.volume_recovery import ASIDE_LABEL
 from cluster.store.state import ClusterState
-from cluster.store.volume_homes import homes_of
+from cluster.store.volume_homes import homes_of, left_volumes
 from cluster.store.volume_places import VolumePlaces
 
 Use = Literal["data", "copy", "own"]
@@ -59,13 +60,21 @@ def volumes_json(state: ClusterState, now: Timestamp, sizes: Sizes) -> list[dict
                     "Services": sorted(services.get(name, ())),
                 }
             )
+    left = {(one.name, node.id) for one, node in left_volumes(state)}
     for one in found:
         held = homes.get(one["Name"])
         if held is not None and held.hold is not None and held.node_id == one["NodeID"]:
             one["Hold"] = held.hold.reason
+        one.update(_aside(one, left))
         if not one["Services"] and one["Name"] in restorable:
             one["RestorableBy"] = sorted(restorable[one["Name"]])
     return sorted(found, key=lambda one: (one["Name"], one["Use"] != "data", one["Node"]))
+
+
+def _aside(one: Mapping[str, Any], left: set[tuple[str, NodeId]]) -> dict[str, str]:
+    if (one["Name"], one["NodeID"]) in left and one["Use"] == "own":
+        return {"Aside": "to be set aside"}
+    return {"Aside": "set aside"} if ASIDE_LABEL in one.get("Labels", ()) else {}
 
 
 def _volume(volume: NodeVolume, node: Node, use: Use, services: Iterable[str]) -> dict[str, Any]:

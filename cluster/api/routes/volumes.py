@@ -10,6 +10,7 @@ from typing import Any
 from aiohttp import web
 
 from cluster.api.context import RequestContext
+from cluster.api.convert.objects import rfc3339
 from cluster.api.convert.volumes import Sizes, volumes_json
 from cluster.api.error_response import empty_response, json_response
 from cluster.api.query import lenient_flag, read_number
@@ -24,6 +25,7 @@ from cluster.model.stack import stack_of
 from cluster.model.token import DeployToken
 from cluster.model.volume import SaveOptions
 from cluster.store.audit_log import record_volume
+from cluster.store.copy_groups import CopySet
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from cluster.store.volume_homes import forget_home, homes_of, load_target, use_volume
@@ -105,6 +107,31 @@ async def move_volume(api: RequestContext, request: ApiRequest) -> web.StreamRes
     return json_response({"ID": job_id}, status=201)
 
 
+@ROUTES.add("GET", "/stackyard/volumes/{name}/recovery")
+async def plan_recovery(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Say which copies a recovery would take, by default the newest, and what that means."""
+    chosen, consequences = _recovery(api, request)
+    return json_response(
+        {
+            "Volumes": list(chosen.names),
+            "NodeID": chosen.node.id,
+            "Node": chosen.node.shown_name,
+            "TakenAt": rfc3339(chosen.taken_at),
+            "Consequences": consequences,
+        }
+    )
+
+
+@ROUTES.add("POST", "/stackyard/volumes/{name}/recover", audit="volume recover")
+async def recover_volume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Begin to let copies take the place of a lost volume and its companions."""
+    chosen, _ = _recovery(api, request)
+    job_id = api.node.volumes().recover(request.parameter("name"), chosen.node)
+    for name in chosen.names:
+        await _record(api, name, "updated", chosen.node)
+    return json_response({"ID": job_id}, status=201)
+
+
 @ROUTES.add("GET", "/stackyard/volumes/{name}/archive", audit="volume save")
 async def save_volume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Send an archive of a volume; a connection that breaks off means that it is incomplete.
@@ -180,6 +207,12 @@ async def show_job(api: RequestContext, request: ApiRequest) -> web.StreamRespon
 _STATES = ("paused", "stopped", "running")
 _MOST_ID_LETTERS = 64
 _DAY_MS = 24 * 3600 * 1000
+
+
+def _recovery(api: RequestContext, request: ApiRequest) -> tuple[CopySet, list[str]]:
+    state, node_text = api.store.view(), request.query.get("node", "")
+    node = find_node(state, node_text) if node_text else None
+    return api.node.volumes().plan_recovery(request.parameter("name"), node)
 
 
 def _is_mirrored(request: ApiRequest) -> bool:

@@ -73,6 +73,7 @@ const NodeNote = ({ volume }) =>
   volume.NodeState && volume.NodeState !== "ready" && html`<${StateDot} state=${volume.NodeState} />`;
 
 function Use({ volume }) {
+  if (volume.Aside) return html`<${Badge} kind="warn" title="As it was when a copy took its place">${volume.Aside}</${Badge}>`;
   if (volume.IsMissing) return html`<${Badge} kind="bad" title="The node had the data, and does not have the volume any more">missing</${Badge}>`;
   const uses = {
     data: html`<${Badge} kind="ok">data</${Badge}>`,

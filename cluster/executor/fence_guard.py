@@ -1,0 +1,62 @@
+"""Kills a container whose lease has run out, whatever has become of ``stackd`` and the engine.
+
+`volume_fences` runs this file as a program, with the file of the lease. That has the container's
+ID, and the end of the lease on the clock that counts from the boot: nobody can set that, and it
+goes on while the host sleeps. The program returns at once, and its child guards as long as the file
+exists. Processes are found by their control groups, which are named after the container.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import sys
+import time
+
+_LOOK_S = 0.5
+
+# ruff: noqa: PTH123, PTH208 - pathlib would cost each guard a megabyte
+
+
+def main(lease: str) -> None:
+    """Guard the container of a lease."""
+    told: list[int] = []
+    signal.signal(signal.SIGTERM, lambda number, _: told.append(number))
+    with contextlib.suppress(OSError), open("/proc/self/oom_score_adj", "w") as file:
+        file.write("-1000")
+    if os.fork():
+        os._exit(0)
+    while True:
+        try:
+            with open(lease) as file:
+                container, until_s = file.read().split()
+        except FileNotFoundError:
+            return
+        if time.clock_gettime(time.CLOCK_BOOTTIME) >= float(until_s):
+            _kill(_processes(container), f"{lease}~killed")
+        if told and not _processes(container):  # a host that shuts down stops its containers
+            return
+        time.sleep(_LOOK_S)
+
+
+def _processes(container: str) -> list[int]:
+    found = []
+    for name in filter(str.isdigit, os.listdir("/proc")):
+        with contextlib.suppress(OSError), open(f"/proc/{name}/cgroup", "rb") as file:
+            if container.encode() in file.read():
+                found.append(int(name))
+    return found
+
+
+def _kill(processes: list[int], note: str) -> None:
+    if processes:
+        with contextlib.suppress(OSError):
+            open(note, "w").close()
+    for process in processes:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(process, signal.SIGKILL)
+
+
+if __name__ == "__main__":
+    main(sys.argv[1])

@@ -1,0 +1,31 @@
+"""Values of the recovery of volumes from copies; `cluster.dispatcher.volume_recovery` does it."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+
+import msgspec
+
+from cluster.model.ids import NodeId
+from cluster.model.spec_struct import ObjectStruct
+
+FEATURE: Final = "recovery"
+"""What a node reports if it keeps to leases, takes copies for volumes, and sets volumes aside."""
+
+ASIDE_LABEL: Final = "com.stackyard.aside"
+"""Of a volume that was set aside; the value is its former name."""
+
+
+class LeftVolume(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """A volume that was recovered without its node, where it gets the name `aside` in time."""
+
+    name: str
+    node_id: NodeId
+    node_name: str  # the host may join again as another node
+    aside: str
+
+
+class Lease(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """The volumes with which a node asks to go on, and in the response those with which it may."""
+
+    volumes: Annotated[frozenset[str], msgspec.Meta(max_length=5000)] = frozenset()
