@@ -58,6 +58,7 @@ CHECKS: Final = (
     "engine",
     "disk",
     "services",
+    "schedules",
     "volumes",
     "versions",
     "stack-netd",

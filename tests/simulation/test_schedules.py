@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from cluster.commands.schedules import run_now, take_over_schedules, why_not_followed
 from cluster.commands.services import with_spec
+from cluster.dispatcher.diagnosis import CHECKS
 from cluster.dispatcher.schedule_findings import schedule_findings
 from cluster.errors import FailedPrecondition
 from cluster.model.service import GlobalJobMode, ReplicatedJobMode, RestartPolicy, Service
@@ -89,7 +90,9 @@ class Model(ClusterModel):
 
     @property
     def findings(self) -> str:
-        return " ".join(one.text for one in schedule_findings(self.state))
+        found = list(schedule_findings(self.state))
+        assert all(one.check in CHECKS for one in found)
+        return " ".join(one.text for one in found)
 
 
 KINDS: dict[str, tuple[Callable[[str], Service], int]] = {
