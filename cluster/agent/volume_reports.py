@@ -8,14 +8,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
 from typing import Final, Protocol
 
 from cluster.agent.former_volume_orders import refuse_orders
 from cluster.agent.session import Session
 from cluster.errors import ClusterError, Unimplemented
-from cluster.model.volume import NodeVolume
+from cluster.model.volume import NodeVolume, VolumeCopy
 from cluster.rpc import methods
 from cluster.rpc.messages import VolumesReport
 from cluster.task_group import TaskGroup
@@ -53,8 +53,14 @@ class Volumes(Protocol):
 class VolumeReports:
     """What the leader knows of the node's volumes."""
 
-    def __init__(self, session: Session, volumes: Volumes) -> None:
-        """Report `volumes` through `session`."""
+    def __init__(
+        self,
+        session: Session,
+        volumes: Volumes,
+        copies: Callable[[], Awaitable[tuple[VolumeCopy, ...]]],
+    ) -> None:
+        """Report `volumes`, and the `copies` of those of other nodes, through `session`."""
+        self._copies = copies
         self._session = session
         self._volumes = volumes
         self._session_id = ""
@@ -68,6 +74,10 @@ class VolumeReports:
             self._session_id = session_id
             self._is_due.set()
             self._has_new_session.set()
+
+    def report_soon(self) -> None:
+        """Report, as the copies have changed."""
+        self._is_due.set()
 
     async def run(self) -> None:
         """Report until cancelled."""
@@ -99,7 +109,8 @@ class VolumeReports:
             self._is_due.clear()
             removed = tuple(sorted(self._removed))
             try:
-                request = VolumesReport(volumes=await self._volumes.list(), removed=removed)
+                volumes, copies = await self._volumes.list(), await self._copies()
+                request = VolumesReport(volumes=volumes, removed=removed, copies=copies)
                 await self._session.call(methods.REPORT_VOLUMES, request, timeout_s=CALL_TIMEOUT_S)
             except ClusterError as error:
                 self._is_due.set()

@@ -15,6 +15,7 @@ from pathlib import Path
 
 import msgspec
 
+from cluster.agent.direct_links import DirectLinks
 from cluster.agent.local_state import LocalState
 from cluster.agent.node_lines import NodeLines
 from cluster.agent.node_networks import NodeNetworks
@@ -27,7 +28,7 @@ from cluster.ca.credentials import NodeCredentials, tls_info
 from cluster.ca.file_key import FileKey
 from cluster.ca.node_lock import NodeLock
 from cluster.clock import Clock
-from cluster.daemon.addresses import seeds_of, way_to
+from cluster.daemon.addresses import listening_place, seeds_of, way_to
 from cluster.daemon.config import DaemonConfig
 from cluster.daemon.encryption_key import EncryptionKey
 from cluster.daemon.query_responder import QueryResponder
@@ -170,13 +171,17 @@ class WorkerRole:
             self._executor.clean_images,
             self.usage.respond,
         )
-        self._volumes = VolumeReports(self.session, NodeVolumes(self._engine))
         self._volume_steps = VolumeSteps(self._engine, tasks_dir)
+        copies = self._volume_steps.folders
+        self._volumes = VolumeReports(self.session, NodeVolumes(self._engine), copies.list)
+        copies.on_change = self._volumes.report_soon
+        host, _ = listening_place(membership)
+        links = DirectLinks(self._volume_steps.carry_out, lambda: self.credentials, host)
         self._engine_client = EngineClient(config.engine_socket)
         self._lines = NodeLines(
             self._connect,  # a copy of a volume outlasts a stall of the link, as the session does
             ContainerAccess(self._engine_client, cluster_id, config.forbidden).open,
-            self._volume_steps.carry_out,
+            links.carry_out,
         )
         self.registered = asyncio.Event()
         self.wanted_roots: tuple[str, str] | None = (
@@ -224,6 +229,7 @@ class WorkerRole:
             group.create_task(self._queries.run(), name="queries")
             group.create_task(self._volumes.run(), name="volumes")
             group.create_task(self._volume_steps.recover(), name="steps on volumes")
+            group.create_task(self._volume_steps.copy_steps.run(), name="mirrors")
             group.create_task(self.usage.run(), name="usage")
             group.create_task(self._lines.run(), name="lines")
 

@@ -15,7 +15,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
-from typing import Final
+from typing import Final, TypeVar
+
+import msgspec
 
 from cluster.ca.identity import NodeIdentity
 from cluster.dispatcher.volume_plans import check_release
@@ -36,14 +38,17 @@ from cluster.task_group import TaskGroup
 CONNECT_TIMEOUT_S: Final = 10.0
 """How long a node may take to fetch a request, a first connection included."""
 
+BEGIN_TIMEOUT_S: Final = 1800.0
+
 IDLE_LINE_S: Final = 600.0
 """A line without requests is closed after so long."""
 
 _BULK: Final = frozenset(
-    {"archive", "export", "send", "receive", "push", "stage", "changes", "patch"}
+    {"archive", "export", "send", "receive", "push", "stage", "changes", "patch", "copy"}
 )
 """The actions that move much data."""
 
+T = TypeVar("T")
 OrderLine = Callable[[NodeId], Awaitable[object]]
 """Has the leader order a node to open a line here; returns late or never, and can be cancelled."""
 
@@ -130,6 +135,22 @@ class NodeRequests:
         """
         async with time_limit(node, timeout_s), self.open(node, step) as request:
             return await request.result()
+
+    async def ask(self, node: Node, step: VolumeStep, kind: type[T], *, timeout_s: float) -> T:
+        """Return the decoded result of a step; raises as `carry_out`."""
+        result = await self.carry_out(node, step, timeout_s=timeout_s)
+        try:
+            return msgspec.json.decode(result, type=kind)
+        except msgspec.DecodeError as error:
+            raise FailedPrecondition(f"node {node.shown_name} responds wrongly: {error}") from None
+
+    @asynccontextmanager
+    async def begun(self, node: Node, step: VolumeStep) -> AsyncIterator[None]:
+        """Begin a copy on a node, which in the end removes what the copy has needed there."""
+        async with self.open(node, step) as request:
+            async with time_limit(node, BEGIN_TIMEOUT_S):
+                await request.head()
+            yield
 
     def end_steps(self, why: str) -> None:
         """End all steps on volumes: they belong to one term of a leader."""

@@ -7,7 +7,6 @@ data.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from typing import Final
@@ -18,8 +17,10 @@ from msgspec.structs import replace
 from cluster.ca.identity import NodeIdentity
 from cluster.ca.revocation import not_a_member
 from cluster.clock import Clock
+from cluster.dispatcher.copy_rounds import CopyRounds
+from cluster.dispatcher.node_pipes import Write
 from cluster.dispatcher.node_requests import NodeRequests
-from cluster.dispatcher.volume_copies import VolumeCopies, Write
+from cluster.dispatcher.volume_copies import VolumeCopies
 from cluster.dispatcher.volume_plans import companions
 from cluster.dispatcher.volume_recovery import VolumeRecovery
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, NotLeader, Unavailable
@@ -31,7 +32,7 @@ from cluster.rpc import methods
 from cluster.rpc.bounded_stream import BoundedStream
 from cluster.rpc.messages import Empty, VolumesReport
 from cluster.rpc.server import RpcServer
-from cluster.store.copy_groups import CopySet
+from cluster.store.copy_groups import CopySet, with_copies
 from cluster.store.lost_volumes import lost_with
 from cluster.store.transaction import ClusterStore, Transaction
 from cluster.store.volume_homes import check_free, forget_home, release_all, report_volumes
@@ -59,6 +60,7 @@ class VolumeControl:
         self._new_id = new_id
         self._copies = VolumeCopies(store, requests, clock, new_id)
         self._recovery = VolumeRecovery(store, requests, self._copies, clock)
+        self.rounds = CopyRounds(store, requests, clock, new_id)
         self._group: TaskGroup | None = None
         self._jobs: dict[str, _Job] = {}
 
@@ -78,7 +80,7 @@ class VolumeControl:
             async with TaskGroup() as self._group:
                 by_itself = partial(self.recover, node=None, is_automatic=True)
                 self._group.create_task(self._recovery.run(by_itself), name="recovery")
-                await asyncio.Event().wait()
+                await self.rounds.run()
         finally:
             self._group = None
             self._jobs.clear()
@@ -95,9 +97,8 @@ class VolumeControl:
             node = tx.state.node(caller.node_id)
             if node is None:
                 raise not_a_member(caller.node_id)
-            report_volumes(
-                tx, replace(node, copies=request.copies), request.volumes, request.removed
-            )
+            node = with_copies(tx.state, node, request.copies)
+            report_volumes(tx, node, request.volumes, request.removed)
 
         await self._store.update(work)
         return Empty()

@@ -15,11 +15,10 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
-from typing import Final, TypeVar
-
-import msgspec
+from typing import Final
 
 from cluster.clock import Clock
+from cluster.dispatcher.node_pipes import COPY_TIMEOUT_S, Write, pass_on, pipe, relay
 from cluster.dispatcher.node_requests import NodeRequests, time_limit
 from cluster.dispatcher.volume_plans import (
     Move,
@@ -40,7 +39,6 @@ from cluster.model.ids import NewId
 from cluster.model.node import Node
 from cluster.model.spec_struct import Labels
 from cluster.model.volume import Measures, SaveOptions, VolumeHold, VolumeStep
-from cluster.rpc.running_request import RunningRequest
 from cluster.store.transaction import ClusterStore, Transaction
 from cluster.store.volume_homes import (
     begin_copy,
@@ -51,13 +49,6 @@ from cluster.store.volume_homes import (
     release_volume,
 )
 from cluster.store.volume_places import VolumePlaces
-from cluster.task_group import run_beside
-
-COPY_TIMEOUT_S: Final = 24 * 3600.0
-"""A limit for one pass over a volume; a node that goes away is noticed at once."""
-
-NODE_TIMEOUT_S: Final = 1800.0
-"""How long a node may read files without finding a change; that it is gone is noticed sooner."""
 
 CLIENT_TIMEOUT_S: Final = 300.0
 """A client that is silent for longer counts as gone."""
@@ -75,9 +66,7 @@ LIVE_PASSES: Final = 4
 _POLL_S: Final = 0.02
 _CHANGED: Final = "the volumes of the services have changed meanwhile: run the command again"
 
-T = TypeVar("T")
 Step = Callable[..., VolumeStep]
-Write = Callable[[bytes], Awaitable[None]]
 Report = Callable[[str], None]
 """Takes a text that shows users the progress."""
 
@@ -122,10 +111,10 @@ class VolumeCopies:
             async with AsyncExitStack() as begun:
                 for part in move.parts:
                     create = step(action="create", volume=part.name, labels=part.labels)
-                    await begun.enter_async_context(self._begun(move.target, create))
+                    await begun.enter_async_context(self._requests.begun(move.target, create))
                     if is_mirrored:
                         mirror = step(action="mirror", volume=part.name)
-                        await begun.enter_async_context(self._begun(part.source, mirror))
+                        await begun.enter_async_context(self._requests.begun(part.source, mirror))
                 last = 0
                 for number in range(LIVE_PASSES):
                     size = await self._pass(move, step)
@@ -161,7 +150,7 @@ class VolumeCopies:
                 check_mirror(node, await self._measure(node, names), otherwise)
                 for name in names:
                     mirror = step(action="mirror", volume=name)
-                    await stack.enter_async_context(self._begun(node, mirror))
+                    await stack.enter_async_context(self._requests.begun(node, mirror))
                 await write(b"")
                 pause_s = await self._freeze(node, step(action="freeze", pause_s=options.pause_s))
                 if pause_s:
@@ -177,7 +166,7 @@ class VolumeCopies:
                     report("paused until all is read")
                 send = step(action="send", pause_s=options.pause_s, is_final=is_stopped)
             async with self._requests.open(node, send) as request:
-                await _pass_on(request.chunks(), write, CLIENT_TIMEOUT_S)
+                await pass_on(request.chunks(), write, CLIENT_TIMEOUT_S)
 
     async def load(self, name: str, node: Node, data: AsyncIterator[bytes], report: Report) -> None:
         """Replace the data of a volume by an archive.
@@ -235,7 +224,7 @@ class VolumeCopies:
         async with AsyncExitStack() as begun:
             for name, labels in volumes.items():
                 create = step(action="create", volume=name, labels=labels)
-                await begun.enter_async_context(self._begun(node, create))
+                await begun.enter_async_context(self._requests.begun(node, create))
                 await fill(partial(step, volume=name))
             if any(users_on(self._store.view(), name, node.id) for name in names):
                 report("stopping the service")
@@ -302,7 +291,8 @@ class VolumeCopies:
             if not await self._is_equal(part, move.target, step):
                 log.warning("copy of a volume differs, copying everything", volume=part.name)
                 await self._carry_out(move.target, step(action="clean", volume=part.name))
-                await self._sync(part, move.target, partial(step, is_mirrored=False))
+                whole = partial(step, is_mirrored=False)
+                await self._pipe(part, move.target, whole, "push", "stage")
                 if not await self._is_equal(part, move.target, step):
                     raise FailedPrecondition(f"the copy of volume {part.name} differs")
         for part in move.parts:
@@ -316,33 +306,14 @@ class VolumeCopies:
             await self._freeze(node, step(action="freeze", volumes=names))
         for part in move.parts:
             if is_mirrored:
-                changes, patch = (step(action=a, volume=part.name) for a in ("changes", "patch"))
-                async with self._requests.open(part.source, changes) as source:
-                    size += await self._fill(move.target, patch, source.chunks(), NODE_TIMEOUT_S)
-            size += await self._sync(part, move.target, step)
+                size += await self._pipe(part, move.target, step, "changes", "patch")
+            size += await self._pipe(part, move.target, step, "push", "stage")
         return size
 
-    async def _sync(self, part: Part, target: Node, step: Step) -> int:
-        """Connect the two ends of rsync; return the number of bytes that the source sends."""
-        async with (
-            time_limit(target, COPY_TIMEOUT_S),
-            self._requests.open(part.source, step(action="push", volume=part.name)) as source,
-            self._requests.open(target, step(action="stage", volume=part.name)) as sink,
-        ):
-            has_all = asyncio.Event()
-
-            async def back() -> None:
-                await _relay(sink.chunks(), source, COPY_TIMEOUT_S)
-                has_all.set()
-
-            async def forth() -> int:
-                # without a mirror, rsync may be silent while it reads all files
-                idle_s = NODE_TIMEOUT_S if step(action="").is_mirrored else COPY_TIMEOUT_S
-                size = await _relay(source.chunks(), sink, idle_s)
-                await has_all.wait()
-                return size
-
-            return await run_beside(forth(), back())
+    async def _pipe(self, part: Part, target: Node, step: Step, sends: str, takes: str) -> int:
+        """Connect two actions; return the number of bytes that the source sends."""
+        source, sink = (step(action=action, volume=part.name) for action in (sends, takes))
+        return (await pipe(self._requests, (part.source, source), (target, sink))).size_bytes
 
     async def _is_equal(self, part: Part, target: Node, step: Step) -> bool:
         digest = partial(step, action="digest", volume=part.name)
@@ -359,28 +330,20 @@ class VolumeCopies:
         self, node: Node, names: tuple[str, ...], *, is_move: bool = False
     ) -> Measures:
         step = VolumeStep(action="measure", volumes=names, is_move=is_move)
-        return _decoded(node, await self._carry_out(node, step), Measures)
+        return await self._requests.ask(node, step, Measures, timeout_s=COPY_TIMEOUT_S)
 
     async def _freeze(self, node: Node, step: VolumeStep) -> float:
-        return _decoded(node, await self._carry_out(node, step), float)
+        return await self._requests.ask(node, step, float, timeout_s=COPY_TIMEOUT_S)
 
     async def _carry_out(self, node: Node, step: VolumeStep) -> bytes:
         return await self._requests.carry_out(node, step, timeout_s=COPY_TIMEOUT_S)
-
-    @asynccontextmanager
-    async def _begun(self, node: Node, step: VolumeStep) -> AsyncIterator[None]:
-        """Begin a copy on a node, which in the end removes what the copy has needed there."""
-        async with self._requests.open(node, step) as request:
-            async with time_limit(node, NODE_TIMEOUT_S):
-                await request.head()
-            yield
 
     async def _fill(
         self, node: Node, step: VolumeStep, data: AsyncIterator[bytes], idle_timeout_s: float
     ) -> int:
         """Have a node receive data, and return the number of bytes once it has all."""
         async with time_limit(node, COPY_TIMEOUT_S), self._requests.open(node, step) as target:
-            size = await _relay(data, target, idle_timeout_s)
+            size = await relay(data, target, idle_timeout_s)
             await target.result()
             return size
 
@@ -429,37 +392,6 @@ class VolumeCopies:
                 await asyncio.sleep(_POLL_S)
             else:
                 return
-
-
-async def _relay(data: AsyncIterator[bytes], target: RunningRequest, idle_timeout_s: float) -> int:
-    size = await _pass_on(data, target.send, idle_timeout_s)
-    await target.send_end()
-    return size
-
-
-async def _pass_on(data: AsyncIterator[bytes], send: Write, idle_timeout_s: float) -> int:
-    """Send data on, and return the number of bytes.
-
-    Raises:
-        Unavailable: one end did not continue for `idle_timeout_s`.
-    """
-    size, loop = 0, asyncio.get_running_loop()
-    try:
-        async with asyncio.timeout(idle_timeout_s) as limit:
-            async for chunk in data:
-                await send(chunk)
-                size += len(chunk)
-                limit.reschedule(loop.time() + idle_timeout_s)
-    except TimeoutError as error:
-        raise Unavailable("the other end of the copy does not continue") from error
-    return size
-
-
-def _decoded(node: Node, result: bytes, kind: type[T]) -> T:
-    try:
-        return msgspec.json.decode(result, type=kind)
-    except msgspec.DecodeError as error:
-        raise FailedPrecondition(f"node {node.shown_name} responds wrongly: {error}") from None
 
 
 def _begin_move(tx: Transaction, name: str, move: Move, copy_id: str) -> None:

@@ -23,8 +23,9 @@ from msgspec.structs import replace
 
 from cluster.ca.identity import NodeIdentity
 from cluster.clock import Clock
+from cluster.dispatcher.node_pipes import COPY_TIMEOUT_S
 from cluster.dispatcher.node_requests import NodeRequests
-from cluster.dispatcher.volume_copies import COPY_TIMEOUT_S, Report, Step, VolumeCopies
+from cluster.dispatcher.volume_copies import Report, Step, VolumeCopies
 from cluster.dispatcher.volume_plans import companions, users_on, why_not_on
 from cluster.errors import ClusterError, FailedPrecondition, Unavailable
 from cluster.log import log

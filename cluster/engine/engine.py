@@ -8,7 +8,7 @@ Events, logs and pulls are streams of the asynchronous `client`: cancelling one 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from types import TracebackType
@@ -30,7 +30,7 @@ from cluster.model.image_origin import ImageOrigin, OriginSource, image_origin, 
 from cluster.model.logs import ALL_LINES, LogLine, LogOptions
 from cluster.model.registry_login import decode_registry_auth
 from cluster.model.units import SECOND_NS
-from stack.engine_api.log_frames import split_frames
+from stack.engine_api.log_frames import STDOUT, split_frames
 
 if TYPE_CHECKING:
     import docker
@@ -138,11 +138,17 @@ class Engine:
         await self._sdk.call(lambda sdk: sdk.kill(container_id, signal))
 
     async def execute(
-        self, container: str, payload: Json, stdin: AsyncIterator[bytes] | None = None
+        self,
+        container: str,
+        payload: Json,
+        stdin: AsyncIterator[bytes] | None = None,
+        *,
+        write: Callable[[bytes], Awaitable[None]] | None = None,
     ) -> tuple[int, bytes]:
         """Run a command in a container; return its exit code and the end of its output.
 
-        `payload` is the body of ``POST /containers/ID/exec``, with the output attached.
+        `payload` is the body of ``POST /containers/ID/exec``, with the output attached. With
+        `write`, that gets the standard output, and the result has only the errors.
 
         The command goes on if the caller is cancelled.
 
@@ -171,6 +177,9 @@ class Engine:
                 sent = (await stack.enter_async_context(both)).chunks()
             async for chunk in sent:
                 frames, rest = split_frames(rest + chunk)
+                if write is not None:
+                    await write(b"".join(data for stream, data in frames if stream == STDOUT))
+                    frames = [frame for frame in frames if frame[0] != STDOUT]
                 output = (output + b"".join(data for _, data in frames))[-_KEPT_OUTPUT_BYTES:]
         inspected = (await self._client.request("GET", f"{path}/json")).json()
         if inspected.get("Running") or inspected.get("ExitCode") is None:

@@ -47,6 +47,7 @@ from cluster.model.node_images import ImagesOrder, ImagesReport
 from cluster.model.port_guard import FEATURE as PORTS
 from cluster.model.task import Task
 from cluster.model.usage import FEATURE as USAGE
+from cluster.model.volume import COPIES_FEATURE
 from cluster.model.volume import FEATURE as VOLUMES
 from cluster.model.volume_recovery import FEATURE as RECOVERY
 from cluster.task_group import run_beside
@@ -126,6 +127,7 @@ class DockerExecutor:
                 USAGE,
                 CONTAINERS,
                 VOLUMES,
+                COPIES_FEATURE,
                 RECOVERY,
                 IPV6,
                 ENCRYPTION,

@@ -6,8 +6,10 @@ Everything here reads through `closed_folder`, as links in a volume may lead any
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import ctypes
 import errno
+import fcntl
 import hashlib
 import os
 import shutil
@@ -32,6 +34,7 @@ _COMMON_DEVICES: Final = frozenset(
 )
 """null, zero, full, random, urandom, tty, ptmx; overlay file systems mark removed files by 0, 0."""
 
+_FS_IOC_GETVERSION: Final = 0x80087601  # <linux/fs.h>
 _AT_FDCWD: Final = -100
 _RENAME_EXCHANGE: Final = 2
 
@@ -94,6 +97,17 @@ def room_at(folder: Path) -> int:
     """Return how many bytes of new data fit on the disk of a folder."""
     disk = shutil.disk_usage(folder)
     return room_bytes(free_bytes=disk.free, total_bytes=disk.total)
+
+
+def mark_of(folder: Path) -> str:
+    """Return what tells a folder from an earlier one of its name, or from one on another disk."""
+    descriptor, version = os.open(folder, os.O_RDONLY | os.O_DIRECTORY), bytearray(8)
+    try:
+        with contextlib.suppress(OSError):  # numbers of inodes are used again, with a new version
+            fcntl.ioctl(descriptor, _FS_IOC_GETVERSION, version)
+        return f"{os.fstat(descriptor).st_ino:x}-{version.hex()}"
+    finally:
+        os.close(descriptor)
 
 
 def digest(root: Path) -> str:

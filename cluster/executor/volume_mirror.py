@@ -26,13 +26,16 @@ import msgspec
 
 from cluster.errors import FailedPrecondition, Unavailable
 from cluster.executor.closed_folder import check_mounts, closed_folder, path_of
-from cluster.executor.volume_files import is_left_out, next_data, remove_tree, room_at
+from cluster.executor.volume_files import is_left_out, mark_of, next_data, remove_tree, room_at
 from cluster.model.units import SECOND_NS
 
 _FICLONE: Final = 0x40049409  # <linux/fs.h>
 _CHUNK_BYTES: Final = 1024 * 1024
 _BLOCK_BYTES: Final = 8192
 _ZEROS: Final = bytes(_CHUNK_BYTES)
+
+MIRROR_PREFIX: Final = ".stackyard-mirror-"
+"""Begins the name of a mirror's directory, beside the volume's data."""
 
 RECENT_NS: Final = 5 * SECOND_NS
 """A file that changed so shortly before it was read is read again by the next update.
@@ -71,6 +74,7 @@ class Mirror:
     def __init__(self, root: Path, folder: Path, *, notes_changes: bool) -> None:
         """Mirror the volume in `root` in `folder` beside it; nothing is done yet."""
         self.files = folder / "files"
+        self.mark = mark_of(root)
         self._root = root
         self._folder = folder
         self._notes_changes = notes_changes

@@ -2,7 +2,7 @@
 
 Both keep owners, modes, times, links, extended attributes, ACLs and holes, and both run in a
 `closed_host`.  Archives are as `stack.engine_api.volume_archive` describes.  The two ends of rsync
-talk through the requests of the leader; each node fixes the options of its own end.
+talk over a link that the leader orders; each node fixes the options of its own end.
 """
 
 from __future__ import annotations
@@ -124,7 +124,9 @@ def check_rsync() -> None:
         FailedPrecondition: rsync is missing.
     """
     if shutil.which("rsync", path=ENVIRONMENT["PATH"]) is None:
-        raise FailedPrecondition("volumes are moved by rsync: install it there, 3.2 or newer")
+        raise FailedPrecondition(
+            "volumes are moved and copied by rsync: install it there, 3.2 or newer"
+        )
 
 
 async def push(
@@ -152,15 +154,34 @@ async def push(
     _check_rsync_end(end, () if is_quiet else _RSYNC_PARTIAL)
 
 
-async def take(root: Path, received: AsyncIterator[bytes], send: Send, *, by_content: bool) -> None:
+async def take(
+    root: Path,
+    received: AsyncIterator[bytes],
+    send: Send,
+    *,
+    by_content: bool,
+    basis: Path | None = None,
+) -> None:
     """Be the other end of `push`, which judges the result, and write it to the disk.
+
+    Files that are the same in `basis` become hard links, and of others only the changes travel.
 
     Raises:
         Unavailable: rsync failed.
     """
     flags = _RSYNC_FLAGS + "c" * by_content + _RSYNC_ABILITIES
-    command = ("rsync", "--server", flags, *_RSYNC, ".", f"{FOLDER}/")
-    _check_rsync_end(await _run(command, root, received, send, is_writable=True), _RSYNC_PARTIAL)
+    top = Path(os.path.commonpath((root, basis or root)))  # links are made within one mount
+    links = [f"--link-dest={FOLDER / basis.relative_to(top)}"] if basis else []
+    command = (
+        "rsync",
+        "--server",
+        flags,
+        *_RSYNC,
+        *links,
+        ".",
+        f"{FOLDER / root.relative_to(top)}/",
+    )
+    _check_rsync_end(await _run(command, top, received, send, is_writable=True), _RSYNC_PARTIAL)
     await _finish(root)
 
 

@@ -35,7 +35,7 @@ import asyncio
 import contextlib
 import os
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from threading import Lock
 from typing import Any, Final
@@ -47,7 +47,7 @@ from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unavailab
 from cluster.executor.closed_folder import closed_folder
 from cluster.executor.container_pauses import ContainerPauses
 from cluster.executor.copy_folders import CopyFolders
-from cluster.executor.disks import measure, wait_full
+from cluster.executor.copy_steps import Action, CopySteps, Received, clean_up, stay, watch_room
 from cluster.executor.recovery_steps import set_aside, take_copy
 from cluster.executor.volume_dumps import check_restored, place_dump, staged_dump
 from cluster.executor.volume_files import (
@@ -59,7 +59,7 @@ from cluster.executor.volume_files import (
     room_at,
     write_out,
 )
-from cluster.executor.volume_mirror import Mirror, apply_patches, can_clone
+from cluster.executor.volume_mirror import MIRROR_PREFIX, Mirror, apply_patches, can_clone
 from cluster.executor.volume_programs import Send, check_rsync, pack, push, take, unpack
 from cluster.log import log
 from cluster.model.volume import Measures, VolumeStep, is_own
@@ -73,12 +73,7 @@ QUICK_S: Final = 0.1
 """Before a pause, mirrors are updated until that is so quick, or becomes no quicker."""
 
 _STAGED: Final = ".stackyard-received-"
-_MIRROR: Final = ".stackyard-mirror-"
-"""Begin the names of directories beside a volume's data; the ID of the copy follows."""
-
-Received = AsyncIterator[bytes]
-Action = Callable[[VolumeStep, Received, Send], Awaitable[object]]
-"""Carries out a step; a result other than None is sent as JSON."""
+"""Begins the name of a directory beside a volume's data; the ID of the copy follows."""
 
 
 class VolumeSteps:
@@ -102,7 +97,9 @@ class VolumeSteps:
         self._is_recovered = asyncio.Event()
         # of threads, which finish what was begun for a lost leader, before others touch the files
         self._changing = Lock()
+        self.copy_steps = CopySteps(engine, self.folders, self._mirrors, self._root)
         self._actions: dict[str, Action] = {
+            **self.copy_steps.actions,
             "sizes": lambda step, *_: self._sizes(step.volume),
             "measure": lambda step, *_: self._measure(step),
             "remove": lambda step, *_: self._remove(step.volume),
@@ -126,8 +123,9 @@ class VolumeSteps:
             try:
                 await self._pauses.recover()
                 await in_thread(remove_tree, self._former_records)
+                await self.folders.tidy()
                 for volume in filter(_has_files, await self._engine.list_volumes()):
-                    for prefix in (_STAGED, _MIRROR):
+                    for prefix in (_STAGED, MIRROR_PREFIX):
                         await in_thread(_remove_left, Path(volume["Mountpoint"]), prefix)
             except (ClusterError, OSError) as error:
                 log.warning("cannot clean up after copies of volumes", error=str(error))
@@ -210,13 +208,13 @@ class VolumeSteps:
     async def _keep_mirror(self, step: VolumeStep, _: Received, send: Send) -> None:
         root = await self._root(step.volume)
         check_restored(root, step.volume)
-        mirror = Mirror(root, _beside(root, _MIRROR, step), notes_changes=step.is_move)
+        mirror = Mirror(root, _beside(root, MIRROR_PREFIX, step), notes_changes=step.is_move)
         self._mirrors[step.copy, step.volume] = mirror
         try:
-            await _stay(send)
+            await stay(send)
         finally:
             del self._mirrors[step.copy, step.volume]
-            await _clean_up(mirror.remove)
+            await clean_up(mirror.remove)
 
     async def _freeze(self, step: VolumeStep) -> float:
         """Bring the mirrors of all volumes to one moment, or near to the present one."""
@@ -276,6 +274,7 @@ class VolumeSteps:
     async def _push(self, step: VolumeStep, received: Received, send: Send) -> None:
         if step.is_final:
             await self._pauses.check_unused([step.volume])
+        check_rsync()
         root = await self._source(step, step.volume)
         is_quiet = step.is_mirrored or step.is_final
         await push(root, received, send, is_quiet=is_quiet, by_content=_by_content(step))
@@ -329,9 +328,9 @@ class VolumeSteps:
             await asyncio.wait({former})
         try:
             await self._change(self._make_staged, step)
-            await _stay(send)
+            await stay(send)
         finally:
-            await _clean_up(lambda: self._remove_staged(root, step))
+            await clean_up(lambda: self._remove_staged(root, step))
 
     async def _receive(self, step: VolumeStep, received: Received, send: Send) -> None:
         """Write data beside the volume, as long as its disk keeps the reserve."""
@@ -346,7 +345,7 @@ class VolumeSteps:
             work = _patch(staged, received)
         else:
             work = take(staged, received, send, by_content=_by_content(step))
-        await run_beside(work, _watch_room(staged.parent, step.volume))
+        await run_beside(work, watch_room(staged.parent, step.volume))
 
     async def _take_copy(self, step: VolumeStep) -> None:
         await take_copy(self.folders, step, _beside(await self._root(step.volume), _STAGED, step))
@@ -404,19 +403,6 @@ class VolumeSteps:
         return Path(volume["Mountpoint"])
 
 
-async def _stay(send: Send) -> None:
-    """Say that a step has begun, and wait for the end of its request."""
-    await send(b"begun")
-    await asyncio.Event().wait()
-
-
-async def _clean_up(remove: Callable[[], None]) -> None:
-    try:
-        await in_thread(remove)
-    except ClusterError as error:  # the next start removes the rest
-        log.warning("cannot clean up after a copy of a volume", error=str(error))
-
-
 async def _patch(staged: Path, batches: Received) -> None:
     def apply(folder: int, batch: bytes) -> None:
         try:
@@ -429,16 +415,9 @@ async def _patch(staged: Path, batches: Received) -> None:
             await in_thread(apply, os.dup(folder), batch)
 
 
-async def _watch_room(folder: Path, volume: str) -> None:
-    disk = await wait_full(await in_thread(measure, [str(folder)]), slack_bytes=0)
-    raise FailedPrecondition(
-        f"the disk has no room for volume {volume} ({disk}): free some, or take another node"
-    )
-
-
 def _by_content(step: VolumeStep) -> bool:
     """Whether rsync must read all files: without a mirror, nothing knows which have changed."""
-    return step.is_final and not step.is_mirrored
+    return bool(step.attempt) or (step.is_final and not step.is_mirrored)
 
 
 def _beside(root: Path, prefix: str, step: VolumeStep) -> Path:

@@ -25,6 +25,11 @@ COPIES_FEATURE: Final = "copies"
 
 DUMP_FILE: Final = "dump"
 
+LINK_PORT: Final = 2378
+LISTEN: Final = "listen"
+LINKED: Final = b"+"
+"""The TCP port and the words of `cluster.agent.direct_links`."""
+
 MAX_PAUSE_S: Final = 30.0
 MAX_PAUSE_WITHOUT_MIRROR_S: Final = 3600.0
 
@@ -89,6 +94,16 @@ class VolumeCopy(ObjectStruct, frozen=True, kw_only=True, gc=False):
     is_empty: bool = False
     is_dump: bool = False  # its only file is `DUMP_FILE`
     is_damaged: bool = False  # the next round takes nothing from it
+    is_relayed: bool = False  # it came through the leader, as the nodes cannot reach each other
+
+
+class FrozenVolume(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """What a node has in the mirror of a volume; see `VolumeHome` and `VolumeCopy`."""
+
+    mark: Annotated[str, msgspec.Meta(max_length=64)]
+    digest: Annotated[str, msgspec.Meta(max_length=64)]
+    size_bytes: _Bytes
+    is_empty: bool
 
 
 class VolumeHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -107,6 +122,7 @@ class VolumeHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
     generation: int = 0  # when this data was first copied; see `cluster.store.copy_groups`
     mark: str = ""  # tells the volume's folder from one that was made anew
     origin: VolumeCopy | None = None  # the copy that the data was recovered from
+    keepers: tuple[NodeId, ...] = ()  # the nodes that copies were sent to
     copy_error: str = ""  # why the last round has failed
 
 
@@ -127,7 +143,7 @@ class VolumeStep(ObjectStruct, frozen=True, kw_only=True, gc=False):
     is_final: bool = False  # no container may run with the volume
     keep_s: float = 0.0  # the mirror stays so long, for the next copy
     record: VolumeCopy | None = None  # the copy that the step is about
-    replaces: tuple[str, ...] = ()  # the IDs of copies that it may build on, and that go
+    replaces: tuple[str, ...] = ()  # the ID of a copy that it may build on
     attempt: int = 0  # of a transfer: each trusts less in what the target has
     task_id: str = ""  # in whose container `command` runs
     command: tuple[str, ...] = ()

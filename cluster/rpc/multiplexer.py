@@ -65,7 +65,7 @@ async def open_multiplexer(
     Raises:
         FailedPrecondition: the port is in use, or the address is not one of this machine.
     """
-    with contextlib.closing(_listen(host, port)) as listener:
+    with contextlib.closing(listen(host, port)) as listener:
         bound = listener.getsockname()
         failure: Exception | None = None
         async with TaskGroup() as group:
@@ -80,7 +80,8 @@ async def open_multiplexer(
             raise failure
 
 
-def _listen(host: str, port: int) -> socket.socket:
+def listen(host: str, port: int) -> socket.socket:
+    """Return a non-blocking socket that listens; raises as `open_multiplexer`."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     is_dual = host == "::" and socket.has_dualstack_ipv6()
     try:

@@ -22,6 +22,7 @@ ADDED: Final[Mapping[str, tuple[int, str]]] = {
     "Service.timetable": (2, "schedules"),
     "VolumeHome.copy_error": (2, "copies of volumes"),
     "VolumeHome.generation": (2, "copies of volumes"),
+    "VolumeHome.keepers": (2, "copies of volumes"),
     "VolumeHome.mark": (2, "copies of volumes"),
     "VolumeHome.origin": (2, "copies of volumes"),
 }

@@ -8,7 +8,7 @@ beginning ends a generation, and a move does not. Copies of former generations a
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -23,6 +23,9 @@ from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from cluster.store.volume_homes import homes_of
 from stack.engine_api.copy_policy import COPIES_LABEL, CopyPolicy, policy_in
+
+MOST_COPIES: Final = 5000
+"""Of one node; managers store them."""
 
 
 class Wish(NamedTuple):
@@ -118,7 +121,7 @@ def policy_of(mount: Mount) -> CopyPolicy:
 
 def is_current(copy: VolumeCopy, home: VolumeHome | None) -> bool:
     """Whether a volume's present data descends from a copy, so that a newer one may replace it."""
-    if home is None:
+    if home is None or not copy.generation:
         return False
     origin = home.origin
     is_before = origin and origin.generation == copy.generation and origin.taken_at >= copy.taken_at
@@ -143,6 +146,33 @@ def copy_sets(state: ClusterState, names: Sequence[str], *, former: bool = False
                 found.append(CopySet(node, moment, tuple(shown[name] for name in names)))
                 break
     return sorted(found, key=lambda one: (-one.taken_at, one.node.id))
+
+
+def left_copies(state: ClusterState) -> Iterator[tuple[Node, VolumeCopy]]:
+    """Yield the copies that no round renews: of other data, or of volumes that ask for none."""
+    wishes, homes = wishes_of(state), homes_of(state)
+    for node in state.nodes:
+        for copy in node.copies:
+            is_asked = copy.volume in wishes and wishes[copy.volume].policy.copies
+            if not (is_asked and is_current(copy, homes.get(copy.volume))):
+                yield node, copy
+
+
+def with_copies(state: ClusterState, node: Node, reported: Sequence[VolumeCopy]) -> Node:
+    """Return a node with the copies that it reports.
+
+    Those that no leader has sent it belong to no generation: a node that lies neither gets the
+    data of a volume that way, nor has its own taken for it.
+    """
+    homes, replace = homes_of(state), msgspec.structs.replace
+    had = {(copy.volume, copy.generation) for copy in node.copies}
+
+    def is_sent(copy: VolumeCopy) -> bool:
+        home = homes.get(copy.volume)
+        return (copy.volume, copy.generation) in had or bool(home and node.id in home.keepers)
+
+    copies = (one if is_sent(one) else replace(one, generation=0) for one in reported[:MOST_COPIES])
+    return replace(node, copies=tuple(copies))
 
 
 def _mounts(spec: ServiceSpec) -> Sequence[Mount]:

@@ -13,6 +13,10 @@ import msgspec
 
 COPIES_LABEL: Final = "com.stackyard.copies"
 
+RATE_LABEL: Final = "com.stackyard.copy-rate"
+"""On the cluster: the megabytes in a second that all copies together may send."""
+
+DEFAULT_RATE: Final = 50
 MAX_COPIES: Final = 5
 SHORTEST_S: Final = 10
 LONGEST_S: Final = 31 * 24 * 3600
@@ -68,3 +72,9 @@ def policy_in(labels: Mapping[str, str] | None) -> CopyPolicy:
 def without_policy(labels: Mapping[str, str] | None) -> dict[str, str]:
     """Return those labels of a mount that are for the volume itself."""
     return {key: value for key, value in (labels or {}).items() if key != COPIES_LABEL}
+
+
+def rate_of(cluster_labels: Mapping[str, str]) -> int:
+    """Return the bytes in a second that all copies together may send."""
+    text = cluster_labels.get(RATE_LABEL, "")[:9]
+    return ((int(text) if text.isdecimal() else 0) or DEFAULT_RATE) * 1_000_000

@@ -1,0 +1,162 @@
+"""Decides for `copy_rounds` when volumes are copied, where to, and which copies go; pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from msgspec.structs import replace
+
+from cluster.errors import FailedPrecondition, Unavailable
+from cluster.model.constraint import node_fits
+from cluster.model.ids import NodeId
+from cluster.model.node import Node
+from cluster.model.placement import Placement
+from cluster.model.task_state import TaskState
+from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.volume import COPIES_FEATURE, FrozenVolume, VolumeCopy, VolumeHome
+from cluster.model.volume_mounts import volumes_of
+from cluster.store.copy_groups import CopySet, Group, copy_sets, is_current
+from cluster.store.state import ClusterState
+from cluster.store.transaction import Transaction
+from cluster.store.volume_homes import homes_of, set_home
+
+_YEAR_NS: Final = 365 * 24 * 3600 * SECOND_NS
+_MOST_KEEPERS: Final = 32
+
+
+def with_data(state: ClusterState, group: Group) -> Group:
+    """Return a group without the volumes that no task has made yet."""
+    homes = homes_of(state)
+    return Group({name: wish for name, wish in group.wishes.items() if name in homes})
+
+
+def good_sets(state: ClusterState, group: Group) -> list[CopySet]:
+    """Return the undamaged copies that would outlive the volumes' node, the newest first."""
+    homes = {home.node_id for name in group.names if (home := homes_of(state).get(name))}
+    return [
+        one
+        for one in copy_sets(state, group.names)
+        if one.node.id not in homes and not any(copy.is_damaged for copy in one.copies)
+    ]
+
+
+def is_due(state: ClusterState, group: Group, now: Timestamp) -> bool:
+    """Whether a round is to begin; a copy on a node that is away counts until it is old."""
+    homes = [homes_of(state)[name] for name in group.names]
+    source = state.node(homes[0].node_id)
+    if source is None or source.status.state != "ready" or any(home.hold for home in homes):
+        return False
+    fresh = sum(0 <= now - one.taken_at < group.every_ns for one in good_sets(state, group))
+    return fresh < group.copies and (not fresh or fresh < len(targets(state, group, source)))
+
+
+def targets(state: ClusterState, group: Group, source: Node) -> list[Node]:
+    """Return the nodes that can keep copies, the best first: where the services could continue."""
+    placements = [w.service.spec.task_template.placement for w in group.wishes.values()]
+
+    def rank(node: Node) -> tuple[bool, bool, bool, int, str]:
+        fits = all(node_fits((one or Placement()).constraints, node) for one in placements)
+        has_one = any(current_copies(state, node, name) for name in group.names)
+        kept_bytes = sum(copy.size_bytes for copy in node.copies)
+        return not fits, bool(node.full_disks), not has_one, kept_bytes, node.id
+
+    others = (node for node in state.nodes if node.id != source.id and node.accepts_tasks)
+    return sorted((node for node in others if node.supports(COPIES_FEATURE)), key=rank)
+
+
+def lack_of_nodes(state: ClusterState, group: Group, found: int) -> str:
+    """Return why there are only so many nodes for the copies."""
+    old = sorted(n.shown_name for n in state.nodes if not n.supports(COPIES_FEATURE))
+    way_out = f"upgrade stackd on {', '.join(old[:5])}" if old else "add a node, or ask for fewer"
+    return f"copies: {group.copies} needs as many other active nodes, and has {found}: {way_out}"
+
+
+def current_copies(state: ClusterState, node: Node, name: str) -> list[VolumeCopy]:
+    """Return the copies of a volume on a node that a newer one replaces, the newest last."""
+    home = homes_of(state).get(name)
+    found = (copy for copy in node.copies if copy.volume == name and is_current(copy, home))
+    return sorted(found, key=lambda copy: copy.taken_at)
+
+
+def surplus(
+    state: ClusterState, group: Group, kept: Mapping[NodeId, set[str]]
+) -> Iterator[tuple[Node, VolumeCopy]]:
+    """Yield the copies that go when a round has renewed those that are `kept`, as "volume/ID"."""
+    for node in state.nodes:
+        if node.id in kept or (len(kept) >= group.copies and node.status.state == "ready"):
+            for name in group.names:
+                for copy in current_copies(state, node, name):
+                    if f"{name}/{copy.id}" not in kept.get(node.id, ()):
+                        yield node, copy
+
+
+def dumping_task(state: ClusterState, group: Group, name: str, source: Node) -> str:
+    """Return the task in whose container the dump of a volume is written.
+
+    Raises:
+        Unavailable: none runs.
+    """
+    service = group.wishes[name].service
+    for task in state.tasks_of_service(service.id):
+        is_here = task.node_id == source.id and task.status.state == TaskState.RUNNING
+        if is_here and task.is_wanted and any(one.name == name for one in volumes_of(task)):
+            return task.id
+    raise Unavailable(f"the dump needs a task of service {service.spec.name}, and none runs")
+
+
+def next_moment(state: ClusterState, group: Group, now: Timestamp) -> Timestamp:
+    """Return the time for a round: later than all before, even if the clock was set back."""
+    times = [c.taken_at + 1 for n in state.nodes for c in n.copies if c.volume in group.wishes]
+    return Timestamp(max([now, *(time for time in times if time < now + _YEAR_NS)]))
+
+
+def accept(
+    tx: Transaction, before: VolumeHome, frozen: FrozenVolume, copy: VolumeCopy
+) -> VolumeCopy:
+    """Return the record of a volume that was frozen when it had the home `before`.
+
+    Data that was never copied begins a generation, and so does a folder that was made anew.
+
+    Raises:
+        ClusterError: the data must not replace the copies.
+    """
+    name, home = copy.volume, check_home(tx.state, copy.volume, before)
+    if home.mark not in ("", frozen.mark):
+        home = replace(home, generation=0, origin=None)
+    full = (one for node in tx.state.nodes for one in node.copies if not one.is_empty)
+    if frozen.is_empty and any(one.volume == name and is_current(one, home) for one in full):
+        raise FailedPrecondition(
+            f"volume {name} is empty, so its copies stay as they are: if that is right, run"
+            f" `stack volume rm --copies {name}`"
+        )
+    home = replace(home, generation=home.generation or copy.taken_at, mark=frozen.mark)
+    set_home(tx, name, home)
+    facts = {"size_bytes": frozen.size_bytes, "digest": frozen.digest, "is_empty": frozen.is_empty}
+    return replace(copy, generation=home.generation, **facts)
+
+
+def check_home(state: ClusterState, name: str, before: VolumeHome) -> VolumeHome:
+    """Return the home of a volume.
+
+    Raises:
+        Unavailable: it has other data than `before`, or on another node.
+    """
+    home = homes_of(state).get(name)
+    if home is None or (home.node_id, home.generation) != (before.node_id, before.generation):
+        raise Unavailable(f"volume {name} was moved or replaced meanwhile")
+    return home
+
+
+def add_keeper(tx: Transaction, group: Group, node_id: NodeId) -> None:
+    """Record that a node is sent copies, so that its reports of them count."""
+    for name in group.names:
+        if (home := homes_of(tx.state).get(name)) and node_id not in home.keepers:
+            set_home(tx, name, replace(home, keepers=(*home.keepers, node_id)[-_MOST_KEEPERS:]))
+
+
+def note_error(tx: Transaction, group: Group, error: str) -> None:
+    """Store why a round has failed, "" if it has not."""
+    for name in group.names:
+        if (home := homes_of(tx.state).get(name)) and home.copy_error != error:
+            set_home(tx, name, replace(home, copy_error=error))
