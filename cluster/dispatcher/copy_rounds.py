@@ -105,7 +105,7 @@ class CopyRounds:
                         if former.get(one.names) != [w.policy for w in one.wishes.values()]:
                             waits_s.pop(one.names, None)
                 for group in (plans.with_data(state, one) for one in groups):
-                    is_free = bool(group.copies) and busy.isdisjoint(group.names)
+                    is_free = bool(group.names and group.copies) and busy.isdisjoint(group.names)
                     is_time = waits_s.get(group.names, 0) <= self._clock.monotonic_s()
                     if is_free and is_time and plans.is_due(state, group, self._clock.now()):
                         busy.update(group.names)
