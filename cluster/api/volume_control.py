@@ -65,6 +65,10 @@ class VolumeControl(Protocol):
         """Begin to take those copies, and return the ID of the job; raises as `move` does."""
         ...
 
+    def prove(self, name: str) -> str:
+        """Begin to prove the newest copies of a volume, and return the ID of the job."""
+        ...
+
     def load(self, name: str, node: Node) -> str:
         """Begin to load a volume, and return the ID of the job, which waits for data.
 

@@ -46,6 +46,7 @@ from cluster.model.network_view import DEFAULT_DATA_PORT, PeerNode
 from cluster.model.node import Node
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.raft.quorum import majority
+from cluster.store.proofs import proof_findings
 from cluster.store.state import ClusterState
 from stack.engine_api.well_known import FREE_SPACE
 
@@ -162,6 +163,7 @@ def findings(
     found += service_findings(state, now)
     found += schedule_findings(state)
     found += volume_findings(state)
+    found += proof_findings(state, now)
     found += mount_findings(state)
     found += limit_findings(state, responses)
     found += encryption_findings(state)

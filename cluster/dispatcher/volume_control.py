@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from cluster.ca.identity import NodeIdentity
 from cluster.ca.revocation import not_a_member
 from cluster.clock import Clock
+from cluster.dispatcher.copy_proofs import CopyProofs
 from cluster.dispatcher.copy_rounds import CopyRounds
 from cluster.dispatcher.node_pipes import Write
 from cluster.dispatcher.node_requests import NodeRequests
@@ -61,6 +62,7 @@ class VolumeControl:
         self._copies = VolumeCopies(store, requests, clock, new_id)
         self._recovery = VolumeRecovery(store, requests, self._copies, clock)
         self.rounds = CopyRounds(store, requests, clock, new_id)
+        self._proofs = CopyProofs(store, requests, clock, new_id)
         self._group: TaskGroup | None = None
         self._jobs: dict[str, _Job] = {}
 
@@ -80,6 +82,7 @@ class VolumeControl:
             async with TaskGroup() as self._group:
                 by_itself = partial(self.recover, node=None, is_automatic=True)
                 self._group.create_task(self._recovery.run(by_itself), name="recovery")
+                self._group.create_task(self._proofs.run(), name="proofs")
                 await self.rounds.run()
         finally:
             self._group = None
@@ -158,6 +161,9 @@ class VolumeControl:
         work = partial(self._recovery.recover, name, node, is_automatic=is_automatic)
         names = lost_with(self._store.view(), name)
         return self._start(names, "", lambda job: work(job.report)).id
+
+    def prove(self, name: str) -> str:
+        return self._start((), "", lambda job: self._proofs.prove(name, job.report)).id
 
     def load(self, name: str, node: Node) -> str:
         data: BoundedStream[bytes] = BoundedStream(MAX_CHUNKS)

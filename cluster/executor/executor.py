@@ -22,6 +22,7 @@ from cluster.engine.network_process import NetworkProcessClient
 from cluster.errors import ClusterError
 from cluster.executor.container import ContainerController, NodeParts, remove_container
 from cluster.executor.container_monitor import ContainerMonitor
+from cluster.executor.copy_proofs import CopyProofs
 from cluster.executor.create_payload import CLUSTER_LABEL
 from cluster.executor.disks import engine_directories
 from cluster.executor.engine_networks import EngineNetworks, NetworkSource
@@ -102,6 +103,7 @@ class DockerExecutor:
             describe=self._known_description,
             fences=VolumeFences(files_dir.with_name(f"{files_dir.name}.leases"), ask_lease),
         )
+        self.proofs = CopyProofs(self._parts)
         self.engine_directory = ""  # the engine's own directory, once it was described
         self.directories: tuple[str, ...] = ()  # that one, and others with its data
         self._description: NodeDescription | None = None
@@ -214,13 +216,13 @@ class DockerExecutor:
 
     async def sweep(self, keep: Callable[[TaskId], bool]) -> None:
         for task_id in self._files.task_ids:
-            if not keep(owner_of(task_id)):
+            if not keep(owner_of(task_id)) and task_id not in self.proofs.running:
                 self._files.discard(task_id)
         await self._monitor.wait_synced()
         failures: list[ClusterError] = []
         for task_id in self._monitor.task_ids:
             container = self._monitor.container(task_id)
-            if container is None or keep(owner_of(task_id)):
+            if container is None or keep(owner_of(task_id)) or task_id in self.proofs.running:
                 continue
             log.info(
                 "removing a leftover container", task=task_id, container=container.container_id

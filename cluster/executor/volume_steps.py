@@ -98,7 +98,7 @@ class VolumeSteps:
         # of threads, which finish what was begun for a lost leader, before others touch the files
         self._changing = Lock()
         self.copy_steps = CopySteps(engine, self.folders, self._mirrors, self._root)
-        self._actions: dict[str, Action] = {
+        self.actions: dict[str, Action] = {
             **self.copy_steps.actions,
             "sizes": lambda step, *_: self._sizes(step.volume),
             "measure": lambda step, *_: self._measure(step),
@@ -140,12 +140,12 @@ class VolumeSteps:
             Unimplemented: a newer leader wants something that this version cannot do.
             ClusterError: the reason why it failed.
         """
-        if step.action not in self._actions:
+        if step.action not in self.actions:
             raise Unimplemented(f"this stackd cannot {step.action} volumes: upgrade it")
         await self._is_recovered.wait()
         begin_s = time.monotonic()
         try:
-            result = await self._actions[step.action](step, received, send)
+            result = await self.actions[step.action](step, received, send)
         except OSError as error:
             raise Unavailable(error.strerror or str(error)) from error
         except OverflowError as error:  # containers choose the times of files

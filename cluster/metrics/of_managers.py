@@ -29,6 +29,14 @@ VOLUME_AVAILABLE: Final = gauge(
     "volume",
     *_NODE,
 )
+VOLUME_PROVEN: Final = gauge(
+    "stackyard_volume_last_proof_timestamp_seconds",
+    "When a proof of a volume's copies last worked; 0 for never.",
+    "volume",
+)
+VOLUME_PROOF_FAILED: Final = gauge(
+    "stackyard_volume_proof_failed", "Whether the last proof of a volume's copies failed.", "volume"
+)
 REPLICAS_WANTED: Final = gauge(
     "stackyard_service_replicas_wanted",
     "Tasks that a service is to run, without those that have completed; for global services, one "

@@ -7,7 +7,7 @@ the data of one, and `cluster.store.volume_places` where they may run.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Annotated, Final
+from typing import Annotated, Final, Literal
 
 import msgspec
 
@@ -106,6 +106,22 @@ class FrozenVolume(ObjectStruct, frozen=True, kw_only=True, gc=False):
     is_empty: bool
 
 
+class Proof(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """The last proof of a volume's copies; from `worked_at` on, the last one that worked."""
+
+    at: Timestamp = Timestamp(0)
+    error: str = ""
+    worked_at: Timestamp = Timestamp(0)
+    reached: Literal["checksums", "started", "healthy"] = "checksums"
+    note: str = ""  # what it has not proven
+
+    @property
+    def summary(self) -> str:
+        """What was proven, and what was not."""
+        healthy = " and its service is healthy on a clone" if self.reached == "healthy" else ""
+        return f"all checksums are right{healthy}{self.note and f'; {self.note}'}"
+
+
 class VolumeHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The node that has the data of a volume; volumes of that name on other nodes are not used.
 
@@ -124,6 +140,7 @@ class VolumeHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
     origin: VolumeCopy | None = None  # the copy that the data was recovered from
     keepers: tuple[NodeId, ...] = ()  # the nodes that copies were sent to
     copy_error: str = ""  # why the last round has failed
+    proof: Proof | None = None  # written by `cluster.store.proofs`
 
 
 class VolumeStep(ObjectStruct, frozen=True, kw_only=True, gc=False):

@@ -11,6 +11,7 @@ from cluster.model.service import ServiceSpec
 from cluster.model.volume import is_own
 from cluster.rules.containers import CONTAINER
 from cluster.rules.problem import Problem
+from cluster.rules.schedules import schedule_problems
 from stack.engine_api.copy_policy import COPIES_LABEL, policy_in
 from stack.engine_api.well_known import SCRATCH, VOLUME_LABEL
 
@@ -28,7 +29,12 @@ def _of_mount(spec: ServiceSpec, mount: Mount) -> Iterator[str]:
     assert mount.volume_options is not None
     labels, driver = mount.volume_options.labels or {}, mount.volume_options.driver_config
     try:
-        yield from (f"{key}: {text}" for key, text in policy_in(labels).problems())
+        policy = policy_in(labels)
+        yield from (f"{key}: {text}" for key, text in policy.problems())
+        if policy.prove_at != type(policy)().prove_at:
+            yield from (
+                f"prove_at: {one.text}" for one in schedule_problems(policy.prove_at or "?")
+            )
     except msgspec.DecodeError as error:
         yield f'is not of the form {{"copies": 1, "every_s": 900}}: {str(error)[:100]}'
     tasks = spec.total_completions if spec.is_job else spec.replicas

@@ -312,7 +312,13 @@ def _home(node: Node, former: VolumeHome | None = None) -> VolumeHome:
 
 def _same_data(home: VolumeHome, former: VolumeHome) -> VolumeHome:
     """Return a new home to which the copies of the `former` one belong."""
-    return replace(home, generation=former.generation, origin=former.origin, keepers=former.keepers)
+    return replace(
+        home,
+        generation=former.generation,
+        origin=former.origin,
+        keepers=former.keepers,
+        proof=former.proof,
+    )
 
 
 def _without(nodes: tuple[NodeId, ...], node_id: NodeId) -> tuple[NodeId, ...]:

@@ -15,6 +15,7 @@ from stack.cli.output.tables import (
 )
 from stack.cli.parser import lazy_click as click
 from stack.cli.volume_copies import load, move, save
+from stack.cli.volume_proofs import prove, proven
 from stack.cli.volume_recover import recover
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
@@ -54,7 +55,12 @@ def ls(client: EngineClient, *, size: bool, node: str, listing: Listing) -> None
     answer = client.volumes(sizes=size)
     found = [one for one in answer["Volumes"] if node in ("", one["Node"], one["NodeID"])]
     columns = {**_COLUMNS, "Size": "SIZE"} if size else _COLUMNS
-    listing.show([{"ID": one["Name"], **_row(one)} for one in found], columns)
+    rows = [{"ID": one["Name"], **_row(one)} for one in found]
+    if any("Proof" in one for one in found):
+        columns = {**columns, "Proven": "PROVEN"}
+        for row, one in zip(rows, found, strict=True):
+            row["Proven"] = proven(one.get("Proof"), client.now_s())
+    listing.show(rows, columns)
     if not listing.quiet:
         print_warnings(f"node {name} does not report volumes" for name in answer["Unreported"])
 
@@ -101,7 +107,9 @@ def _size(number: int | None) -> str:
 def inspect(client: EngineClient, names: tuple[str, ...], *, form: str) -> None:
     """Show volumes as JSON, one object for each node that has one, with their sizes."""
     found = [one for name in names for one in _find(client, name, sizes=True)]
-    show_objects(found, form, may_lack=("Driver", "Size", "Hold", "CreatedAt", "Labels", "Options"))
+    show_objects(
+        found, form, may_lack=("Proof", "Driver", "Size", "Hold", "CreatedAt", "Labels", "Options")
+    )
 
 
 @volume.command("rm")
@@ -203,6 +211,7 @@ def _remove(client: EngineClient, found: Iterable[Json]) -> None:
 
 
 volume.add_command(move)
+volume.add_command(prove)
 volume.add_command(recover)
 volume.add_command(save)
 volume.add_command(load)

@@ -34,6 +34,8 @@ def _value(reader: Reader, key: str) -> object:
     match getattr(CopyPolicy(), key):
         case bool():
             return reader.boolean(key)
+        case str():
+            return reader.string(key)
         case int():
             return reader.integer(key)
         case _:

@@ -34,6 +34,8 @@ class CopyPolicy(
     dump: tuple[str, ...] = ()  # a command in the service's container; its output is the copy
     restore: tuple[str, ...] = ()  # a command there that reads a dump
     recover_after_s: int = 0  # 0 for never by itself
+    prove: bool = True  # a proof starts the service on a clone; else it only checks the files
+    prove_at: str = "0 3 * * *"  # a schedule
 
     @property
     def is_wanted(self) -> bool:

@@ -272,6 +272,7 @@ OWN_OPERATIONS: dict[str, str] = {
     "POST /stackyard/volumes/{name}/use": _VOLUMES,
     "POST /stackyard/volumes/{name}/move": _VOLUME_DATA,
     "GET /stackyard/volumes/{name}/recovery": _VOLUME_DATA,
+    "POST /stackyard/volumes/{name}/prove": "e2e/test_proofs.py::test_a_database_is_proven_on_a_clone_and_a_damaged_file_turns_it_red",
     "POST /stackyard/volumes/{name}/recover": _VOLUME_DATA,
     "GET /stackyard/volumes/{name}/archive": _VOLUME_DATA,
     "POST /stackyard/volumes/{name}/load": _VOLUME_DATA,

@@ -14,6 +14,7 @@ from cluster.model.node import NodeState
 from cluster.model.service import Service
 from cluster.model.stack import is_archived, stack_of
 from cluster.model.task_state import TaskState
+from cluster.model.units import SECOND_NS
 from cluster.store.state import ClusterState
 from cluster.store.volume_homes import homes_of
 
@@ -86,6 +87,9 @@ def _add_nodes(page: MetricsPage, state: ClusterState) -> None:
         is_ready = found is not None and found.status.state == "ready"
         labels = (home.node_id, home.node_name)
         page.add(of_managers.VOLUME_AVAILABLE, is_ready, name, *labels)
+        if home.proof is not None:
+            page.add(of_managers.VOLUME_PROVEN, home.proof.worked_at // SECOND_NS, name)
+            page.add(of_managers.VOLUME_PROOF_FAILED, bool(home.proof.error), name)
 
 
 def _add_services(page: MetricsPage, state: ClusterState) -> None:

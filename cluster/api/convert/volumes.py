@@ -12,7 +12,7 @@ from cluster.model.node import Node
 from cluster.model.service import Service
 from cluster.model.stack import plain_name
 from cluster.model.units import Timestamp
-from cluster.model.volume import NodeVolume
+from cluster.model.volume import NodeVolume, Proof
 from cluster.model.volume_mounts import is_bound, volumes_of_service, volumes_of_slot
 from cluster.model.volume_recovery import ASIDE_LABEL
 from cluster.store.state import ClusterState
@@ -65,10 +65,20 @@ def volumes_json(state: ClusterState, now: Timestamp, sizes: Sizes) -> list[dict
         held = homes.get(one["Name"])
         if held is not None and held.hold is not None and held.node_id == one["NodeID"]:
             one["Hold"] = held.hold.reason
+        if held is not None and held.proof is not None and held.node_id == one["NodeID"]:
+            one["Proof"] = _proof(held.proof)
         one.update(_aside(one, left))
         if not one["Services"] and one["Name"] in restorable:
             one["RestorableBy"] = sorted(restorable[one["Name"]])
     return sorted(found, key=lambda one: (one["Name"], one["Use"] != "data", one["Node"]))
+
+
+def _proof(proof: Proof) -> dict[str, str]:
+    shown = {"At": rfc3339(proof.at), "Error": proof.error}
+    if proof.worked_at:
+        shown |= {"WorkedAt": rfc3339(proof.worked_at), "Reached": proof.reached}
+        shown["Summary"] = proof.summary
+    return shown
 
 
 def _aside(one: Mapping[str, Any], left: set[tuple[str, NodeId]]) -> dict[str, str]:

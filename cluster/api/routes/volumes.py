@@ -132,6 +132,17 @@ async def recover_volume(api: RequestContext, request: ApiRequest) -> web.Stream
     return json_response({"ID": job_id}, status=201)
 
 
+@ROUTES.add("POST", "/stackyard/volumes/{name}/prove", audit="volume prove")
+async def prove_volume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Begin to check the newest copies of a volume, and to start its service on a clone."""
+    name = request.parameter("name")
+    if name not in homes_of(api.store.view()):
+        raise NotFound(f"volume {name} not found, or no service with one task has used it")
+    job_id = api.node.volumes().prove(name)
+    await _record(api, name, "updated", None)
+    return json_response({"ID": job_id}, status=201)
+
+
 @ROUTES.add("GET", "/stackyard/volumes/{name}/archive", audit="volume save")
 async def save_volume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Send an archive of a volume; a connection that breaks off means that it is incomplete.

@@ -17,7 +17,7 @@ import pytest
 from tests.support.browser import WIDE, WatchedPage, chromium, opened
 from tests.support.certificates import TestAuthority
 from tests.support.client_host import ClientHost
-from tests.support.cluster import idle, wait_for
+from tests.support.cluster import idle, lean, wait_for
 from tests.support.manager_group import MANAGERS, WORKERS, ManagerGroup, healed
 from tests.support.page_server import page_address
 
@@ -290,6 +290,18 @@ def test_buttons_change_services_and_nodes(shop: Shop, view: View) -> None:
 
     entries = group.rows("audit", "--limit", "4")
     assert {one["Who"] for one in entries} == {"user root"}
+
+
+def test_a_scheduled_service_shows_its_runs_and_is_run_by_a_button(shop: Shop) -> None:
+    job = {**lean(), "command": [MARKUP], "x-stack": {"schedule": "0 3 29 2 *"}}
+    del job["deploy"]
+    shop.group.deploy("night", {"job": job})
+    with shop.page_at(MANAGERS[0]) as view:
+        view.go(shop.service("night_job"), "scheduled", "0 3 29 2 *", "next run", "No runs yet")
+        view.act("Run now", said="night_job runs")
+        view.go(shop.service("night_job"), "last run failed", "by hand", MARKUP)
+        view.go("", "night_job", "last run failed")
+    shop.group.stack("rm", "night")
 
 
 def test_redeploy_gets_a_moved_tag_and_rollback_returns_to_the_old_image(

@@ -64,6 +64,7 @@ const COLUMNS = [
     value: (one) => one.Node,
   },
   { title: "Holds", cell: (one) => html`<${Use} volume=${one} />`, value: (one) => one.Use },
+  { title: "Proven", cell: (one) => html`<${Proof} proof=${one.Proof} />`, value: (one) => one.Proof?.WorkedAt ?? "" },
   { title: "Services", minor: true, cell: (one) => one.Services.join(", ") || html`<span class="muted">none</span>`, value: (one) => one.Services.join() },
   { title: "Size", align: "end", value: (one) => one.size, format: bytes },
   { title: "Created", minor: true, cell: (one) => html`<${Ago} time=${one.CreatedAt && Date.parse(one.CreatedAt)} />`, value: (one) => one.CreatedAt ?? "" },
@@ -71,6 +72,13 @@ const COLUMNS = [
 
 const NodeNote = ({ volume }) =>
   volume.NodeState && volume.NodeState !== "ready" && html`<${StateDot} state=${volume.NodeState} />`;
+
+function Proof({ proof }) {
+  if (!proof) return "–";
+  if (proof.Error) return html`<${Badge} kind="bad">failed</${Badge}> <span class="error-text">${proof.Error}</span>`;
+  const label = { healthy: "healthy", started: "started only", checksums: "files only" }[proof.Reached];
+  return html`<${Badge} kind=${proof.Reached === "healthy" ? "ok" : "warn"} title=${proof.Summary}>${label}</${Badge}> <${Ago} time=${Date.parse(proof.WorkedAt)} />`;
+}
 
 function Use({ volume }) {
   if (volume.Aside) return html`<${Badge} kind="warn" title="As it was when a copy took its place">${volume.Aside}</${Badge}>`;

@@ -308,6 +308,24 @@ async def test_a_revision_is_compared_with_the_running_spec(api: HeaderClient) -
     assert present["TaskTemplate"]["ContainerSpec"]["Env"][0] == "PASSWORD=(not shown)"
 
 
+async def test_a_scheduled_service_is_run_only_by_callers_who_may_deploy_it(
+    api: HeaderClient,
+) -> None:
+    _, service = await api("GET", "/services/shop_web")
+    service["Spec"]["Labels"] |= {"swarm.cronjob.enable": "1", "swarm.cronjob.schedule": "@daily"}
+    service["Spec"]["Mode"] = {"Replicated": {"Replicas": 0}}
+    path = f"/services/shop_web/update?version={service['Version']['Index']}"
+    assert (await api("POST", path, service["Spec"]))[0] == 200
+    for name, allowed in (("plain", []), ("strong", ["host-namespaces", "unconfined"])):
+        token = {"Name": name, "Stacks": ["shop"], "Allow": allowed}
+        api.token = (await api("POST", "/stackyard/tokens/create", token))[1]["Token"]
+        status, said = await api("POST", "/stackyard/services/shop_web/run")
+        assert status == (200 if allowed else 403), said
+        api.token = ""
+    _, [last, *_] = await api("GET", "/stackyard/audit")
+    assert (last["Who"], last["Action"], last["Stack"]) == ("token strong", "service run", "shop")
+
+
 async def test_a_task_is_restarted_only_by_callers_who_may_deploy_it(
     api: HeaderClient, node: MemoryNode
 ) -> None:

@@ -323,6 +323,32 @@ def start_times_during_a_hundred_changes(
     return run_virtual(main())
 
 
+@pytest.mark.parametrize("step_s", [86_400, -86_400])
+def test_a_clock_that_is_set_is_noticed_during_a_long_sleep(step_s: int) -> None:
+    class SetClock(VirtualClock):
+        offset_s = 0
+
+        def now(self) -> Timestamp:
+            return self.now_at(self.monotonic_s() + self.offset_s)
+
+    class WakesInAnHour(Breaks):
+        def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:
+            self.seen.append(key)
+            return Plan(wake_at=Timestamp(now + 3600 * SECOND_NS))
+
+    async def main() -> list[str]:
+        clock, reconciler = SetClock(), WakesInAnHour("")
+        store = MemoryStore(clock=clock)
+        await store.update(lambda tx: tx.create(service("web")))
+        async with running(Controller(store, [reconciler], clock, ids())):
+            await asyncio.sleep(1)
+            clock.offset_s = step_s
+            await asyncio.sleep(15)
+        return reconciler.seen
+
+    assert run_virtual(main()) == ["web", "web"]
+
+
 def test_slow_passes_leave_half_of_the_time_to_others() -> None:
     began_s = start_times_during_a_hundred_changes(0.4)
     assert len(began_s) < 30
