@@ -25,8 +25,10 @@ def joins_ingress(state: ClusterState, template: TaskSpec, endpoint: EndpointSpe
 
     So are those with IPv6 and only ports in mode host, if ``stack-netd`` can publish these: the
     engine's proxy would hide their IPv6 clients. Tasks with internal networks only stay out, as
-    the ingress network leads to the outside.
+    the ingress network leads to the outside. The entry reaches services there.
     """
+    if template.extensions is not None and template.extensions.has_http:
+        return True
     if endpoint is None or not endpoint.ports or has_ingress_ports(endpoint):
         return has_ingress_ports(endpoint)
     is_plain = all(port.published_port and port.protocol != "sctp" for port in endpoint.ports)

@@ -66,13 +66,16 @@ JUDGED: Final[Mapping[str, str]] = {
     "RuntimeTarget": "",
     "Ulimit": "name soft hard",
     # settings beyond the Engine API
-    "Extensions": "container depends_on networks ports post_start pre_start pre_stop pull_policy "
+    "Extensions": "http "
+    "container depends_on networks ports post_start pre_start pre_stop pull_policy "
     "schedule",
-    "TaskExtensions": "container ports pull_policy addresses post_start pre_start pre_stop",
+    "TaskExtensions": "has_http "
+    "container ports pull_policy addresses post_start pre_start pre_stop",
     "Dependency": "condition restart required",
     "NetworkExtensions": "ipv4_address ipv6_address link_local_ips mac_address priority "
     "gw_priority interface_name",
     "PortExtensions": "target published protocol host_ips hide_client allow allow_at",
+    "HttpRoute": "name path port redirect",
     "Hook": "command user working_dir environment",
     "PreStartStep": "per_replica environment template container",
     "ContainerExtensions": "annotations blkio cgroup cgroup_parent cpu_count cpu_percent "

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from cluster.commands.entry_names import check_names
 from cluster.commands.files import FILE_KINDS, files_of_kind, is_name_of, references_to
 from cluster.commands.ipv6 import with_named_addresses
 from cluster.commands.lookup import find_network
@@ -74,6 +75,7 @@ def validate_service_spec(
     if schedule_in(spec.labels):
         check_managers(state)
     _check_guards(state, template)
+    check_names(state, spec, leaving=None if must_start else ())  # a deployment checks at its end
     published = former.endpoint_spec.ports if former and former.endpoint_spec else ()
     refuse_tunnel_ports(state, ports, published)
     check_fixed_addresses(state, spec)

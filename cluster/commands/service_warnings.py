@@ -11,6 +11,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from cluster.commands.entry_names import entry_warnings
 from cluster.commands.ipv6 import unused_addresses
 from cluster.commands.schedules import why_not_followed
 from cluster.model.constraint import node_fits
@@ -37,6 +38,7 @@ def service_warnings(state: ClusterState, spec: ServiceSpec) -> tuple[str, ...]:
         *_unsupported_by_engines(state, spec),
         *_ports_on_older_nodes(state, spec),
         *_missing_volumes(state, spec),
+        *entry_warnings(state, spec),
         *([f"service {spec.name}: {why}"] if (why := why_not_followed(state, spec)) else ()),
         *(f"{text}: {remedy}" for _, text, remedy in other_writers(state, spec)),
     )

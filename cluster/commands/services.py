@@ -13,6 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.allocator.ports import waiting_services, with_ports
+from cluster.commands.entry_names import check_names
 from cluster.commands.files import with_references
 from cluster.commands.lookup import find_service
 from cluster.commands.service_names import name_from_id
@@ -33,9 +34,11 @@ from cluster.orchestrator.update_failures import (
     policy_in_force,
 )
 from cluster.store.copy_groups import check_copies
+from cluster.store.formats import use_format
 from cluster.store.mount_conflicts import asked_by, other_options
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.entry import SERVICE as ENTRY
 from stack.engine_api.rollout_rules import REQUESTED_ROLLBACK
 from stack.engine_api.volume_options import way_out
 
@@ -89,6 +92,8 @@ def create_service(
         spec = replace(spec, name=_free_name(tx.state, new_id))
     spec = validate_service_spec(tx.state, spec, must_start=must_start)
     _check_volumes(tx.state, spec, None)
+    if spec.name == ENTRY:  # an older leader would not serve it
+        use_format(tx, 2, "the entry")
     check_copies(tx, spec)
     service = Service(
         id=service_id,
@@ -166,6 +171,7 @@ def roll_back_service(tx: Transaction, service_text: str, version: int) -> Accep
     if service.previous_spec is None:
         raise FailedPrecondition(f"service {service.id} does not have a previous spec")
     check_references(tx.state, service.previous_spec)
+    check_names(tx.state, service.previous_spec)
     status = UpdateStatus(
         state="rollback_started",
         started_at=tx.now,

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from cluster.allocator.ports import release_ports, with_ports
 from cluster.allocator.subnets import restored
+from cluster.commands.entry_names import check_names
 from cluster.commands.files import FileKind, FileSpec, files_of_kind, kind_of, with_references
 from cluster.commands.leases import check_lease, release_lease
 from cluster.commands.lookup import find_each, find_network, find_service
@@ -186,6 +187,10 @@ def deploy_stack(
             accepted = _deploy_service(tx, one, new_id, released, outgoing)
             ids.append(accepted.service_id)
             warnings += accepted.warnings
+    leaving = outgoing | {one.spec.name for one in map(tx.state.service, surplus.services) if one}
+    for one in wanted.services:  # only now, as its services may have exchanged names
+        with attempt("service", one.spec.name):
+            check_names(tx.state, one.spec, leaving=leaving)
     warnings += encryption_warnings(filter(None, map(tx.state.network, made.networks)), tx.state)
     number = record_revision(tx, name, new_id, message=message, author=wanted.author)
     watched = _rollout(tx, name, wanted, former, made, surplus) if is_change else None
@@ -510,6 +515,7 @@ def _restore_service(
     others: Collection[str],
 ) -> ServiceId:
     """Restore a service; in a revision from the middle of a rename `others` name its ports too."""
+    check_names(tx.state, spec, leaving=None)
     try:
         check_references(tx.state, spec)
     except NotFound as error:  # a network of others: the stack's own were restored before

@@ -18,10 +18,10 @@ from cluster.model.container import ContainerSpec, Mount
 from cluster.model.hooks import Run
 from cluster.model.service import EXTENSIONS_MEMBER, ServiceSpec
 from cluster.model.stack import stack_of
-from cluster.model.token import GRANTABLE, WORKERS_ONLY, DeployToken
+from cluster.model.token import GRANTABLE, HTTP, WORKERS_ONLY, DeployToken
 from cluster.rules.containers import CONTAINER
 from cluster.rules.extensions import PLACE
-from stack.engine_api.extensions import ContainerExtensions
+from stack.engine_api.extensions import ContainerExtensions, routes_of
 from stack.engine_api.well_known import PREDEFINED_NETWORKS
 
 _SYSTEM_PORTS: Final = frozenset({*range(1, 1024), *range(2375, 2378), 4788, 4789, 7946}) - {
@@ -58,6 +58,12 @@ def check_permissions(token: DeployToken, run: Run) -> None:
             f"deploy token {token.name} may run {run.name} on workers only: give the service the "
             "placement constraint node.role==worker"
         ).at("TaskTemplate.Placement")
+    for number, route in enumerate(routes_of(run.spec.labels)):
+        if not token.covers_domain(route.name):
+            raise PermissionDenied(
+                f"deploy token {token.name} may not give {run.name} the name {route.name}: let an "
+                f"administrator make a token with --allow {HTTP}{route.name}"
+            ).at(f"{PLACE}.http[{number}]")
     for permission, setting, place in _needed_permissions(run.spec):
         if permission not in token.allowed:
             raise PermissionDenied(

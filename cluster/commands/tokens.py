@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from cluster.errors import AlreadyExists, InvalidArgument, NotFound, Unauthenticated
 from cluster.model.ids import NewId, TokenId
 from cluster.model.meta import Meta
-from cluster.model.token import GRANTABLE, READ_ONLY, WORKERS_ONLY, DeployToken
+from cluster.model.token import GRANTABLE, HTTP, READ_ONLY, WORKERS_ONLY, DeployToken
 from cluster.model.units import Timestamp
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
@@ -26,6 +26,7 @@ from cluster.store.transaction import Transaction
 _TEXT: Final = re.compile(r"stk_([0-9a-z]{25})_([0-9a-z]{25})")
 _NAME: Final = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,62}")
 _PATTERN: Final = re.compile(r"[a-zA-Z0-9*][a-zA-Z0-9_.*-]{0,62}")
+_DOMAIN: Final = re.compile(rf"{HTTP}(?:\*\.)?[a-z0-9][a-z0-9.-]{{,126}}[a-z0-9]")
 _NO_DIGEST: Final = hashlib.sha256(b"").hexdigest()
 
 
@@ -80,8 +81,8 @@ def create_token(
                 f"Stacks: {pattern!r}: use the name of a stack, in which * matches any characters"
             )
     for word in allowed:
-        if word not in (*GRANTABLE, WORKERS_ONLY) and not read_only:
-            known = ", ".join((*GRANTABLE, WORKERS_ONLY))
+        if word not in (*GRANTABLE, WORKERS_ONLY) and not (read_only or _DOMAIN.fullmatch(word)):
+            known = ", ".join((*GRANTABLE, WORKERS_ONLY, f"{HTTP}app.example.com"))
             raise InvalidArgument(f"Allow: {word!r} is none of {known}")
     _check_until(tx, until)
     if tx.state.tokens.find("name", name):

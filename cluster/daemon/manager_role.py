@@ -44,6 +44,7 @@ from cluster.daemon.worker_role import RoleContext
 from cluster.daemon.wrong_clocks import hand_over_if_wrong, with_clocks
 from cluster.dispatcher.attachments import Attachments
 from cluster.dispatcher.dispatcher import Dispatcher
+from cluster.dispatcher.entry_keeper import EntryKeeper
 from cluster.dispatcher.host_check import host_responds
 from cluster.dispatcher.log_broker import LogBroker
 from cluster.dispatcher.volume_control import VolumeControl
@@ -182,7 +183,8 @@ class ManagerRole:
         ForwardedRequests(context.config.socket, lambda: self.store.is_leader).serve_on(self.server)
         roles = RoleManager(self.store, self.raft, next_raft_id)
         hand_over = partial(hand_over_if_wrong, clock, self.store, self.raft, itertools.count())
-        streams = (self.dispatcher.run, self.logs.run, self.volumes.run, hand_over)
+        entry = EntryKeeper(self.store, self.containers.requests, clock, new_id)
+        streams = (entry.run, self.dispatcher.run, self.logs.run, self.volumes.run, hand_over)
         self._duties = leader_duties(self.store, streams, roles, clock, new_id)
         self.counts = ChangeCounts()
         self.listening = asyncio.Event()

@@ -40,8 +40,9 @@ from cluster.model.stack import stack_of
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.store.change import Change, Deleted
+from cluster.store.entry import entry_tasks
 from cluster.store.state import ClusterState
-from stack.engine_api.extensions import EVERY_ADDRESS, PortExtensions, port_settings_of
+from stack.engine_api.extensions import EVERY_ADDRESS, PortExtensions, port_settings_of, routes_of
 
 K = TypeVar("K")
 L = TypeVar("L")
@@ -78,6 +79,7 @@ class NetworkViews:
         self._peers: tuple[PeerNode, ...] | None = None
         self._node_addresses: Mapping[int, str] | None = None
         self._ports: tuple[PublishedPort, ...] | None = None
+        self._behind: tuple[tuple[ServiceId, int], ...] | None = None
         for task in state.tasks:
             self._update_task(task.id, None)
         for service in state.services:
@@ -199,6 +201,8 @@ class NetworkViews:
         for service in filter(None, (old, new)):
             if service.endpoint.ports:
                 self._ports = None
+            if routes_of(service.spec.labels):
+                self._behind = None
             for network_id in _networks_of(service):
                 endpoint = _service(new, network_id) if new and network_id in joined else None
                 _put(self._services, network_id, service.id, endpoint)
@@ -263,11 +267,19 @@ class NetworkViews:
             self._ports = tuple(published_ports(state))
         if not self._ports and not state.tasks.count("network", network.id):
             return None
+        entry = next((t.service_id for t in entry_tasks(state) if t.node_id == node.id), "")
+        if entry and self._behind is None:
+            routes = (
+                (one.id, r.port) for one in state.services for r in routes_of(one.spec.labels)
+            )
+            self._behind = tuple(sorted({route for route in routes if route[1]}))
         return IngressView(
             network=self._network(state, network),
             own_address=node.ingress_address,
             node_addresses=self._all_node_addresses(state),
             ports=self._ports,
+            entry_id=ServiceId(entry),
+            behind_entry=(entry and self._behind) or (),
         )
 
     def _all_node_addresses(self, state: ClusterState) -> Mapping[int, str]:

@@ -50,6 +50,7 @@ from cluster.model.task import Task
 from cluster.model.usage import FEATURE as USAGE
 from cluster.model.volume import COPIES_FEATURE
 from cluster.model.volume import FEATURE as VOLUMES
+from stack.engine_api.entry import FEATURE as ENTRY
 from cluster.model.volume_recovery import FEATURE as RECOVERY
 from cluster.task_group import run_beside
 
@@ -134,6 +135,7 @@ class DockerExecutor:
                 IPV6,
                 ENCRYPTION,
                 ANNOUNCES_RESTART,
+                *(() if "exec" in self._parts.forbidden else (ENTRY,)),
             ),
         )
         self.engine_directory = str(info.get("DockerRootDir") or "")

@@ -190,13 +190,16 @@ class IngressView(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The ingress network, for published ports; every node has an address in it.
 
     `node_addresses` are by node index and include the receiving node; ports are sorted by protocol
-    and published port.
+    and published port. On a node that runs the service `entry_id`, its tasks may connect to the
+    virtual addresses of the services `behind_entry`, each with a port.
     """
 
     network: NetworkView
     own_address: str
     node_addresses: Mapping[int, str] = {}
     ports: tuple[PublishedPort, ...] = ()
+    entry_id: ServiceId = ServiceId("")
+    behind_entry: tuple[tuple[ServiceId, int], ...] = ()
 
 
 class NodeView(ObjectStruct, frozen=True, kw_only=True, gc=False):

@@ -48,6 +48,7 @@ class TaskExtensions(ExtensionStruct, frozen=True, kw_only=True, gc=False):
     post_start: tuple[Hook, ...] = ()
     pre_start: tuple[PreStartStep, ...] = ()
     pre_stop: tuple[Hook, ...] = ()
+    has_http: bool = False  # the entry reaches it, in the ingress network
 
     @property
     def has_hooks(self) -> bool:
@@ -282,6 +283,7 @@ def task_extensions(
         post_start=extensions.post_start,
         pre_start=extensions.pre_start,
         pre_stop=extensions.pre_stop,
+        has_http=bool(extensions.http),
     )
     return None if part == TaskExtensions() else part
 

@@ -15,6 +15,7 @@ from cluster.model.ids import TokenId
 from cluster.model.meta import Meta
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.units import Timestamp
+from stack.engine_api.entry import STACK as ENTRY
 
 GRANTABLE: Final[Mapping[str, str]] = {
     "privileged": "privileged containers",
@@ -29,6 +30,9 @@ GRANTABLE: Final[Mapping[str, str]] = {
     "exec": "commands and files in the containers of its services",
 }
 """Permissions that an administrator can grant to a token, with the settings that need them."""
+
+HTTP: Final = "http="
+"""Begins the permission for a name at the entry; "*." before a domain stands for all below it."""
 
 WORKERS_ONLY: Final = "workers-only"
 """Stored with the permissions, but restricts: services must run on workers only."""
@@ -88,8 +92,13 @@ class DeployToken(
         return replace(self, digest=self.digest.removeprefix(_DISABLED))
 
     def covers(self, stack: str) -> bool:
-        """Whether the token may deploy a stack; false for ""."""
-        return bool(stack) and any(fnmatchcase(stack, pattern) for pattern in self.stacks)
+        """Whether the token may deploy a stack; false for "", and for the entry's."""
+        is_open = stack.lower() not in {"", ENTRY}
+        return is_open and any(fnmatchcase(stack, pattern) for pattern in self.stacks)
+
+    def covers_domain(self, name: str) -> bool:
+        """Whether its services may have a name at the entry."""
+        return any(fnmatchcase(HTTP + name, word) for word in self.allowed)
 
     def covers_name(self, name: str, *, longer_than: int = 0) -> bool:
         """Whether a name can belong to an object of its stacks: STACK_NAME.

@@ -239,9 +239,12 @@ class Ingress:
     def _delete_stale(self, ingress: IngressView, ports: Mapping[str, PortRule]) -> None:
         """Delete connections to tasks that ended, and UDP flows that must lead elsewhere now."""
         own = {*ingress.node_addresses.values(), ingress.own_address}
+        vips = {one.vip for one in ingress.network.services} if ingress.entry_id else set()
 
         def is_stale(connection: Connection) -> bool:
             task = connection.reply_source
+            if connection.destination in vips:
+                return task not in vips and self.half_open.has_ended(task)
             if connection.destination != UPLINK_INSIDE_ADDRESS or task in own:
                 return False
             if connection.protocol == UDP and is_misdirected(connection, ports):

@@ -76,19 +76,21 @@ class PortRule(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class IngressRules(msgspec.Struct, frozen=True, kw_only=True):
-    """The input of the rules in the ingress namespace, with ports by key."""
+    """The input of the rules in the ingress namespace, with ports by key.
+
+    The tasks with the addresses `entry` may use the chains `behind_entry`, and no others may.
+    """
 
     own_address: str
     peers: tuple[int, ...] = ()
     ports: Mapping[str, PortRule] = {}
+    entry: tuple[str, ...] = ()
+    behind_entry: Chains = {}
 
 
 def plan_ports(ingress: IngressView) -> dict[str, PortRule]:
     """Return the published ports with their serving tasks; of equal ports the first is used."""
-    serving: dict[str, list[str]] = {}
-    for task in ingress.network.tasks:
-        if task.state == "serving":
-            serving.setdefault(task.service_id, []).append(task.address)
+    serving = _serving(ingress)
     rules: dict[str, PortRule] = {}
     for port in ingress.ports:
         if port.protocol not in {"tcp", "udp"}:
@@ -121,10 +123,22 @@ def unserved_ports(ingress: IngressView) -> list[str]:
 
 def plan_rules(ingress: IngressView, view: NodeView, ports: Mapping[str, PortRule]) -> IngressRules:
     """Return the input of the rules in the ingress namespace."""
+    vips = {one.service_id: one.vip for one in ingress.network.services if one.vip}
+    serving = _serving(ingress) if ingress.behind_entry else {}
+    tasks = ingress.network.tasks if ingress.entry_id else ()
     return IngressRules(
         own_address=ingress.own_address,
         peers=tuple(sorted(n.index for n in view.nodes if n.index != view.own_index)),
         ports=dict(ports),
+        entry=tuple(task.address for task in tasks if task.service_id == ingress.entry_id),
+        behind_entry={
+            f"e_{service}_{port}": Chain(
+                entries=(("behind", f"{vips[service]} . {port}"),),
+                backends=tuple(sorted(serving.get(service, ()))),
+            )
+            for service, port in ingress.behind_entry
+            if service in vips
+        },
     )
 
 
@@ -140,6 +154,8 @@ def render_ingress(wanted: IngressRules, turn: str) -> str:
         "  map ports { type inet_proto . inet_service : verdict; }",
         "  set hiding { type inet_proto . inet_service; }",
         "  map entries { type ether_addr : mark; }",
+        f"  set https_entry {{ type ipv4_addr;{_elements(wanted.entry)} }}",
+        "  map behind { type ipv4_addr . inet_service : verdict; }",
         "  chain zones {",
         "    type filter hook prerouting priority raw;",
         f"    {from_host} ct original zone set {OWN_ZONE}",
@@ -156,6 +172,7 @@ def render_ingress(wanted: IngressRules, turn: str) -> str:
         "  chain prerouting {",
         "    type nat hook prerouting priority dstnat;",
         f"    {from_host} meta l4proto . th dport vmap @ports",
+        f"    {from_task} ip saddr @https_entry ip daddr . tcp dport vmap @behind",
         "  }",
         "  chain output {",  # for `port_relay`
         "    type nat hook output priority -100;",
@@ -163,6 +180,7 @@ def render_ingress(wanted: IngressRules, turn: str) -> str:
         "  }",
         "  chain forward {",
         "    type filter hook forward priority filter;",
+        f"    {from_task} ip saddr @https_entry ct status dnat accept",
         # Tasks of different stacks share this network, but must not reach each other.
         f"    {from_task} {to_task} ct state new drop",
         "  }",
@@ -235,6 +253,8 @@ def render_ingress_change(have: IngressRules, wanted: IngressRules, turn: str) -
     if (have.own_address, have.peers) != (wanted.own_address, wanted.peers):
         return render_ingress(wanted, turn)
     lines = change_chains(_chains(have), _chains(wanted), turn)
+    for verb, one, other in (("delete", have, wanted), ("add", wanted, have)):
+        lines += [element(verb, "https_entry", a) for a in one.entry if a not in other.entry]
     return "".join(f"{line}\n" for line in lines)
 
 
@@ -326,7 +346,18 @@ def chain_name(key: str) -> str:
 
 
 def _chains(rules: IngressRules) -> Chains:
-    return {chain_name(key): _chain(rule) for key, rule in rules.ports.items()}
+    return {
+        **{chain_name(k): _chain(rule) for k, rule in rules.ports.items()},
+        **rules.behind_entry,
+    }
+
+
+def _serving(ingress: IngressView) -> dict[str, list[str]]:
+    serving: dict[str, list[str]] = {}
+    for task in ingress.network.tasks:
+        if task.state == "serving":
+            serving.setdefault(task.service_id, []).append(task.address)
+    return serving
 
 
 def _chain(rule: PortRule) -> Chain:

@@ -39,6 +39,7 @@ from cluster.rules.containers import (
 from cluster.rules.copies import copy_problems
 from cluster.rules.engine_limits import engine_problems
 from cluster.rules.extensions import PLACE, decode_extensions
+from cluster.rules.http_routes import route_problems
 from cluster.rules.problem import Problem, of_error, shown, unplaced
 from cluster.rules.schedules import schedule_problems
 from cluster.rules.spec_forms import form_problems
@@ -123,6 +124,7 @@ def _problems(spec: ServiceSpec, former: ServiceSpec | None) -> Iterator[Problem
     if EXTENSION_LABEL in spec.labels:
         yield from form_problems(extensions, PLACE)
         yield from _of_extensions(extensions, spec.name, endpoint)
+    yield from route_problems(extensions.http, spec)
     yield from file_problems(container)
     yield from _of_networks(template, endpoint)
     template = replace(template, extensions=TaskExtensions(container=extensions.container))

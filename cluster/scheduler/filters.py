@@ -24,6 +24,7 @@ from cluster.model.resources import GenericResource
 from cluster.model.task import Task
 from cluster.scheduler.node_load import NodeLoad
 from cluster.scheduler.requirements import Requirements, SlotId, reservations_of, slot_id_of
+from stack.engine_api.entry import FEATURE as ENTRY
 
 NO_SUITABLE_NODE = "no suitable node"
 _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
@@ -137,6 +138,11 @@ def _has_ipv6(load: NodeLoad, _: Requirements, __: Allowance) -> bool:
     return load.node.supports(IPV6)
 
 
+def _takes_entry(load: NodeLoad, _: Requirements, __: Allowance) -> bool:
+    """The node lets the leader into the entry's container, and the entry to the services."""
+    return load.node.supports(ENTRY)
+
+
 def _meets_constraints(load: NodeLoad, requirements: Requirements, _: Allowance) -> bool:
     """The node meets the placement constraints."""
     return all(constraint.matches(load.node) for constraint in requirements.constraints)
@@ -205,6 +211,9 @@ FILTERS = (
         "stackd is too old for pre_start, post_start and pre_stop on {}",
     ),
     Filter("IPv6", lambda r: r.node.needs_ipv6, _has_ipv6, "stackd is too old for IPv6 on {}"),
+    Filter(
+        "entry", lambda r: r.node.is_entry, _takes_entry, "stackd is too old or forbids exec on {}"
+    ),
     Filter(
         "constraints",
         lambda r: r.constraints,

@@ -75,6 +75,7 @@ _KEYS: Final = {
     f"{_LABEL}.container": "",
     f"{_LABEL}.container.blkio": "blkio_config",
     f"{_LABEL}.container.device_requests": f"{_RESERVED}.devices gpus",
+    f"{_LABEL}.http": "x-stack.http",
     f"{_LABEL}.schedule": "x-stack.schedule",
     f"{_LABEL}.hooks": "pre_start post_start pre_stop",
 }

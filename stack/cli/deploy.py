@@ -19,13 +19,17 @@ from stack.cli.parser import lazy_click as click
 from stack.cli.project import ProjectOptions, load_project, project_options, report
 from stack.cli.wait_options import lock_options, waiting_options
 from stack.deploy.deployment import Deployment, DeployOptions
+from stack.deploy.events import AddressEvent, WarningEvent
 from stack.deploy.options import StackOptions, WaitOptions
+from stack.engine_api.extensions import routes_of
 from stack.engine_api.rollout_rules import LONGEST_ROLLOUT_S
-from stack.errors import UsageError
+from stack.errors import StackError, UsageError
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from stack.deploy.plan_file import PlanFile
+    from stack.engine.client import EngineClient
+    from stack.translate.stack_spec import StackSpec
 
 _EXIT_CODES = """\b
 Exit codes:
@@ -124,8 +128,21 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
             images=images, waiting=waiting, plan=plan, stack=stack_options, judge=judge
         )
         Deployment(client, wanted, output.show, choices, output.poller()).run()
+        _show_addresses(client, wanted, output)
     output.end(is_detached=waiting.is_detached)
     return 0
+
+
+def _show_addresses(client: EngineClient, wanted: StackSpec, output: Output) -> None:
+    routes = [(one["Name"], route) for one in wanted.services for route in routes_of(one["Labels"])]
+    try:
+        if routes and not client.entry()["Nodes"]:
+            raise StackError("no entry runs; an administrator starts it with 'stack entry up'")
+    except StackError as error:
+        output.show(WarningEvent(message=f"{routes[0][1].name} is not served: {error}"))
+        return
+    for service, route in routes:
+        output.show(AddressEvent(service=service, url=f"https://{route.address}"))
 
 
 def _check_times(waiting: WaitOptions) -> None:

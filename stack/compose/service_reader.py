@@ -11,6 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from stack.compose.deploy_reader import read_deploy
+from stack.compose.http_routes import read_http
 from stack.compose.keys import ROOT, STEP
 from stack.compose.merge import finish, merge_values
 from stack.compose.quantities import size_bytes
@@ -70,7 +71,7 @@ def read_service(name: str, reader: Reader, context: LoadContext) -> Service:
     hosts = (text.partition("=") for text in reader.strings("extra_hosts"))
     links = (text.partition(":") for text in reader.strings("links"))
     credentials, logging = reader.below("credential_spec"), reader.below("logging")
-    own = reader.extension("pre_deploy", "schedule")
+    own = reader.extension("http", "pre_deploy", "schedule")
     return reader.read(
         Service,
         ANY_INTEGER,
@@ -95,6 +96,7 @@ def read_service(name: str, reader: Reader, context: LoadContext) -> Service:
         post_start=_hooks(reader, "post_start"),
         pre_start=_steps(name, reader, context),
         pre_stop=_hooks(reader, "pre_stop"),
+        http=read_http(reader),
         pre_deploy=bool(own.boolean("pre_deploy")),
         schedule=_schedule(own),
         links={alias or linked: linked for linked, _, alias in links},

@@ -12,7 +12,13 @@ from collections.abc import Mapping
 import msgspec
 
 from stack.engine_api.copy_policy import CopyPolicy
-from stack.engine_api.extensions import ContainerExtensions, Dependency, Hook, NetworkExtensions
+from stack.engine_api.extensions import (
+    ContainerExtensions,
+    Dependency,
+    Hook,
+    HttpRoute,
+    NetworkExtensions,
+)
 
 
 class _Part(msgspec.Struct, frozen=True, kw_only=True):
@@ -218,6 +224,7 @@ class Service(_Part, frozen=True, kw_only=True):
     post_start: tuple[Hook, ...] = ()
     pre_start: tuple[PreStart, ...] = ()
     pre_stop: tuple[Hook, ...] = ()
+    http: tuple[HttpRoute, ...] = ()  # x-stack.http
     pre_deploy: bool = False  # x-stack.pre_deploy: must complete before all others are touched
     schedule: str = ""  # x-stack.schedule: it runs at these times only
     links: Mapping[str, str] = {}  # alias -> service

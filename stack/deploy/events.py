@@ -68,6 +68,13 @@ class WarningEvent(Event, frozen=True, kw_only=True, tag="warning"):
     message: str
 
 
+class AddressEvent(Event, frozen=True, kw_only=True, tag="address"):
+    """The entry serves a service at an address."""
+
+    service: str
+    url: str
+
+
 class FailureEvent(Event, frozen=True, kw_only=True, tag="failure"):
     """A task that made the deployment fail, with the last lines of its log."""
 
@@ -87,7 +94,9 @@ class EndEvent(Event, frozen=True, kw_only=True, tag="end"):
     message: str = ""
 
 
-AnyEvent = ObjectEvent | ScaleEvent | ServiceEvent | WarningEvent | FailureEvent | EndEvent
+AnyEvent = (
+    ObjectEvent | ScaleEvent | ServiceEvent | WarningEvent | AddressEvent | FailureEvent | EndEvent
+)
 
 _VERBS = {"create": "Creating", "update": "Updating", "remove": "Removing"}
 

@@ -16,7 +16,7 @@ from stack.deploy.events import Action, Kind, ObjectEvent
 from stack.deploy.file_versions import base_of, is_version_of, rename_credential_spec, with_versions
 from stack.deploy.step_images import with_running_images
 from stack.engine.payloads import FileKind, Json, Named, Service, copied
-from stack.engine_api.extensions import dependencies_of
+from stack.engine_api.extensions import dependencies_of, routes_of
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
 from stack.translate.object_names import full_image, pinned_image
 from stack.translate.stack_spec import StackSpec
@@ -146,12 +146,14 @@ def _exclusive(spec: Json) -> set[str]:
 
 
 def _published(spec: Json, mode: str = "") -> set[tuple[int, str]]:
+    """Return a service's published ports, and its addresses at the entry as those of port 0."""
+    routes = () if mode else routes_of(spec.get("Labels") or {})
     ports = (spec.get("EndpointSpec") or {}).get("Ports") or ()
     return {
         (port["PublishedPort"], port.get("Protocol", "tcp"))
         for port in ports
         if port.get("PublishedPort") and mode in {"", port.get("PublishMode")}
-    }
+    } | {(0, route.address) for route in routes}
 
 
 def _file_steps(

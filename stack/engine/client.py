@@ -373,6 +373,14 @@ class EngineClient(Connection):
         """Run a diagnosis on all nodes; returns the findings."""
         return self.request("POST", "/stackyard/diagnosis")
 
+    def entry(self) -> Json:
+        """Return the state of the entry, with its routes and their certificates."""
+        try:
+            return self.request("GET", "/stackyard/entry")
+        except NotFound:
+            text = "the server has no entry: it is a Docker Swarm, or its stackd needs an upgrade"
+            raise NotFound(404, text) from None
+
     def network_counters(self, network_id: str) -> Json:
         """Return the statistics of a network by node, and the nodes that did not respond."""
         return self.request("GET", f"/stackyard/networks/{network_id}/counters")

@@ -192,11 +192,26 @@ class PreStartStep(ExtensionStruct, frozen=True, kw_only=True, gc=False):
     container: ContainerExtensions = ContainerExtensions()
 
 
+class HttpRoute(ExtensionStruct, frozen=True, kw_only=True, gc=False):
+    """A name at the entry, or a path of it, which leads to a port or redirects to another name."""
+
+    name: str
+    path: str = ""
+    port: int = 0
+    redirect: str = ""
+
+    @property
+    def address(self) -> str:
+        """Name and path."""
+        return self.name + self.path
+
+
 class Extensions(ExtensionStruct, frozen=True, kw_only=True, gc=False):
     """The document; services and networks by their names in the cluster."""
 
     container: ContainerExtensions = ContainerExtensions()
     depends_on: Mapping[str, Dependency] = {}
+    http: tuple[HttpRoute, ...] = ()
     networks: Mapping[str, NetworkExtensions] = {}
     ports: tuple[PortExtensions, ...] = ()
     post_start: tuple[Hook, ...] = ()
@@ -354,11 +369,18 @@ def schedule_in(labels: Mapping[str, str]) -> str:
     return _for_others(labels.get(EXTENSION_LABEL, "")).schedule
 
 
+def routes_of(labels: Mapping[str, str]) -> tuple[HttpRoute, ...]:
+    """Return a service's routes at the entry; see `dependencies_of`."""
+    text = labels.get(EXTENSION_LABEL)
+    return _for_others(text).http if text else ()
+
+
 class _ForOthers(ExtensionStruct, frozen=True, kw_only=True, gc=False):
     """The members that are read where other services are handled."""
 
     schedule: str = ""
     depends_on: Mapping[str, Dependency] = {}
+    http: tuple[HttpRoute, ...] = ()
     ports: tuple[PortExtensions, ...] = ()
 
 

@@ -36,6 +36,7 @@ def extension_label(compose: Compose, service: Service) -> dict[str, str]:
     document = Extensions(
         container=container_extensions(service),
         depends_on={scoped(compose.name, name): how for name, how in service.depends_on.items()},
+        http=service.http,
         networks=network_settings(compose, service),
         ports=port_settings(service),
         post_start=service.post_start,

@@ -165,6 +165,9 @@ def service_entry(spec: Json) -> tuple[Json, list[str]]:
     if deploy := _deploy(spec, template):
         entry["deploy"] = deploy
     entry.update({name: document[name] for name in _SAME_IN_FILES if name in document})
+    if "http" in document:
+        routes = [{**one, "name": one["name"] + one.get("path", "")} for one in document["http"]]
+        entry["x-stack"] = {"http": [without_empty({**one, "path": ""}) for one in routes]}
     if "schedule" in document:
         entry.setdefault("x-stack", {})["schedule"] = document["schedule"]
     return entry, list(_notes(spec, container))
@@ -220,7 +223,7 @@ def _notes(spec: Json, container: Json) -> Iterator[str]:
     for mount in container.get("Mounts") or ():
         if (mount.get("TmpfsOptions") or {}).get("Options"):
             yield f"options of the tmpfs at {mount['Target']} are not in the file"
-    others = sorted(set(_beyond_the_api(spec)) - {"ports", *_SAME_IN_FILES})
+    others = sorted(set(_beyond_the_api(spec)) - {"http", "ports", *_SAME_IN_FILES})
     if others:
         yield f"settings of Stackyard's own label are not in the file: {', '.join(others)}"
 

@@ -17,6 +17,7 @@ from stack.cli.command_context import now_s, print_warnings
 from stack.cli.parser import lazy_click as click
 from stack.cli.terminal import GREEN, RED, YELLOW
 from stack.deploy.events import (
+    AddressEvent,
     AnyEvent,
     EndEvent,
     FailureEvent,
@@ -97,6 +98,8 @@ class Lines(Output):
                     click.echo(line)
             case ObjectEvent() | ScaleEvent():
                 click.echo(line_of(event))
+            case AddressEvent():
+                click.echo(f"{event.service}: {event.url}")
             case WarningEvent():
                 print_warnings([event.message])
             case FailureEvent():
@@ -123,7 +126,7 @@ class LiveView(Output):
             case ServiceEvent():
                 self._services[event.name] = event, self._now()
                 self._draw()
-            case FailureEvent() | EndEvent():
+            case AddressEvent() | FailureEvent() | EndEvent():
                 self._draw(is_last=True)
                 self._drawn = 0  # so that it is not erased
                 self._services.clear()

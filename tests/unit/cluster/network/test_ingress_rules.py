@@ -22,6 +22,8 @@ table ip stackyard {
   map ports { type inet_proto . inet_service : verdict; }
   set hiding { type inet_proto . inet_service; }
   map entries { type ether_addr : mark; }
+  set https_entry { type ipv4_addr; }
+  map behind { type ipv4_addr . inet_service : verdict; }
   chain zones {
     type filter hook prerouting priority raw;
     iifname "up0" ct original zone set 65535
@@ -37,6 +39,7 @@ table ip stackyard {
   chain prerouting {
     type nat hook prerouting priority dstnat;
     iifname "up0" meta l4proto . th dport vmap @ports
+    iifname != { "vx0", "up0" } ip saddr @https_entry ip daddr . tcp dport vmap @behind
   }
   chain output {
     type nat hook output priority -100;
@@ -44,6 +47,7 @@ table ip stackyard {
   }
   chain forward {
     type filter hook forward priority filter;
+    iifname != { "vx0", "up0" } ip saddr @https_entry ct status dnat accept
     iifname != { "vx0", "up0" } oifname != "up0" ct state new drop
   }
   chain postrouting {

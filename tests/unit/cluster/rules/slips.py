@@ -184,6 +184,9 @@ REFUSED = [
     config("name", "only 64 [a-zA-Z0-9-_.]", "content: a\n    name: conf_ #!"),
     config("template_driver", "use golang", "content: a\n    template_driver: jinja #!"),
     config("content", "{{.A}} is unknown", "template_driver: golang\n    content: '{{.A}}' #!"),
+    web("x-stack.http", "no '*'", 'x-stack: {http: "*.example.com"} #!'),
+    web("x-stack.http[1]", "is there twice", "x-stack: {http: [a.test, A.test.]} #!"),
+    web("x-stack.http", "virtual address", "x-stack: {http: a.test} #!\nnetwork_mode: host"),
     web("x-stack.schedule", "is no schedule: bad hour", 'x-stack: {schedule: "0 25 * * *"} #!'),
 ]
 """What managers have always refused."""

@@ -28,6 +28,7 @@ from tests.unit.stack.translate.translated import translate
 
 NOT_TRANSLATED = {
     "configs", "secrets",  # refused by the loader in this version
+    "http",  # has a form of its own; see test_entry_names.py
     "pre_deploy",  # turns the service into a job; see test_pre_deploy.py
     "container",  # its members are below
 }  # fmt: skip

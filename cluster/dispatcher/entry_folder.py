@@ -1,0 +1,96 @@
+"""Converts between the entry's folder and the state, for `entry_keeper`; pure.
+
+Each folder of Caddy's storage, such as that of one certificate, is one secret: its files by their
+paths, in MessagePack.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import io
+import re
+import tarfile
+from collections.abc import Mapping
+from typing import Final
+
+import msgspec
+
+from cluster.errors import InvalidArgument
+from cluster.model.ids import NewId, SecretId
+from cluster.model.meta import Meta
+from cluster.model.secrets_configs import Secret, SecretSpec
+from cluster.store.entry import SECRET_PREFIX, claimed_routes, stored_folders
+from cluster.store.state import ClusterState
+from cluster.store.transaction import Transaction
+
+_KEPT: Final = re.compile(r"(?:acme/(?!.*/challenge_tokens/)|certificates/|pki/)[\w@+:./-]{1,600}")
+_MAX_FOLDER_BYTES: Final = 64 * 1024
+_MAX_FOLDERS: Final = 3000
+
+
+def route_files(state: ClusterState) -> frozenset[str]:
+    """Return the paths of the files below ``routes``."""
+    ingress = {network.id for network in state.networks if network.spec.ingress}
+    files: set[str] = set()
+    for service, route, holder in claimed_routes(state):
+        vips = [one.address for one in service.endpoint.virtual_ips if one.network_id in ingress]
+        if holder is service and vips:
+            target = route.redirect or f"{vips[0]}:{route.port}"
+            files.add(f"{route.name}/{route.path.replace('/', ',')}={target}")
+    return frozenset(files)
+
+
+def unpacking(files: Mapping[str, bytes], folder: str) -> str:
+    """Return shell commands that write files; names and contents are never words of the shell."""
+    packed = io.BytesIO()
+    with tarfile.open(fileobj=packed, mode="w") as archive:
+        for path, content in files.items():
+            member = tarfile.TarInfo(path)
+            member.size, member.mode = len(content), 0o600
+            archive.addfile(member, io.BytesIO(content))
+    text = base64.encodebytes(packed.getvalue()).decode()
+    return f"base64 -d <<'_' | tar -xom -C {folder}\n{text}_\n"
+
+
+def reported_folders(text: bytes) -> dict[str, bytes]:
+    """Return the data of secrets by their names, for a tar archive of the storage in Base64.
+
+    Raises:
+        InvalidArgument: it is damaged or too large.
+    """
+    folders: dict[str, dict[str, bytes]] = {}
+    try:
+        with tarfile.open(fileobj=io.BytesIO(base64.b64decode(text)), mode="r:") as archive:
+            for one in archive:
+                is_plain = one.type == tarfile.REGTYPE and not one.issparse()
+                if is_plain and _KEPT.fullmatch(one.name) and "/.." not in one.name:
+                    digest = hashlib.sha256(one.name.rpartition("/")[0].encode()).hexdigest()
+                    file = archive.extractfile(one)
+                    assert file is not None
+                    folders.setdefault(SECRET_PREFIX + digest[:20], {})[one.name] = file.read()
+    except (tarfile.TarError, ValueError, RecursionError) as error:
+        raise InvalidArgument(
+            f"the entry's storage is unreadable: {type(error).__name__}"
+        ) from None
+    found = {name: msgspec.msgpack.encode(one, order="sorted") for name, one in folders.items()}
+    if len(found) > _MAX_FOLDERS or any(len(data) > _MAX_FOLDER_BYTES for data in found.values()):
+        raise InvalidArgument("the entry's storage has more than certificates")
+    return found
+
+
+def store_folders(
+    before: Mapping[str, bytes], after: Mapping[str, bytes], new_id: NewId, tx: Transaction
+) -> None:
+    """Store the folders that Caddy has written, and remove those that it has cleaned away."""
+    stored = stored_folders(tx.state)
+    for name in sorted(before.keys() | after.keys()):
+        data, secret = after.get(name), stored.get(name)
+        if secret is not None:
+            is_mounted = tx.state.services.count("secret", secret.id)
+            if is_mounted or data in (before.get(name), secret.spec.data):
+                continue
+            tx.delete(secret)
+        if data is not None:
+            spec = SecretSpec(name=name, data=data)
+            tx.create(Secret(id=SecretId(new_id()), meta=Meta(), spec=spec))

@@ -1,0 +1,61 @@
+"""The rules of a service's names at the entry; `cluster.commands.entry_names` adds whose they are.
+
+A name has one spelling only, so that equal names are equal texts, and is harmless as a file's name.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from cluster.model.service import ServiceSpec
+from cluster.rules.extensions import PLACE
+from cluster.rules.problem import Problem, shown
+from stack.engine_api.entry import MAX_LABELS, MAX_PATH_PARTS, PATH_PART, SERVICE
+from stack.engine_api.extensions import HttpRoute
+
+_LABEL: Final = r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?"
+_NAME: Final = rf"(?=.{{,128}}$)(?:{_LABEL}\.){{1,{MAX_LABELS - 1}}}(?=[a-z]){_LABEL}"
+_PATH: Final = rf"(?:/(?!\.\.?(?:/|$)){PATH_PART}){{,{MAX_PATH_PARTS}}}"
+_MAX_ROUTES: Final = 100
+
+
+def route_problems(routes: Sequence[HttpRoute], spec: ServiceSpec) -> Iterator[Problem]:
+    """Yield what is wrong with the routes of a service, or with the service as their target."""
+    if spec.name == SERVICE and (spec.mode_name != "replicated" or spec.replicas > 1):
+        text = "the entry runs once: an authority's check could reach a task that has not asked"
+        yield Problem("Mode", text, "limit", may_stay=True)
+    if routes and (text := _why_unfit(spec, len(routes))):
+        yield Problem(f"{PLACE}.http", text, "limit")
+    for number, route in enumerate(routes[:_MAX_ROUTES]):
+        if text := _why_invalid(route, routes[:number]):
+            yield Problem(f"{PLACE}.http[{number}]", text, "limit")
+
+
+def _why_unfit(spec: ServiceSpec, count: int) -> str:
+    if count > _MAX_ROUTES:
+        return f"{count} names and paths, the most is {_MAX_ROUTES}"
+    if spec.is_job:
+        return "a job cannot have a name: leave http out"
+    is_apart = any(one.target in {"host", "none"} for one in spec.task_template.networks)
+    if is_apart or (spec.endpoint_spec and spec.endpoint_spec.mode == "dnsrr"):
+        return "the entry needs a virtual address: leave out endpoint_mode dnsrr and network_mode"
+    return ""
+
+
+def _why_invalid(route: HttpRoute, earlier: Sequence[HttpRoute]) -> str:
+    for name in (route.name, route.redirect or route.name):
+        if not re.fullmatch(_NAME, name):
+            return (
+                f"{shown(name)} is not a name like app.example.com: write 2 to {MAX_LABELS} parts "
+                "of a-z, 0-9 and '-', 128 characters at most; other letters as xn--…, and no '*'"
+            )
+    if not re.fullmatch(_PATH, route.path):
+        return f"{shown(route.path)} is not a path of up to {MAX_PATH_PARTS} parts like {PATH_PART}"
+    if route.redirect and (route.port or route.redirect == route.name):
+        return "a redirect leads to another name, and has no port"
+    if not route.redirect and not 0 < route.port < 2**16:
+        return f"port {route.port} is not from 1 to 65535"
+    is_repeated = any(one.address == route.address for one in earlier)
+    return f"{route.address} is there twice: remove one" if is_repeated else ""
