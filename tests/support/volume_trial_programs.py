@@ -2,6 +2,8 @@
 
     objects FOLDER       an object store that renames, exchanges and removes folders at each write
     journal NAME FOLDER… appends each number to a file in each folder, in their order
+    files FOLDER COUNT   so many small files, of which each write replaces one
+    blocks FOLDER BYTES  one file of that size, of which each write changes a block
 
 A request is a line, and so is its response:
 
@@ -24,6 +26,7 @@ import socketserver
 import sys
 import threading
 import traceback
+import zlib
 from pathlib import Path
 
 PORT = 7000
@@ -134,6 +137,76 @@ class Journal:
         return first.intersection(*others)
 
 
+class Files:
+    """Each number goes into one of many small files, which have checksums."""
+
+    def __init__(self, root: Path, count: int) -> None:
+        self._root, self._count = root, count
+
+    def recover(self) -> None:
+        """Make the records, unless that has been done."""
+        if not (self._root / "made").exists():
+            for index in range(self._count):
+                self._store(index, self._record(index, b""))
+            if ctypes.CDLL(None).syncfs(os.open(self._root, os.O_RDONLY)):
+                raise OSError("syncfs")
+            write(self._root / "made", b"")
+
+    def put(self, number: int) -> None:
+        """Add a number to a record that is far from the last one."""
+        index = number * 2654435761 % self._count
+        record = self._record(index, b"%s %d" % (self._numbers_in(index), number))
+        sync(self._store(index, record))
+
+    def numbers(self) -> set[int]:
+        """All that were put; every record is read."""
+        return {int(n) for index in range(self._count) for n in self._numbers_in(index).split()}
+
+    def _numbers_in(self, index: int) -> bytes:
+        try:
+            record = self._load(index)
+        except FileNotFoundError as error:
+            raise Damaged(f"{error.filename} is missing") from None
+        if record[:8] != b"%08x" % zlib.crc32(record[8:], index):
+            raise Damaged(f"record {index} is not as it was written")
+        return record[8:].partition(b";")[0]
+
+    def _record(self, index: int, numbers: bytes) -> bytes:
+        content = b"%s;%s" % (numbers, os.urandom(self._filling_bytes(numbers)))
+        return b"%08x%s" % (zlib.crc32(content, index), content)
+
+    def _filling_bytes(self, numbers: bytes) -> int:
+        return max(0, 200 - len(numbers))  # the size does not tell of a change
+
+    def _load(self, index: int) -> bytes:
+        return (self._root / str(index // 1000) / str(index)).read_bytes()
+
+    def _store(self, index: int, record: bytes) -> Path:
+        """Write a record; return what must be synced."""
+        folder, new = self._root / str(index // 1000), self._root / "new"
+        folder.mkdir(exist_ok=True)
+        new.write_bytes(record)
+        return new.rename(folder / str(index))
+
+
+class Blocks(Files):
+    """The same records as the blocks of one file."""
+
+    def __init__(self, root: Path, size_bytes: int) -> None:
+        super().__init__(root, size_bytes // BLOCK_BYTES)
+        self._file = os.open(root / "blocks", os.O_RDWR | os.O_CREAT)
+
+    def _filling_bytes(self, numbers: bytes) -> int:
+        return BLOCK_BYTES - 9 - len(numbers)
+
+    def _load(self, index: int) -> bytes:
+        return os.pread(self._file, BLOCK_BYTES, index * BLOCK_BYTES)
+
+    def _store(self, index: int, record: bytes) -> Path:
+        os.pwrite(self._file, record, index * BLOCK_BYTES)
+        return self._root / "blocks"
+
+
 def write(path: Path, content: bytes) -> None:
     """Make a file that outlasts a power failure."""
     path.write_bytes(content)
@@ -182,7 +255,7 @@ def scribble(root: Path, rng: random.Random) -> None:
             file.write(rng.randbytes(BLOCK_BYTES))
 
 
-def serve(store: Objects | Journal, roots: list[Path]) -> None:
+def serve(store: Objects | Journal | Files, roots: list[Path]) -> None:
     """Respond to requests, one at a time, until a signal or an error."""
     words = " ".join(map(identity, roots))
     store.recover()
@@ -221,6 +294,9 @@ def serve(store: Objects | Journal, roots: list[Path]) -> None:
 if __name__ == "__main__":
     if sys.argv[1] == "objects":
         serve(Objects(Path(sys.argv[2])), [Path(sys.argv[2])])
+    elif sys.argv[1] in ("files", "blocks"):
+        kind = Files if sys.argv[1] == "files" else Blocks
+        serve(kind(Path(sys.argv[2]), int(sys.argv[3])), [Path(sys.argv[2])])
     else:
         folders = [Path(word) for word in sys.argv[3:]]
         serve(Journal(sys.argv[2], *folders), folders)
