@@ -16,7 +16,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
@@ -62,6 +63,7 @@ MARGIN_S: Final = 5.0
 """The leader waits for a lease times `DRIFT`, as clocks differ, and this long for the kill."""
 
 KEPT_LEFT: Final = 1000
+_SHOWN: Final = 300  # characters of an error
 
 Start = Callable[[str], object]
 """Begins a job that recovers a volume by itself."""
@@ -127,10 +129,7 @@ class VolumeRecovery:
             use_format(tx, 2, "recoveries")
             if is_automatic and (reason := why_not_on(tx.state, chosen.node, chosen.names)):
                 raise FailedPrecondition(f"{chosen.node.shown_name} has the copy, but {reason}")
-            for one in filter(homes_of(tx.state).__contains__, chosen.names):
-                home = homes_of(tx.state)[one]  # what a failure leaves there is an old copy
-                if chosen.node.id not in (home.node_id, *home.copies):
-                    set_home(tx, one, replace(home, copies=(*home.copies, chosen.node.id)))
+            _expect_data(tx, chosen)
             return chosen
 
         async def fill(step: Step) -> None:
@@ -144,7 +143,7 @@ class VolumeRecovery:
 
         def leave(tx: Transaction) -> None:
             check(tx, chosen)
-            _leave_behind(tx, chosen)
+            leave_behind(tx, chosen.names, chosen.node)
 
         def end(tx: Transaction) -> None:
             for copy in chosen.copies:
@@ -153,9 +152,14 @@ class VolumeRecovery:
                 if is_automatic:
                     _record(tx, "volume recover", copy.volume, chosen.node)
 
-        chosen = await self._store.update(begin)
-        labels = {copy.volume: copy.labels for copy in chosen.copies}
-        await self._copies.replace(labels, chosen.node, fill, report, leave, settled=end)
+        try:
+            chosen = await self._store.update(begin)
+            labels = {copy.volume: copy.labels for copy in chosen.copies}
+            await self._copies.replace(labels, chosen.node, fill, report, leave, settled=end)
+        except ClusterError as error:
+            if is_automatic:  # nobody reads its job
+                await self._store.update(partial(_note_failure, name=name, text=str(error)))
+            raise
         log.warning("volume recovered from a copy", volume=name, node=chosen.node.id)
         report(f"recovered on {chosen.node.shown_name}")
 
@@ -248,14 +252,21 @@ def _awaited(state: ClusterState) -> list[str]:
     return sorted({v.name for task in waiting if task.is_wanted for v in volumes_of(task)})
 
 
-def _leave_behind(tx: Transaction, chosen: CopySet) -> None:
+def _expect_data(tx: Transaction, chosen: CopySet) -> None:
+    """Record that whatever a failure leaves in the volumes of the copies' node is an old copy."""
+    for name, home in homes_of(tx.state).items():
+        if name in chosen.names and chosen.node.id not in (home.node_id, *home.copies):
+            set_home(tx, name, replace(home, copies=(*home.copies, chosen.node.id)))
+
+
+def leave_behind(tx: Transaction, names: Sequence[str], target: Node) -> None:
     """Record the volumes of the former home, and keep its tasks from going on when it is back."""
     assert tx.state.cluster is not None
     left = list(tx.state.cluster.left_volumes)
     stamp = time.strftime("%Y%m%d-%H%M%S", time.gmtime(tx.now // SECOND_NS))
-    for name in chosen.names:
+    for name in names:
         home = homes_of(tx.state)[name]
-        if home.node_id in ("", chosen.node.id):
+        if home.node_id in ("", target.id):
             continue
         left = [one for one in left if (one.name, one.node_id) != (name, home.node_id)]
         aside = f"{name[:200]}-aside-{stamp}"
@@ -267,6 +278,11 @@ def _leave_behind(tx: Transaction, chosen: CopySet) -> None:
             if task.is_wanted:
                 tx.update(with_desired_state(task, TaskState.SHUTDOWN, tx.now))
     tx.update(replace(tx.state.cluster, left_volumes=tuple(left[-KEPT_LEFT:])))
+
+
+def _note_failure(tx: Transaction, name: str, text: str) -> None:
+    for one in filter(homes_of(tx.state).__contains__, lost_with(tx.state, name)):
+        set_home(tx, one, replace(homes_of(tx.state)[one], recovery_error=text[:_SHOWN]))
 
 
 def _record(tx: Transaction, action: str, name: str, node: Node) -> None:

@@ -140,6 +140,7 @@ class VolumeHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
     origin: VolumeCopy | None = None  # the copy that the data was recovered from
     keepers: tuple[NodeId, ...] = ()  # the nodes that copies were sent to
     copy_error: str = ""  # why the last round has failed
+    recovery_error: str = ""  # why the leader has not recovered it, until its node is back
     proof: Proof | None = None  # written by `cluster.store.proofs`
 
 

@@ -25,6 +25,7 @@ ADDED: Final[Mapping[str, tuple[int, str]]] = {
     "VolumeHome.keepers": (2, "copies of volumes"),
     "VolumeHome.mark": (2, "copies of volumes"),
     "VolumeHome.origin": (2, "copies of volumes"),
+    "VolumeHome.recovery_error": (2, "recoveries"),
     "TaskExtensions.has_http": (2, "names of services"),
 }
 """Kinds ("Class") and members ("Class.member") with their format, and the feature's name in errors.

@@ -166,7 +166,11 @@ def offer_for(state: ClusterState, name: str, now: Timestamp) -> Offer | None:
         return Offer(f"{text}, {obstacle}: see `stack volume recover {name}`", age.until)
     text += f": `stack volume recover {name}` takes it"
     try:
-        if limit_s := stops_after_s(state, name):
+        if (limit_s := stops_after_s(state, name)) and (
+            error := homes_of(state)[name].recovery_error
+        ):
+            text += f"; the cluster has tried, and tries again: {error}"
+        elif limit_s:
             text += f", as does the cluster once the node has been down for over {limit_s}s"
     except FailedPrecondition as reason:
         text += f"; the cluster does not, as {reason}"

@@ -55,7 +55,7 @@ def report_volumes(
     homes = dict(homes_of(tx.state))
     for name, home in homes_of(tx.state).items():
         if home.node_id == node.id and name in reported:
-            homes[name] = replace(home, may_create=False)
+            homes[name] = replace(home, may_create=False, recovery_error="")
         elif home.node_id == node.id and name in removed:
             _forget(tx.state, homes, name)
         elif name in reported and _has_come_back(tx.state, home, node):

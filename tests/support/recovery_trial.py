@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import argparse
 import contextlib
-import datetime
 import random
 import shutil
 import sys
@@ -19,12 +18,16 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 
+import msgspec
+
+from cluster.clock import SystemClock
+from cluster.model.volume import VolumeCopy
 from tests.support.client_host import ClientHost
 from tests.support.cluster import HOSTS, MANAGER, WORKERS, Cluster, wait_for
 from tests.support.ending import until_signal
 from tests.support.lab import Lab
 from tests.support.lab_disk import FILE_SYSTEMS
-from tests.support.lab_host import ROOT, LabError
+from tests.support.lab_host import ROOT, LabError, running
 from tests.support.volume_trial_clients import DB, STACK, Client, Workload
 
 LIMIT_S = 1800.0
@@ -74,7 +77,7 @@ class RecoveryTrial:
                 writing.enter_context(client.writing(pause_s=0.05, retry_s=1))
             self._cluster.stack("node", "update", "--availability", "active", f"h{other}")
             for number in range(1, rounds + 1):
-                since = time.time()
+                since = _now_s()
                 wait_for("copies", partial(self._has_copies, since), limit_s=LIMIT_S, pause_s=0.5)
                 moment = time.monotonic() + (wait_s := self._rng.uniform(0, 2 * every_s))
                 self._say(f"round {number}: h{host} is destroyed in {wait_s:.1f} s")
@@ -100,11 +103,11 @@ class RecoveryTrial:
         for volume, at in newest_copies(self._cluster).items():
             if volume in self._clients and at > max(since, self._seen.get(volume, 0)):
                 self._seen[volume] = at
-                self._took_s[volume] = max(self._took_s[volume], time.time() - at)
+                self._took_s[volume] = max(self._took_s[volume], _now_s() - at)
         return all(self._seen.get(volume, 0) > since for volume in self._clients)
 
     def _lose(self, host: int, every_s: int, *, is_typed: bool) -> None:
-        lost_at, wall_s = time.monotonic(), time.time() - time.monotonic()
+        lost_at, wall_s = time.monotonic(), _now_s() - time.monotonic()
         self._lab.poweroff(host)
         off_at = time.monotonic()
         self._cluster.wait_for_node(host, "down")
@@ -161,12 +164,19 @@ class RecoveryTrial:
 
 
 def newest_copies(cluster: Cluster) -> dict[str, float]:
-    """The Unix time of each volume's newest copy, as the leader knows it."""
+    """The Unix time of each volume's newest copy on the disks of the hosts that are on."""
     found: dict[str, float] = {}
-    for copy in cluster.api("GET", "/stackyard/volumes").get("Copies", ()):
-        at = datetime.datetime.fromisoformat(copy["TakenAt"]).timestamp()
-        found[copy["Name"]] = max(at, found.get(copy["Name"], 0))
+    for host in filter(lambda one: running(one, "init"), cluster.lab.hosts()):
+        top = cluster.lab.path_in(host.index, host.folder / "data/stackyard-copies")
+        with contextlib.suppress(FileNotFoundError):  # replaced meanwhile
+            for path in top.glob("*/[!.]*/copy.json"):
+                copy = msgspec.json.decode(path.read_bytes(), type=VolumeCopy)
+                found[copy.volume] = max(copy.taken_at / 1e9, found.get(copy.volume, 0))
     return found
+
+
+def _now_s() -> float:
+    return SystemClock().now() / 1e9
 
 
 def command_line() -> argparse.ArgumentParser:
@@ -186,7 +196,7 @@ def command_line() -> argparse.ArgumentParser:
     parser.add_argument("--file-system", choices=FILE_SYSTEMS, help="default: the machine's")
     parser.add_argument("--heartbeat", default="1s", help="longer on a busy machine")
     parser.add_argument("--name", default="recovery", help="of the lab")
-    parser.add_argument("--subnet", default="10.85.0.0/24", help="of the lab")
+    parser.add_argument("--subnet", default="10.88.0.0/24", help="of the lab")
     return parser
 
 

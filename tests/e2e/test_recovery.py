@@ -1,0 +1,139 @@
+"""Services come back from copies when their node is lost; `scripts/recovery-trial` takes longer."""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.support.client_host import ClientHost
+from tests.support.cluster import MANAGER, WORKERS, Cluster, lean, wait_for
+from tests.support.lab_host import kill, members
+from tests.support.recovery_trial import RecoveryTrial, newest_copies, workloads
+from tests.support.volume_trial_clients import Client
+
+LOST, SPARE = WORKERS
+
+
+@pytest.fixture
+def cluster(cluster: Cluster) -> Iterator[Cluster]:
+    """Leaves no copies and no volumes that are still to be set aside."""
+    yield cluster
+    cluster.lab.thaw(LOST)
+    cluster.restore()
+    wait_for("volumes to be set aside", lambda: "to be set aside" not in states(cluster).values())
+    for name in newest_copies(cluster):
+        cluster.stack("volume", "rm", "--copies", name)
+
+
+def states(cluster: Cluster) -> dict[str, str]:
+    """The states of the volumes on the host that was lost."""
+    listed = cluster.rows("volume", "ls", "--node", f"h{LOST}")
+    return {one["Name"]: one["State"] for one in listed}
+
+
+def test_a_database_and_files_have_all_writes_from_before_their_copies(cluster: Cluster) -> None:
+    cluster.load_images("guestbook")
+    with ClientHost(cluster.lab).plugged_in() as machine:
+        clients = [Client(cluster, machine, one) for one in workloads(2000, 8 * 10**6)]
+        RecoveryTrial(cluster, clients, seed=1).run(rounds=1, every_s=10)
+
+
+def test_a_node_out_of_reach_stops_only_what_asks_for_it_and_its_volumes_are_set_aside(
+    cluster: Cluster,
+) -> None:
+    def service(script: str, *volumes: str) -> dict[str, Any]:
+        command = ["sh", "-c", f"trap exit TERM; {script}; while :; do sleep 0.2; done"]
+        return {**lean(), "command": command, "volumes": [f"{one}:/{one}" for one in volumes]}
+
+    def run(name: str, script: str, host: int) -> str:
+        [found] = (one for one in cluster.containers(f"far_{name}") if one.host == host)
+        return cluster.enter(found, "sh", "-c", script).stdout
+
+    def reason(name: str) -> str:
+        return "".join(one.error for one in cluster.tasks(f"far_{name}") if one.state == "pending")
+
+    def is_back(name: str) -> bool:
+        tasks = {one.id for one in cluster.running_tasks(f"far_{name}")}
+        return any(c.host == SPARE and c.task in tasks for c in cluster.containers(f"far_{name}"))
+
+    def guards() -> list[int]:
+        pids = members(lab.host(LOST))
+        return [pid for pid in pids if b"fence_guard" in _command_line(pid)]
+
+    lab, copied = cluster.lab, {"copies": 1, "every": "10s"}
+    # the first restore fails after it has written something
+    restore = "cat >> /rows/all; test -e /tries/one || ! touch /tries/one"
+    file = {
+        "services": {
+            "auto": service("echo start >> /fenced/log", "fenced"),
+            "pair": service("echo start | tee -a /left/log >> /right/log", "left", "right"),
+            "dumped": service("true", "rows", "tries"),
+        },
+        "volumes": {
+            "fenced": {"x-stack": {**copied, "recover_after": "15s"}},
+            "left": {"x-stack": copied},
+            "right": {"x-stack": copied},
+            "rows": {
+                "x-stack": {**copied, "dump": "echo dumped", "restore": ["sh", "-c", restore]}
+            },
+            "tries": {"x-stack": {"scratch": True}},
+        },
+    }
+    for host in (MANAGER, SPARE):
+        cluster.stack("node", "update", "--availability", "pause", f"h{host}")
+    cluster.stack("deploy", "-c", cluster.compose_file(file), "--resolve-image", "never", "far")
+    cluster.stack("node", "update", "--availability", "active", f"h{SPARE}")
+    names = {"far_fenced", "far_left", "far_right", "far_rows"}
+    wait_for("the copies", lambda: newest_copies(cluster).keys() >= names)
+    assert "is not lost" in cluster.stack("volume", "recover", "far_left", code=1).stderr
+    [fenced], [guard] = cluster.wait_running("far_auto", 1), guards()
+    kill(guard, signal.SIGKILL)
+    wait_for("another guard", lambda: guards() not in ([], [guard]))
+
+    lab.freeze(LOST)
+    lab.link(LOST, "down")
+    cluster.wait_for_node(LOST, "down")
+    run("pair", "echo later >> /left/log", LOST)
+    wait_for("the offer", lambda: "`stack volume recover far_left` takes it" in reason("pair"))
+    assert f"old, on h{SPARE}" in reason("pair")
+
+    said = cluster.stack("volume", "recover", "far_left").stdout
+    assert f"If h{LOST} is only out of reach, the service may still run" in said
+    cluster.stack("volume", "recover", "far_rows")
+    [kept] = lab.host(SPARE).folder.glob("data/stackyard-copies/far_left/*/files/log")
+    for name in ("pair", "dumped", "auto"):
+        wait_for(f"{name} to run again", partial(is_back, name))
+    assert run("pair", "cat /left/log /right/log", SPARE) == "start\n" * 4
+    assert kept.read_text() == "start\n", "the copy is not the volume"
+    assert run("dumped", "cat /rows/all", SPARE) == "dumped\n"
+    assert any(
+        "the restore of the dump exited with 1" in t.error for t in cluster.tasks("far_dumped")
+    )
+    [second] = cluster.containers("far_auto")
+    ended, started = cluster.inspect(fenced)["State"], cluster.inspect(second)["State"]
+    assert ended["ExitCode"] == 137
+    assert ended["FinishedAt"] < started["StartedAt"]
+    assert {one.host for one in cluster.containers("far_pair")} == {LOST, SPARE}
+
+    lab.link(LOST, "up")
+    lab.thaw(LOST)
+    wait_for("all to be set aside", lambda: list(states(cluster).values()).count("set aside") == 4)
+    wait_for("their names to be free", lambda: not names & states(cluster).keys())
+    assert [one.host for one in cluster.containers("far_pair")] == [SPARE]
+    [aside] = (name for name in states(cluster) if name.startswith("far_left-aside-"))
+    cluster.stack("volume", "prune", "--all")
+    look = ("run", "--rm", "-v", f"{aside}:/old", "stackyard/test:1", "cat", "/old/log")
+    assert cluster.docker(*look, host=LOST).stdout == "start\nlater\n"
+    assert f"volume {aside} was set aside" in cluster.stack("cluster", "doctor", code=None).stdout
+
+
+def _command_line(pid: int) -> bytes:
+    try:
+        return Path(f"/proc/{pid}/cmdline").read_bytes()
+    except OSError:
+        return b""

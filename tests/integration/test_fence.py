@@ -1,0 +1,46 @@
+"""The guard of a lease does not share the fate of stackd's unit, on a host with systemd."""
+
+from __future__ import annotations
+
+import json
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from tests.support.cluster import wait_for
+from tests.support.lab_host import ROOT
+from tests.support.systemd_host import SYSTEMD, SystemdHost
+
+pytestmark = pytest.mark.skipif(not SYSTEMD.exists(), reason="systemd is not installed")
+
+IMAGE = "tar -chC / --transform=s,.*/,, $(which busybox) | docker import - idle"
+FILE = {
+    "services": {
+        "db": {
+            "image": "idle",
+            "command": ["/busybox", "sleep", "1000"],
+            "network_mode": "host",
+            "volumes": ["data:/data"],
+        }
+    },
+    "volumes": {"data": {"x-stack": {"copies": 1, "recover_after": "10s"}}},
+}
+
+
+def test_a_container_is_killed_while_the_whole_unit_of_stackd_stands_still() -> None:
+    with (
+        tempfile.TemporaryDirectory(prefix="sy-sd-", dir="/var/tmp") as folder,
+        SystemdHost(Path(folder)) as host,
+    ):
+        host.run(str(ROOT / ".venv/bin/stackd"), "install")
+        host.run("stack", "cluster", "init", "--advertise-addr", "10.0.0.1")
+        host.run("sh", "-c", f'{IMAGE} && echo "$0" > /root/shop.yml', json.dumps(FILE))
+        host.run("stack", "deploy", "-c", "/root/shop.yml", "--resolve-image", "never", "shop")
+        host.run("systemctl", "kill", "--signal=STOP", "stackd")
+        wait_for("the kill", lambda: not host.run("docker", "ps", "-q").stdout, pause_s=0.5)
+        host.run("systemctl", "kill", "--signal=KILL", "stackd")  # it is started again
+        why = "its node has stopped it after 10s without a manager"
+        listing = ("stack", "ps", "--no-trunc", "shop")
+        wait_for("the reason", lambda: why in host.run(*listing).stdout, pause_s=0.5)
+        wait_for("the next task", lambda: host.run("docker", "ps", "-q").stdout, pause_s=0.5)
