@@ -16,29 +16,14 @@ from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import COPIES_FEATURE, FrozenVolume, VolumeCopy, VolumeHome
 from cluster.model.volume_mounts import volumes_of
-from cluster.store.copy_groups import CopySet, Group, copy_sets, is_current
+from cluster.store.copy_groups import Group, is_current
+from cluster.store.copy_health import good_sets
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from cluster.store.volume_homes import homes_of, set_home
 
 _YEAR_NS: Final = 365 * 24 * 3600 * SECOND_NS
 _MOST_KEEPERS: Final = 32
-
-
-def with_data(state: ClusterState, group: Group) -> Group:
-    """Return a group without the volumes that no task has made yet."""
-    homes = homes_of(state)
-    return Group({name: wish for name, wish in group.wishes.items() if name in homes})
-
-
-def good_sets(state: ClusterState, group: Group) -> list[CopySet]:
-    """Return the undamaged copies that would outlive the volumes' node, the newest first."""
-    homes = {home.node_id for name in group.names if (home := homes_of(state).get(name))}
-    return [
-        one
-        for one in copy_sets(state, group.names)
-        if one.node.id not in homes and not any(copy.is_damaged for copy in one.copies)
-    ]
 
 
 def is_due(state: ClusterState, group: Group, now: Timestamp) -> bool:

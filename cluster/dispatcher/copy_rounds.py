@@ -31,6 +31,7 @@ from cluster.model.node import Node
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import COPIES_FEATURE, FrozenVolume, VolumeCopy, VolumeStep
 from cluster.store.copy_groups import Group, groups_of, left_copies
+from cluster.store.copy_health import with_data
 from cluster.store.transaction import ClusterStore
 from cluster.store.volume_homes import check_free, homes_of
 from cluster.task_group import TaskGroup
@@ -104,7 +105,7 @@ class CopyRounds:
                     for one in groups:  # a user may have mended what has failed
                         if former.get(one.names) != [w.policy for w in one.wishes.values()]:
                             waits_s.pop(one.names, None)
-                for group in (plans.with_data(state, one) for one in groups):
+                for group in (with_data(state, one) for one in groups):
                     is_free = bool(group.names and group.copies) and busy.isdisjoint(group.names)
                     is_time = waits_s.get(group.names, 0) <= self._clock.monotonic_s()
                     if is_free and is_time and plans.is_due(state, group, self._clock.now()):
@@ -170,7 +171,7 @@ class CopyRounds:
                 records[name] = await self._store.update(accept)
             yield Frozen(source, step, taken_at, records)
 
-    async def remove(self, name: str, *, only_left: bool) -> list[str]:
+    async def remove(self, name: str, *, only_left: bool) -> list[Node]:
         """Remove the copies of a volume, or those that no round renews; return their nodes.
 
         Raises:
@@ -185,7 +186,7 @@ class CopyRounds:
             raise NotFound(f"volume {name} has no {'old ' * only_left}copies")
         for node, copy in sorted(found, key=lambda one: one[0].status.state != "ready"):
             await self._order(node, "drop", copy)
-        return sorted({node.shown_name for node, _ in found})
+        return list({node.id: node for node, _ in found}.values())
 
     async def _round(self, group: Group) -> str:
         """Renew the copies of a group; return what has gone wrong."""

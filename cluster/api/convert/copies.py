@@ -1,0 +1,52 @@
+"""Converts the copies of volumes to JSON and to metrics."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from typing import Any
+
+from cluster.api.convert.objects import rfc3339
+from cluster.metrics import of_managers
+from cluster.metrics.page import MetricsPage
+from cluster.model.units import SECOND_NS, Timestamp
+from cluster.store.copy_groups import left_copies
+from cluster.store.copy_health import healths
+from cluster.store.state import ClusterState
+
+
+def copies_json(state: ClusterState, now: Timestamp) -> list[dict[str, Any]]:
+    """Return an entry for each volume that has copies or asks for them."""
+    found: defaultdict[str, dict[str, Any]] = defaultdict(lambda: {"Wanted": 0, "Kept": []})
+    for one in healths(state):
+        found[one.name] |= {
+            "Wanted": one.group.copies,
+            "Every": one.group.every_ns,
+            "Trouble": one.trouble(now),
+            "Error": one.home.copy_error,
+        }
+    left = {(node.id, copy.volume, copy.id) for node, copy in left_copies(state)}
+    kept = ((node, copy) for node in state.nodes for copy in node.copies)
+    for node, copy in sorted(kept, key=lambda one: (-one[1].taken_at, one[0].shown_name)):
+        found[copy.volume]["Kept"].append(
+            {
+                "NodeID": node.id,
+                "Node": node.shown_name,
+                "NodeState": node.status.state,
+                "TakenAt": rfc3339(copy.taken_at),
+                "Source": copy.source,
+                "Size": copy.size_bytes,
+                "IsDump": copy.is_dump,
+                "IsDamaged": copy.is_damaged,
+                "IsRenewed": (node.id, copy.volume, copy.id) not in left,
+            }
+        )
+    return [{"Name": name, **found[name]} for name in sorted(found)]
+
+
+def add_copies(page: MetricsPage, state: ClusterState) -> None:
+    """Add the metrics of the volumes that ask for copies."""
+    for one in healths(state):
+        taken_at = one.sets[0].taken_at if one.sets else 0
+        page.add(of_managers.COPY_TIME, taken_at // SECOND_NS, one.name)
+        page.add(of_managers.COPY_MAX_AGE, one.max_age_ns // SECOND_NS, one.name)
+        page.add(of_managers.COPIES_MISSING, max(0, one.group.copies - len(one.sets)), one.name)

@@ -1,0 +1,83 @@
+"""Shows and removes the copies that nodes keep of volumes, and sets their rate."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from stack.cli.command_context import pass_client, say
+from stack.cli.confirmation import confirm
+from stack.cli.output.tables import age
+from stack.cli.parser import lazy_click as click
+from stack.engine.client import EngineClient
+from stack.engine.payloads import Json
+from stack.engine_api.copy_policy import RATE_LABEL, rate_of
+from stack.errors import NotFound, StackError
+
+
+@click.command("rate")
+@click.argument("megabytes", type=click.IntRange(1, 100_000), required=False, metavar="[MEGABYTES]")
+@pass_client
+def rate(client: EngineClient, megabytes: int | None) -> None:
+    """Show or set the megabytes per second that copies may send, in the whole cluster."""
+    found = client.cluster()
+    labels = found["Spec"].get("Labels") or {}
+    if megabytes:
+        labels = {**labels, RATE_LABEL: str(megabytes)}
+        client.update_cluster(found["Version"]["Index"], {**found["Spec"], "Labels": labels})
+    say(f"{rate_of(labels) // 1_000_000} MB/s")
+
+
+def copies_text(copies: Json, now_s: float) -> str:
+    """Return place, age and size of each copy of a volume."""
+    return "; ".join(_shown(one, now_s) for one in copies["Kept"]) or "none yet"
+
+
+def copy_warnings(listed: Sequence[Json]) -> Iterator[str]:
+    """Yield a sentence for each volume whose copies are not as it asks."""
+    for one in listed:
+        if one.get("Trouble"):
+            yield f"volume {one['Name']} {one['Trouble']}: {one['Error']}".rstrip(": ")
+
+
+def remove_copies(client: EngineClient, names: Sequence[str], *, only_old: bool, yes: bool) -> None:
+    """Remove the copies of volumes, or those that are not renewed."""
+    listed = {one["Name"]: one["Kept"] for one in client.volumes().get("Copies", ())}
+    found = {n: [c for c in listed.get(n, ()) if not (only_old and c["IsRenewed"])] for n in names}
+    for name, copies in found.items():
+        if not copies:
+            raise NotFound(404, f"volume {name} has no {'old ' * only_old}copies")
+    shown = {name: copies_text({"Kept": kept}, client.now_s()) for name, kept in found.items()}
+    which = " and ".join(f"{name} ({text})" for name, text in shown.items())
+    confirm(f"Remove the copies of {which}?", yes=yes)
+    left = []
+    for name in found:
+        try:
+            say(f"copies of {name} on {', '.join(client.remove_copies(name, only_old=only_old))}")
+        except StackError as error:
+            left.append(str(error))
+    if left:
+        raise StackError("; ".join(left))
+
+
+def size_text(number: int | None) -> str:
+    """Return a number of bytes for people."""
+    if number is None:
+        return ""
+    size = float(number)
+    for unit in ("B", "kB", "MB", "GB"):
+        if size < 999.5:
+            return f"{size:.3g} {unit}"
+        size /= 1000
+    return f"{size:.3g} TB"
+
+
+def _shown(copy: Json, now_s: float) -> str:
+    notes = (
+        f"{copy['Node']}: {age(copy['TakenAt'], now_s)}",
+        size_text(copy["Size"]),
+        "dump" * copy["IsDump"],
+        "damaged" * copy["IsDamaged"],
+        "old" * (not copy["IsRenewed"]),
+        f"node is {copy['NodeState']}" * (copy["NodeState"] != "ready"),
+    )
+    return ", ".join(filter(None, notes))

@@ -1,0 +1,377 @@
+"""Rounds keep a whole copy of a group on other nodes, whatever fails.
+
+Files, rsync and connections are real, engines are not.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import random
+import shutil
+import socket
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+from msgspec.structs import replace
+
+from cluster.agent.direct_links import DirectLinks
+from cluster.agent.node_lines import NodeLines
+from cluster.clock import SystemClock
+from cluster.dispatcher import copy_plans, copy_rounds
+from cluster.dispatcher.copy_findings import copy_findings
+from cluster.dispatcher.copy_rounds import CopyRounds
+from cluster.dispatcher.node_requests import NodeRequests
+from cluster.executor.checksums import damaged_files
+from cluster.model.container import ContainerSpec, Mount, VolumeOptions
+from cluster.model.container_request import FEATURE as CONTAINERS
+from cluster.model.ids import NodeId
+from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.volume import (
+    COPIES_FEATURE,
+    FEATURE,
+    LINK_PORT,
+    LINKED,
+    LISTEN,
+    NodeVolume,
+    VolumeCopy,
+    VolumeHome,
+    VolumeStep,
+)
+from cluster.rpc.bounded_stream import BoundedStream
+from cluster.rpc.channel import NodeChannel
+from cluster.rpc.messages import LineOrder
+from cluster.rpc.multiplexer import open_multiplexer
+from cluster.rpc.server import RpcServer
+from cluster.store.copy_groups import Group, copy_sets, groups_of, with_copies
+from cluster.store.volume_homes import homes_of
+from stack.engine_api.copy_policy import RATE_LABEL, CopyPolicy
+from tests.support.builders import counting_ids, make_cluster, make_node, make_service
+from tests.support.identities import credentials
+from tests.support.memory_store import MemoryStore
+from tests.support.volume_trees import MIB, digest, fill
+from tests.unit.cluster.dispatcher.test_volume_copies import FakeNode
+
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
+
+NAMES = ("data", "logs")
+
+
+class Lab:
+    """Node a has the volumes of one service, b and c can keep copies."""
+
+    def __init__(self, folder: Path) -> None:
+        homes = dict.fromkeys(NAMES, VolumeHome(node_id=NodeId("a"), node_name="a"))
+        self.store = MemoryStore(replace(make_cluster(), volume_homes=homes))
+        self.requests = NodeRequests(self.store, self.order_line, counting_ids("o"))
+        self.rounds = CopyRounds(self.store, self.requests, SystemClock(), counting_ids("r"))
+        self.new_id, self.addr, self.sent = counting_ids("l"), "", 0
+        self.nodes = {name: self.add_node(name, folder) for name in "abc"}
+        self.a, self.b, self.c = self.nodes.values()
+        for name in NAMES:
+            self.a.data(name).mkdir(parents=True)
+            (self.a.data(name) / "file").write_bytes(os.urandom(2 * MIB))
+        self.ask(copies=1)
+        pace = self.rounds._pace
+
+        async def count(size_bytes: int) -> None:
+            self.sent += size_bytes
+            await pace(size_bytes)
+
+        self.rounds._pace = count
+
+    def add_node(self, name: str, folder: Path) -> FakeNode:
+        address = "127.{}.{}.{}".format(*random.SystemRandom().sample(range(2, 250), 3))
+        made = make_node(name, features=(CONTAINERS, FEATURE, COPIES_FEATURE), addr=address)
+        volumes = tuple(NodeVolume(name=one) for one in NAMES if name == "a")
+        self.store.put(replace(made, volumes=volumes))
+        node, identity = FakeNode(name, folder, self.store), credentials(name, "worker")
+        node.links = DirectLinks(node.carry_out, lambda: identity, address)
+        node.lines = NodeLines(lambda to: NodeChannel(to, identity), Mock(), node.links.carry_out)
+        return node
+
+    async def order_line(self, node_id: NodeId) -> None:
+        self.nodes[node_id].lines.receive((LineOrder(id=self.new_id(), addr=self.addr),))
+
+    def ask(self, **policy: Any) -> None:
+        options = VolumeOptions(labels=CopyPolicy(**policy).labels())
+        mounts = tuple(Mount(source=n, target=f"/{n}", volume_options=options) for n in NAMES)
+        service = make_service("db")
+        container = ContainerSpec(image="db", mounts=mounts)
+        template = replace(service.spec.task_template, container_spec=container)
+        self.store.put(replace(service, spec=replace(service.spec, task_template=template)))
+
+    @property
+    def group(self) -> Group:
+        [group] = groups_of(self.store.view())
+        return group
+
+    async def report(self) -> None:
+        for node in self.nodes.values():
+            copies, state = await node.steps.folders.list(), self.store.view()
+            self.store.put(with_copies(state, state.node(node.id), copies))
+
+    async def round(self) -> str:
+        self.sent = 0
+        error = await self.rounds._round(self.group)
+        await self.report()
+        return error
+
+    def copies(self, name: str = "data") -> list[tuple[str, VolumeCopy]]:
+        return [(n.id, c) for n in self.store.view().nodes for c in n.copies if c.volume == name]
+
+    def files(self, node: str, copy: VolumeCopy) -> Path:
+        return (
+            self.nodes[node].engine.root.parent / f"stackyard-copies/{copy.volume}/{copy.id}/files"
+        )
+
+    def newest(self) -> list[Any]:
+        """The digests of the newest copies of one moment; they agree with their checksums."""
+        found = copy_sets(self.store.view(), NAMES)[0]
+        folders = [self.files(found.node.id, copy) for copy in found.copies]
+        assert not any(damaged_files(one, one.with_name("checksums")) for one in folders)
+        return [digest(one) for one in folders]
+
+    def present(self) -> list[Any]:
+        return [digest(self.a.data(name)) for name in NAMES]
+
+    def change(self) -> None:
+        for name in NAMES:
+            with (self.a.data(name) / "file").open("r+b") as file:
+                file.seek(MIB)
+                file.write(os.urandom(4096))
+
+    def findings(self, later_s: int = 0) -> list[str]:
+        now = Timestamp(SystemClock().now() + later_s * SECOND_NS)
+        return [one.text for one in copy_findings(self.store.view(), now)]
+
+
+@pytest.fixture
+async def lab(tmp_path: Path) -> AsyncIterator[Lab]:
+    lab = Lab(tmp_path)
+    server = RpcServer(credentials("m", "manager"), clock=SystemClock(), leader_addr=str)
+    lab.requests.serve_on(server)
+    async with (
+        server,
+        open_multiplexer("127.0.0.1", 0, {}, server.serve_connection) as (host, port),
+        asyncio.TaskGroup() as group,
+    ):
+        lab.addr = f"{host}:{port}"
+        works = [lab.requests.run]
+        for node in lab.nodes.values():
+            works += [node.lines.run, node.steps.recover, node.engine.serve]
+        tasks = [group.create_task(work()) for work in works]
+        await asyncio.sleep(0)
+        yield lab
+        for task in tasks:
+            task.cancel()
+
+
+async def test_only_changes_travel_and_nothing_for_an_unchanged_volume(lab: Lab) -> None:
+    (lab.a.data() / "tree").mkdir()
+    fill(lab.a.data() / "tree")
+    lab.a.engine.run("db")
+    assert await lab.round() == ""
+    assert lab.newest() == lab.present()
+    assert lab.a.engine.calls == ["pause db", "unpause db"], "one pause for both"
+    lab.change()
+    assert await lab.round() == ""
+    assert 8192 < lab.sent < 200_000
+    assert lab.newest() == lab.present()
+    [(node, copy)] = lab.copies()
+    assert not copy.is_relayed
+    assert await lab.round() == ""
+    [(same_node, same)] = lab.copies()
+    assert (lab.sent, same_node, same.id) == (0, node, copy.id)
+    assert same.taken_at > copy.taken_at
+    assert lab.findings() == []
+    assert "has only copies that are too old" in lab.findings(later_s=7300)[0]
+
+
+@pytest.mark.parametrize("change", ["same size and time", "link broken", "mode"])
+async def test_changes_that_rsync_passes_over_arrive(lab: Lab, change: str) -> None:
+    file, twin = lab.a.data() / "file", lab.a.data() / "twin"
+    os.link(file, twin)
+    assert await lab.round() == ""
+    [(node, copy)], times = lab.copies(), file.stat()
+    former = (lab.files(node, copy) / "file").open("rb")
+    if change == "same size and time":
+        lab.change()
+        os.utime(file, ns=(times.st_atime_ns, times.st_mtime_ns))
+    elif change == "link broken":
+        twin.unlink()
+        shutil.copy2(file, twin)
+    else:
+        file.chmod(0o600)
+    with former:
+        assert await lab.round() == ""
+        assert os.fstat(former.fileno()).st_mode == times.st_mode, "the last copy is not written"
+    assert lab.newest() == lab.present()
+
+
+@pytest.mark.parametrize(
+    ("who", "action", "count"),
+    [
+        *(("a", action, 1) for action in ("lend", "freeze", "describe", "push")),
+        *(("b", action, 2) for action in ("copy", "sums", "publish", "drop")),
+        ("leader", "publish", 2),
+    ],
+)
+async def test_a_whole_moment_remains_wherever_a_round_ends(
+    lab: Lab, who: str, action: str, count: int
+) -> None:
+    lab.c.mark("down")
+    assert await lab.round() == ""
+    before = lab.present()
+    lab.change()
+    node, seen = lab.nodes.get(who, lab.b), []
+    running = asyncio.ensure_future(lab.round())
+
+    def die(step: VolumeStep) -> None:
+        seen.append(step.action)
+        if seen.count(action) == count and step.action == action:
+            node.breaks = action
+            if who == "leader":
+                running.cancel()
+
+    node.before = die
+    await asyncio.wait([running])
+    assert running.cancelled() or "went away" in running.result()
+    await lab.report()
+    assert lab.newest() == (lab.present() if action == "drop" else before)
+    node.breaks, node.before = "", lambda _: None
+    node.mark("ready")
+    assert await lab.round() == ""
+    assert lab.newest() == lab.present()
+    assert [len(lab.copies(name)) for name in NAMES] == [1, 1]
+    async with asyncio.timeout(30):
+        while list(lab.b.engine.root.parent.glob("stackyard-copies/*/.*")):
+            await asyncio.sleep(0.05)
+
+
+async def test_an_empty_or_missing_volume_replaces_no_copy(lab: Lab) -> None:
+    await lab.round()
+    before = lab.present()
+    (lab.a.data() / "file").unlink()
+    assert "volume data is empty, so its copies stay" in await lab.round()
+    lab.a.data().rmdir()
+    assert "No such file" in await lab.round()
+    assert lab.newest() == before
+
+
+async def test_the_copy_of_a_volume_that_was_made_anew_stays_beside_the_new_one(lab: Lab) -> None:
+    await lab.round()
+    [(node, old)], before = lab.copies(), digest(lab.a.data())
+    lab.a.data().rename(lab.a.data().with_name("elsewhere"))
+    lab.a.data().mkdir()
+    (lab.a.data() / "file").write_text("as an image begins")
+    for _ in range(2):
+        assert await lab.round() == ""
+    assert lab.newest() == lab.present()
+    assert digest(lab.files(node, old)) == before
+    [finding] = lab.findings()
+    assert "a copy of volume data is kept, but not renewed, as the volume has other" in finding
+    await lab.rounds.remove("data", only_left=True)
+    await lab.report()
+    assert (lab.findings(), lab.newest()) == ([], lab.present())
+
+
+async def test_another_node_takes_over_and_the_surplus_goes(lab: Lab) -> None:
+    await lab.round()
+    lab.b.mark("down")
+    state, now = lab.store.view(), SystemClock().now()
+    assert not copy_plans.is_due(state, lab.group, now), "a reboot costs no whole copy"
+    assert copy_plans.is_due(state, lab.group, Timestamp(now + 3600 * SECOND_NS))
+    assert await lab.round() == ""
+    assert [node for node, _ in lab.copies()] == ["b", "c"]
+    lab.b.mark("ready")
+    assert await lab.round() == ""
+    assert len(lab.copies()) == 1
+    lab.ask(copies=3)
+    assert copy_plans.is_due(lab.store.view(), lab.group, SystemClock().now())
+    assert "copies: 3 needs as many other active nodes, and has 2" in await lab.round()
+    assert not copy_plans.is_due(lab.store.view(), lab.group, SystemClock().now())
+
+
+async def test_a_damaged_copy_is_sent_anew(lab: Lab) -> None:
+    await lab.round()
+    [(node, copy)] = lab.copies()
+    file = lab.files(node, copy) / "file"
+    times = file.stat()
+    file.write_bytes(bytes(2 * MIB))
+    os.utime(file, ns=(times.st_atime_ns, times.st_mtime_ns))
+    assert damaged_files(file.parent, file.parent.with_name("checksums")) == ["file"]
+    await lab.nodes[node].steps.folders.write(replace(copy, is_damaged=True))
+    await lab.report()
+    assert await lab.round() == ""
+    assert lab.newest() == lab.present()
+
+
+async def test_data_passes_through_the_leader_if_the_port_is_taken(lab: Lab) -> None:
+    with socket.create_server((lab.store.view().node(NodeId("b")).address, LINK_PORT)):
+        assert await lab.round() == ""
+    assert lab.newest() == lab.present()
+    assert lab.findings() == ["copies of volumes reach this node through the leader"]
+
+
+async def test_a_link_needs_the_ticket_and_the_certificate_that_the_leader_has_passed(
+    lab: Lab,
+) -> None:
+    said: BoundedStream[bytes] = BoundedStream(10)
+    step = VolumeStep(action="sizes", link=LISTEN)
+    listening = asyncio.ensure_future(lab.b.links.carry_out(step, BoundedStream(1), said.put))
+    certificate, ticket = (await anext(said))[1:].decode().split()
+    address = lab.store.view().node(NodeId("b")).address
+    for wrong in (f"{certificate} {'0' * len(ticket)}", f"{'0' * len(certificate)} {ticket}"):
+        order = replace(step, link=f"{address} {wrong}")
+        await lab.a.links.carry_out(order, BoundedStream(1), said.put)
+        assert await anext(said) != LINKED
+    assert lab.a.actions == lab.b.actions == []
+    listening.cancel()
+    await asyncio.wait([listening])
+    with pytest.raises(ConnectionRefusedError):
+        await asyncio.open_connection(address, LINK_PORT)
+
+
+async def test_a_copy_that_no_leader_has_sent_does_not_count(lab: Lab) -> None:
+    await lab.round()
+    state = lab.store.view()
+    claimed = [replace(c, taken_at=c.taken_at + 1) for c in state.node(NodeId("b")).copies]
+    lab.store.put(with_copies(state, state.node(NodeId("c")), claimed))
+    assert [one.node.id for one in copy_sets(lab.store.view(), NAMES)] == ["b"]
+
+
+async def test_the_rate_is_shared_by_all_copies(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster, waits = lab.store.view().cluster, []
+    lab.store.put(replace(cluster, spec=replace(cluster.spec, labels={RATE_LABEL: "2"})))
+    rounds = CopyRounds(lab.store, lab.requests, Mock(monotonic_s=lambda: 100.0), lab.new_id)
+
+    async def sleep(seconds: float) -> None:
+        waits.append(seconds)
+
+    monkeypatch.setattr(copy_rounds, "asyncio", Mock(sleep=sleep))
+    for _ in range(3):
+        await rounds._pace(2_000_000)
+    assert waits == pytest.approx([0.9, 1.9, 2.9])
+
+
+async def test_the_leader_begins_by_itself_and_removes_the_mirror_with_the_key(lab: Lab) -> None:
+    cluster = lab.store.view().cluster
+    lab.store.put(replace(cluster, volume_homes={}))  # no task has made the volumes yet
+    running = asyncio.ensure_future(lab.rounds.run())
+    await asyncio.sleep(0)
+    lab.store.put(cluster)
+    async with asyncio.timeout(60):
+        while not copy_sets(lab.store.view(), NAMES):
+            assert not running.done()
+            await asyncio.sleep(0.05)
+            await lab.report()
+        assert homes_of(lab.store.view())["data"].generation
+        lab.ask()
+        while lab.a.files() != {"_data", "_data/file"}:
+            await asyncio.sleep(0.05)
+    running.cancel()
+    assert "no service asks for copies" in lab.findings()[0]
