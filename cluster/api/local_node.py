@@ -10,6 +10,7 @@ from collections.abc import AsyncGenerator, AsyncIterable, Iterable, Mapping, Se
 from contextlib import AbstractContextManager
 from typing import Literal, Protocol
 
+from cluster.api.elsewhere_control import ElsewhereControl
 from cluster.api.remote_containers import RemoteContainers
 from cluster.api.volume_control import VolumeControl
 from cluster.errors import NotLeader, NotManager, Unavailable
@@ -18,6 +19,7 @@ from cluster.model.attachment import PlainAttachment
 from cluster.model.audit import CLUSTER_ITSELF, Author
 from cluster.model.cluster import ClusterSpec
 from cluster.model.diagnosis import Finding
+from cluster.model.elsewhere import Destination
 from cluster.model.ids import NetworkId, NodeId, TaskId
 from cluster.model.logs import LogLine, LogOptions, LogSelection
 from cluster.model.manager_lag import ManagerLag
@@ -143,6 +145,8 @@ class RestoreRequest(MemberRequest, frozen=True, kw_only=True, gc=False):
 
     passphrase: str
     keep_root: bool = False  # and the join tokens
+    source: Destination | None = None  # has the backup, the images and the volumes
+    generation: str = ""  # of the backup there
     author: Author = CLUSTER_ITSELF
 
     def __repr__(self) -> str:
@@ -442,6 +446,10 @@ class LocalNode(Protocol):
 
     def queries(self) -> NodeQueries:
         """Return the queries to all nodes; errors as with `store`."""
+        ...
+
+    def elsewhere(self) -> ElsewhereControl:
+        """Return the control of copies outside the cluster; errors as with `store`."""
         ...
 
     def volumes(self) -> VolumeControl:

@@ -33,6 +33,7 @@ from cluster.model.node import Availability, ManagerStatus, Node, NodeSpec, Node
 from cluster.orchestrator.node_removal import drop_node
 from cluster.rpc.join_client import fetch_root_ca, request_certificate
 from cluster.store.audit_log import record
+from cluster.store.elsewhere import after_restore
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 
@@ -117,6 +118,7 @@ def restore_cluster(
         cluster = replace_at_once(cluster, new_root_ca(now), tx.state.nodes, now, new_id)
     tx.update(cluster)
     disable_tokens(tx)
+    after_restore(tx, request.source)
     node_id = NodeId(new_id())
     membership, credentials = _add_manager(
         tx, cluster, node_id, first_id(generation), request.availability, addresses

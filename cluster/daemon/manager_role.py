@@ -28,6 +28,7 @@ from cluster.ca.root_rotation import accepted_roots
 from cluster.control.change_counts import ChangeCounts
 from cluster.daemon.addresses import listening_place
 from cluster.daemon.autolock import Autolock
+from cluster.daemon.elsewhere import ElsewhereCopies
 from cluster.daemon.leader_duties import leader_duties, run_duties
 from cluster.daemon.leaderless_diagnosis import check_majority_lost
 from cluster.daemon.leave import (
@@ -171,6 +172,9 @@ class ManagerRole:
         self.containers.serve_on(self.server)
         self.volumes = VolumeControl(self.store, self.containers.requests, clock, new_id)
         self.volumes.serve_on(self.server)
+        self.elsewhere = ElsewhereCopies(
+            self.store, self.containers.requests, self.volumes, state_dir, clock
+        )
         self.server.handle(
             methods.RENEW_CERTIFICATE,
             lambda caller, request: self.issuer.renew(caller, request.csr_pem),
@@ -184,7 +188,14 @@ class ManagerRole:
         roles = RoleManager(self.store, self.raft, next_raft_id)
         hand_over = partial(hand_over_if_wrong, clock, self.store, self.raft, itertools.count())
         entry = EntryKeeper(self.store, self.containers.requests, clock, new_id)
-        streams = (entry.run, self.dispatcher.run, self.logs.run, self.volumes.run, hand_over)
+        streams = (
+            entry.run,
+            self.dispatcher.run,
+            self.logs.run,
+            self.volumes.run,
+            self.elsewhere.run,
+            hand_over,
+        )
         self._duties = leader_duties(self.store, streams, roles, clock, new_id)
         self.counts = ChangeCounts()
         self.listening = asyncio.Event()

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from cluster.api.elsewhere_control import ElsewhereControl
 from cluster.api.local_node import (
     LOCKED_LEAVES,
     NOT_PART_OF_SWARM,
@@ -264,6 +265,9 @@ class NodeProcess:
     def queries(self) -> NodeQueries:
         return self._leader().dispatcher
 
+    def elsewhere(self) -> ElsewhereControl:
+        return self._leader().elsewhere
+
     def volumes(self) -> VolumeControl:
         return self._leader().volumes
 
@@ -349,14 +353,18 @@ class NodeProcess:
         return await asyncio.to_thread(encrypt_backup, state, passphrase, self.now())
 
     async def restore(self, request: RestoreRequest, content: bytes) -> NodeId:
+        from cluster.daemon.elsewhere import fetch_cluster
         from cluster.replication.backup_file import decrypt_backup
 
         async with self._changing:
             if self._member is not None or self._locked is not None:
                 raise already_in_swarm()
-            state = await asyncio.to_thread(decrypt_backup, content, request.passphrase)
             addresses = resolve_addresses(request)
             await _check_engine(self._config.engine_socket)
+            if request.source is None:
+                state = await asyncio.to_thread(decrypt_backup, content, request.passphrase)
+            else:
+                state = await fetch_cluster(request.source, request.generation, self._state_dir)
             first = restore_cluster(state, request, addresses, self._clock, new_id)
             node_id = await self._become_member(*first)
             log.info("cluster restored", cluster=first[0].cluster_id)

@@ -21,7 +21,7 @@ from cluster.dispatcher.copy_proofs import CopyProofs
 from cluster.dispatcher.copy_rounds import CopyRounds
 from cluster.dispatcher.node_pipes import Write
 from cluster.dispatcher.node_requests import NodeRequests
-from cluster.dispatcher.volume_copies import VolumeCopies
+from cluster.dispatcher.volume_copies import Report, VolumeCopies
 from cluster.dispatcher.volume_plans import companions
 from cluster.dispatcher.volume_recovery import VolumeRecovery
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, NotLeader, Unavailable
@@ -59,8 +59,8 @@ class VolumeControl:
         self._store = store
         self._requests = requests
         self._new_id = new_id
-        self._copies = VolumeCopies(store, requests, clock, new_id)
-        self._recovery = VolumeRecovery(store, requests, self._copies, clock)
+        self.copies = VolumeCopies(store, requests, clock, new_id)
+        self._recovery = VolumeRecovery(store, requests, self.copies, clock)
         self.rounds = CopyRounds(store, requests, clock, new_id)
         self._proofs = CopyProofs(store, requests, clock, new_id)
         self._group: TaskGroup | None = None
@@ -138,7 +138,7 @@ class VolumeControl:
         self._leading()
         job = self._add(_Job(job_id or self._new_id(), (), ""))
         try:
-            await self._copies.save(names, options, write, job.report)
+            await self.copies.save(names, options, write, job.report)
         except ClusterError as error:
             job.state = replace(job.state, error=str(error))
             raise
@@ -151,7 +151,7 @@ class VolumeControl:
         return self._start(
             names,
             purpose,
-            lambda job: self._copies.move(name, target, job.report, is_mirrored=is_mirrored),
+            lambda job: self.copies.move(name, target, job.report, is_mirrored=is_mirrored),
         ).id
 
     def plan_recovery(self, name: str, node: Node | None) -> tuple[CopySet, list[str]]:
@@ -159,15 +159,18 @@ class VolumeControl:
 
     def recover(self, name: str, node: Node | None, *, is_automatic: bool = False) -> str:
         work = partial(self._recovery.recover, name, node, is_automatic=is_automatic)
-        names = lost_with(self._store.view(), name)
-        return self._start(names, "", lambda job: work(job.report)).id
+        return self.start(lost_with(self._store.view(), name), work)
 
     def prove(self, name: str) -> str:
         return self._start((), "", lambda job: self._proofs.prove(name, job.report)).id
 
+    def start(self, names: tuple[str, ...], work: Callable[[Report], Awaitable[None]]) -> str:
+        """Begin other work that replaces the data of volumes, and return the ID of its job."""
+        return self._start(names, "", lambda job: work(job.report)).id
+
     def load(self, name: str, node: Node) -> str:
         data: BoundedStream[bytes] = BoundedStream(MAX_CHUNKS)
-        job = self._start((name,), "", lambda job: self._copies.load(name, node, data, job.report))
+        job = self._start((name,), "", lambda job: self.copies.load(name, node, data, job.report))
         job.data = data
         return job.id
 

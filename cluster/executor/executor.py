@@ -36,6 +36,7 @@ from cluster.executor.usage_reader import RunningContainer
 from cluster.executor.volume_fences import AskLease, VolumeFences, no_lease
 from cluster.log import log
 from cluster.model.container_request import FEATURE as CONTAINERS
+from cluster.model.elsewhere import FEATURE as ELSEWHERE
 from cluster.model.encryption import FEATURE as ENCRYPTION
 from cluster.model.hooks import FEATURE as HOOKS
 from cluster.model.hooks import owner_of, step_task
@@ -50,9 +51,9 @@ from cluster.model.task import Task
 from cluster.model.usage import FEATURE as USAGE
 from cluster.model.volume import COPIES_FEATURE
 from cluster.model.volume import FEATURE as VOLUMES
-from stack.engine_api.entry import FEATURE as ENTRY
 from cluster.model.volume_recovery import FEATURE as RECOVERY
 from cluster.task_group import run_beside
+from stack.engine_api.entry import FEATURE as ENTRY
 
 STEP_PAUSE_S: Final = 0.5
 """Before a followed log looks again whether the next step, or the container, has started."""
@@ -130,6 +131,7 @@ class DockerExecutor:
                 USAGE,
                 CONTAINERS,
                 VOLUMES,
+                ELSEWHERE,
                 COPIES_FEATURE,
                 RECOVERY,
                 IPV6,

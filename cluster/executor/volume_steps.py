@@ -10,6 +10,7 @@ action
 sizes    returns the bytes of all volumes, or of one
 measure  returns the `Measures` of `volumes`
 remove   removes a volume
+restic   checks that restic is installed
 aside    gives the data of a volume to a new one, whose name is `copy`
 digest   describes the files of a volume, or with `copy` those that it has brought
 at the source of a copy
@@ -18,11 +19,13 @@ freeze   updates the mirrors of `volumes`, and returns the seconds of the pause
 send     returns archives of `volumes`, one after the other
 changes  returns the patches of the last "freeze"
 push     is the sending end of rsync
+backup   saves the mirror to a `repository` elsewhere
 at the target
 create   lasts as long as the copy; it grows in a directory beside the volume
 receive  unpacks an archive there
 patch    takes what "changes" returns
 stage    is the receiving end of rsync
+fetch    fills it from a `repository` elsewhere
 recover  fills it with a copy that this node keeps
 clean    empties the directory
 place    makes the directory the volume's data
@@ -49,7 +52,8 @@ from cluster.executor.container_pauses import ContainerPauses
 from cluster.executor.copy_folders import CopyFolders
 from cluster.executor.copy_steps import Action, CopySteps, Received, clean_up, stay, watch_room
 from cluster.executor.recovery_steps import set_aside, take_copy
-from cluster.executor.volume_dumps import check_restored, place_dump, staged_dump
+from cluster.executor.restic import Restic, find_restic
+from cluster.executor.volume_dumps import check_restored, place_dump, stage_dump, staged_dump
 from cluster.executor.volume_files import (
     digest,
     disk_usage,
@@ -87,6 +91,7 @@ class VolumeSteps:
             state_dir: directory for this node alone that survives a reboot.
         """
         self._engine = engine
+        self._state_dir = state_dir
         self.folders = CopyFolders(engine)
         self._former_records = state_dir / "copied-volumes"  # of tar, in earlier releases
         self._pauses = ContainerPauses(engine, state_dir / "paused-containers")
@@ -110,7 +115,9 @@ class VolumeSteps:
             "changes": self._send_changes,
             "push": self._push,
             "create": self._create,
-            **dict.fromkeys(("receive", "patch", "stage"), self._receive),
+            **dict.fromkeys(("receive", "patch", "stage", "fetch"), self._receive),
+            "backup": self._back_up,
+            "restic": lambda *_: in_thread(lambda: bool(find_restic())),
             "recover": lambda step, *_: self._take_copy(step),
             "aside": lambda step, *_: self._set_aside(step),
             "clean": lambda step, *_: self._change(self._make_staged, step),
@@ -279,6 +286,13 @@ class VolumeSteps:
         is_quiet = step.is_mirrored or step.is_final
         await push(root, received, send, is_quiet=is_quiet, by_content=_by_content(step))
 
+    async def _back_up(self, step: VolumeStep, _: Received, __: Send) -> None:
+        await self._restic(step).save(self._mirror(step, step.volume).files, step.saved)
+
+    def _restic(self, step: VolumeStep) -> Restic:
+        assert step.repository is not None
+        return Restic(step.repository, self._state_dir)
+
     async def _source(self, step: VolumeStep, name: str) -> Path:
         if step.is_mirrored:
             return self._mirror(step, name).files
@@ -341,11 +355,15 @@ class VolumeSteps:
         work: Awaitable[None]
         if step.action == "receive":
             work = unpack(staged, received)
+        elif step.action == "fetch":
+            work = self._restic(step).fetch(step.saved.id, staged)
         elif step.action == "patch":
             work = _patch(staged, received)
         else:
             work = take(staged, received, send, by_content=_by_content(step))
         await run_beside(work, watch_room(staged.parent, step.volume))
+        if step.saved.is_dump:
+            await in_thread(stage_dump, staged, step.service)
 
     async def _take_copy(self, step: VolumeStep) -> None:
         await take_copy(self.folders, step, _beside(await self._root(step.volume), _STAGED, step))

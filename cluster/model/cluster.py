@@ -8,6 +8,7 @@ from typing import Literal
 import msgspec
 
 from cluster.model.container import Driver
+from cluster.model.elsewhere import Elsewhere
 from cluster.model.generation import first_id, generation_of
 from cluster.model.ids import ClusterId, NodeId
 from cluster.model.meta import Meta
@@ -162,6 +163,7 @@ class Cluster(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="cluster", 
     address_pools: tuple[str, ...] = ()  # for networks without a subnet; empty for the default pool
     subnet_size: int = DEFAULT_SUBNET_SIZE  # their prefix length
     data_port: int = DEFAULT_DATA_PORT  # UDP port of the traffic between nodes
+    elsewhere: Elsewhere | None = None  # with secrets; written by `store.elsewhere`
     volume_homes: Mapping[str, VolumeHome] = {}  # by name; written by `store.volume_homes`
     left_volumes: tuple[LeftVolume, ...] = ()  # written by `dispatcher.volume_recovery`
     stored_format: int = 1  # written by `store.formats`, and never lowered

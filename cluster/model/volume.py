@@ -11,6 +11,7 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
+from cluster.model.elsewhere import Destination, Generation
 from cluster.model.ids import NodeId
 from cluster.model.spec_struct import Labels, ObjectStruct
 from cluster.model.units import Timestamp
@@ -133,6 +134,7 @@ class VolumeHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
     node_id: NodeId
     node_name: str  # for users, after the node was removed
     may_create: bool = False
+    is_awaited: bool = False  # on no node: a restored cluster fetches it from elsewhere
     hold: VolumeHold | None = None
     copies: tuple[NodeId, ...] = ()
     generation: int = 0  # when this data was first copied; see `cluster.store.copy_groups`
@@ -155,6 +157,8 @@ class VolumeStep(ObjectStruct, frozen=True, kw_only=True, gc=False):
     volumes: tuple[str, ...] = ()
     copy: str = ""
     labels: Labels = {}
+    repository: Destination | None = None  # elsewhere
+    saved: Generation = Generation()  # what is saved to it, or fetched
     is_move: bool = False
     is_mirrored: bool = False  # the step reads the volume's mirror, not the volume
     pause_s: float = 0.0  # containers are paused, at most for so long

@@ -16,6 +16,7 @@ from msgspec import inspect
 from cluster.store.change import StoredObject
 
 ADDED: Final[Mapping[str, tuple[int, str]]] = {
+    "Cluster.elsewhere": (2, "copies elsewhere"),
     "Cluster.format_reason": (2, "its format"),
     "Cluster.left_volumes": (2, "recoveries"),
     "Cluster.stored_format": (2, "its format"),
@@ -23,6 +24,7 @@ ADDED: Final[Mapping[str, tuple[int, str]]] = {
     "VolumeHome.copy_error": (2, "copies of volumes"),
     "VolumeHome.generation": (2, "copies of volumes"),
     "VolumeHome.keepers": (2, "copies of volumes"),
+    "VolumeHome.is_awaited": (2, "copies elsewhere"),
     "VolumeHome.mark": (2, "copies of volumes"),
     "VolumeHome.origin": (2, "copies of volumes"),
     "VolumeHome.recovery_error": (2, "recoveries"),

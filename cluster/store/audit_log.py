@@ -291,6 +291,11 @@ def _of_cluster(deed: Deed, cluster: Cluster, former: Cluster | None) -> Iterato
         return
     if cluster.spec != former.spec:
         yield AuditedChange(deed="updated", kind="cluster", name=_cut(cluster.spec.name))
+    there, was = (one and replace(one, saved={}) for one in (cluster.elsewhere, former.elsewhere))
+    if there != was:
+        note = _cut(there.destination.url) if there else ""
+        deed = "updated" if there else "removed"
+        yield AuditedChange(deed=deed, kind="cluster", name="destination", note=note)
     for name, is_new in (
         ("worker join token", cluster.worker_token != former.worker_token),
         ("manager join token", cluster.manager_token != former.manager_token),

@@ -295,7 +295,7 @@ def _has_bound_service(state: ClusterState, name: str) -> bool:
 
 def _has_come_back(state: ClusterState, home: VolumeHome, node: Node) -> bool:
     """Whether a volume's home left the cluster and joined again as `node`, as after a restore."""
-    if home.node_id == node.id or home.node_name != node.hostname:
+    if home.is_awaited or home.node_id == node.id or home.node_name != node.hostname:
         return False
     former = state.node(home.node_id)
     return former is None or (

@@ -158,6 +158,8 @@ class VolumePlaces:
         )
 
     def _on_home(self, name: str, home: VolumeHome) -> Place:
+        if home.is_awaited:
+            return Place(refusal=f"volume {name} is not back yet: see `stack cluster elsewhere ls`")
         node = self._state.node(home.node_id)
         if node is None:
             return Place(refusal=_removed(name, home.node_name), lost=name)

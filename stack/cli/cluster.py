@@ -18,6 +18,7 @@ from stack.cli.cluster_keys import ca, lock, print_unlock_key, unlock, unlock_ke
 from stack.cli.cluster_upgrade import upgrade
 from stack.cli.command_context import api_client, context_of, pass_client, say
 from stack.cli.confirmation import confirm, yes_option
+from stack.cli.elsewhere import elsewhere
 from stack.cli.files import read_text
 from stack.cli.node_options import node_options, print_address_warnings
 from stack.cli.output.tables import Listing, list_options, object_format_option, show_objects
@@ -49,7 +50,7 @@ def cluster() -> None:
     """Manage the cluster."""
 
 
-for _command in (ca, encryption, lock, unlock, unlock_key, backup, restore, upgrade):
+for _command in (ca, encryption, lock, unlock, unlock_key, backup, restore, elsewhere, upgrade):
     cluster.add_command(_command)
 
 

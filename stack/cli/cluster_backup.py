@@ -6,6 +6,14 @@ from pathlib import Path
 
 from stack.cli.command_context import pass_client, say
 from stack.cli.confirmation import read_secret
+from stack.cli.elsewhere import (
+    PASSPHRASE_VARIABLE,
+    credential_options,
+    destination_of,
+    generation_option,
+    passphrase_option,
+    wait_for_volumes,
+)
 from stack.cli.files import whole_file
 from stack.cli.node_options import node_options, print_address_warnings
 from stack.cli.output.listings import node_name
@@ -14,14 +22,6 @@ from stack.compose.source import open_file
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.errors import StackError, UsageError
-
-_VARIABLE = "STACK_BACKUP_PASSPHRASE"
-
-passphrase_option = click.option(
-    "--passphrase-file",
-    type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help=f"File with the passphrase. Default: ${_VARIABLE}, else a prompt.",
-)
 
 
 @click.command("backup")
@@ -46,7 +46,7 @@ def write_backup(
     client: EngineClient, file: Path, passphrase_file: Path | None, prompt: str
 ) -> None:
     """Ask for a passphrase unless one is given, and back the cluster up to a file."""
-    passphrase = read_secret(passphrase_file, _VARIABLE, prompt, twice=True)
+    passphrase = read_secret(passphrase_file, PASSPHRASE_VARIABLE, prompt, twice=True)
     content = client.backup(passphrase)
     try:
         with whole_file(str(file)) as output:
@@ -57,8 +57,19 @@ def write_backup(
 
 
 @click.command("restore")
-@click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@click.argument(
+    "file", required=False, type=click.Path(exists=True, dir_okay=False, path_type=Path)
+)
+@click.option(
+    "--from",
+    "source",
+    default="",
+    metavar="DESTINATION",
+    help="Instead of FILE: bring all back from there, with images and volumes.",
+)
 @passphrase_option
+@credential_options
+@generation_option
 @click.option(
     "--keep-root",
     is_flag=True,
@@ -68,31 +79,43 @@ def write_backup(
 @pass_client
 def restore(
     client: EngineClient,
-    file: Path,
+    file: Path | None,
     *,
+    source: str,
     passphrase_file: Path | None,
+    credentials: Json,
+    generation: str,
     keep_root: bool,
     node: Json,
 ) -> None:
-    """Restore a cluster from the backup FILE.
+    """Restore a cluster from the backup FILE, or from elsewhere.
 
     This node must not be in a cluster. It becomes the only manager, and the services start on it at
     once. Stop the former managers first, as they cannot rejoin. Workers reconnect if they find a
     manager at an address they know; otherwise they must join again.
     """
-    passphrase = read_secret(passphrase_file, _VARIABLE, "Passphrase")
+    if (file is None) != bool(source) or (file and (generation or any(credentials.values()))):
+        raise UsageError("name either a FILE, or a destination with --from and its options")
+    passphrase = read_secret(passphrase_file, PASSPHRASE_VARIABLE, "Passphrase")
     request: Json = {"Passphrase": passphrase, **node}
     if not node["DataPathAddr"]:
         del request["DataPathAddr"]  # unknown to earlier releases
     if keep_root:
         request["KeepRoot"] = True
-    with open_file(str(file)) as backup:
-        node_id = client.restore(backup.read(), request)
+    if source:
+        request["Source"] = destination_of(source, passphrase, credentials)
+        request["Generation"] = generation
+        node_id = client.request("POST", "/stackyard/elsewhere/restore-cluster", body=request)
+    else:
+        with open_file(str(file)) as backup:
+            node_id = client.restore(backup.read(), request)
     say(f"Cluster restored: this node ({node_id}) is now its manager.")
     kept = "those of the backup" if keep_root else "new"
     say(f"The root certificate and the join tokens are {kept}: see 'stack cluster token worker'.")
     _print_restored_access(client, node_id)
     print_address_warnings(node, client.info())
+    if source:
+        wait_for_volumes(client)
 
 
 def _print_restored_access(client: EngineClient, node_id: str) -> None:

@@ -5,10 +5,11 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
-from stack.cli.cluster_backup import passphrase_option, write_backup
+from stack.cli.cluster_backup import write_backup
 from stack.cli.command_context import pass_client, print_warnings, say
 from stack.cli.confirmation import confirm, yes_option
 from stack.cli.duration_type import seconds_option
+from stack.cli.elsewhere import passphrase_option
 from stack.cli.fleet_options import open_fleet, package_option
 from stack.cli.parser import lazy_click as click
 from stack.cli.terminal import one_line

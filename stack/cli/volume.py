@@ -6,6 +6,7 @@ from collections.abc import Iterable
 
 from stack.cli.command_context import pass_client, print_warnings, say
 from stack.cli.confirmation import confirm, yes_option
+from stack.cli.elsewhere import restore_volumes
 from stack.cli.output.tables import (
     Listing,
     label_list,
@@ -215,3 +216,4 @@ volume.add_command(prove)
 volume.add_command(recover)
 volume.add_command(save)
 volume.add_command(load)
+volume.add_command(restore_volumes)

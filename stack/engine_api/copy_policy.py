@@ -29,6 +29,7 @@ class CopyPolicy(
     """The members have the names of the compose keys; durations are seconds, and end in `_s`."""
 
     copies: int = 0  # on so many other nodes
+    elsewhere: bool = False  # at the destination that an administrator has set
     every_s: int = 3600
     max_pause_s: int = DEFAULT_PAUSE_S
     dump: tuple[str, ...] = ()  # a command in the service's container; its output is the copy
@@ -40,7 +41,7 @@ class CopyPolicy(
     @property
     def is_wanted(self) -> bool:
         """Whether the volume is copied anywhere."""
-        return self.copies > 0
+        return self.copies > 0 or self.elsewhere
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Yield what is wrong: the compose key, and a text with the way out."""

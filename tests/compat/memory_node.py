@@ -11,6 +11,7 @@ from pathlib import Path
 import msgspec
 
 from cluster.allocator.address_allocator import AddressCursors
+from cluster.api.elsewhere_control import ElsewhereControl
 from cluster.api.local_node import (
     LAST_MANAGER_LEAVES,
     InitRequest,
@@ -249,6 +250,9 @@ class MemoryNode:
         )
         away = Uncounted(node_id=WORKER_ID, node="worker", reason="it is down")
         return NetworkCount(nodes=(counted,), missing=(away,))
+
+    def elsewhere(self) -> ElsewhereControl:
+        raise NotImplementedError
 
     def volumes(self) -> VolumeControl:
         store = self.store()

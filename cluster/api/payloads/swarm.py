@@ -19,9 +19,11 @@ from cluster.model.cluster import (
     ClusterSpec,
     RaftConfig,
 )
+from cluster.model.elsewhere import Destination
 from cluster.model.node import Availability, NodeSpec, Role
 from cluster.model.spec_struct import Labels, SpecStruct
 from cluster.model.units import Uint32
+from cluster.store.elsewhere import check_destination
 from stack.engine_api.well_known import RESTORE_HEADER
 
 _DEFAULT_RAFT = RaftConfig(
@@ -68,6 +70,8 @@ class _JoinBody(_MemberBody, frozen=True, kw_only=True, gc=False):
 class _RestoreHeader(_MemberBody, frozen=True, kw_only=True, gc=False):
     passphrase: str = ""
     keep_root: bool = False
+    source: Destination | None = None
+    generation: str = ""
 
 
 class _BackupBody(SpecStruct, frozen=True, kw_only=True, gc=False):
@@ -143,7 +147,15 @@ def decode_restore(header: str) -> RestoreRequest:
         raise InvalidArgument(f"{RESTORE_HEADER}: invalid base64") from error
     given = decode_body(text, _RestoreHeader)
     _check_passphrase(given.passphrase)
-    return _request(given, RestoreRequest)
+    return _request(msgspec.structs.replace(given, source=None), RestoreRequest)
+
+
+def decode_restore_from(body: bytes) -> RestoreRequest:
+    """Return how to restore a cluster from the destination of its copies."""
+    given = decode_body(body, _RestoreHeader)
+    source = given.source or Destination()
+    check_destination(source, {})
+    return _request(msgspec.structs.replace(given, passphrase=source.password), RestoreRequest)
 
 
 def decode_backup(body: bytes) -> str:

@@ -1,0 +1,37 @@
+"""The `Protocol` by which the API works on copies elsewhere; `cluster.daemon.elsewhere` has it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Protocol
+
+from cluster.model.elsewhere import Destination, Elsewhere, Generation
+from cluster.model.node import Node
+
+
+class ElsewhereControl(Protocol):
+    """What the leader does at the destination; all raise a `ClusterError` with the reason."""
+
+    async def prepare(self, destination: Destination, keep: Mapping[str, int]) -> Elsewhere:
+        """Open or create a destination that no other cluster has used; return the new setting."""
+        ...
+
+    async def check_nodes(self) -> list[str]:
+        """Return a sentence for each node that cannot run restic."""
+        ...
+
+    async def save_now(self, names: Sequence[str]) -> None:
+        """Save volumes with their companions; without names all, and then the cluster's backup."""
+        ...
+
+    async def generations(self, name: str) -> list[Generation]:
+        """Return the generations of a volume or of `CLUSTER`, the newest last."""
+        ...
+
+    async def choose(self, names: Sequence[str], wanted: str) -> dict[str, Generation]:
+        """Return generations of one moment: the `wanted` one of the first volume, or the newest."""
+        ...
+
+    def restore(self, chosen: Mapping[str, Generation], node: Node) -> str:
+        """Begin to replace the data of volumes by generations, and return the ID of the job."""
+        ...

@@ -1,0 +1,355 @@
+"""Saves volumes, the cluster's backup and its images elsewhere, and brings them back.
+
+The leader alone has the administrator's password. It creates repositories, saves the backup and the
+images, and removes old generations. A node gets, with each step, a password for one volume only.
+`cluster.store.elsewhere` decides, and `ElsewhereCopies` implements the API's `ElsewhereControl`.
+"""
+
+# ruff: noqa: D102 - described in the port
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import shutil
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from cluster.clock import Clock
+from cluster.daemon.state_dir import StateDir
+from cluster.dispatcher.node_pipes import COPY_TIMEOUT_S
+from cluster.dispatcher.node_requests import NodeRequests
+from cluster.dispatcher.volume_control import VolumeControl
+from cluster.dispatcher.volume_copies import Report, Step
+from cluster.dispatcher.volume_plans import why_not_on
+from cluster.dispatcher.volume_recovery import leave_behind
+from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unauthenticated
+from cluster.executor.restic import Restic
+from cluster.log import log
+from cluster.model.elsewhere import CLUSTER, FEATURE, Destination, Elsewhere, Generation, Saved
+from cluster.model.node import Node
+from cluster.model.units import Timestamp
+from cluster.model.volume import VolumeStep
+from cluster.replication.backup_file import decrypt_backup, encrypt_backup
+from cluster.store import elsewhere as rules
+from cluster.store.copy_groups import Group, wishes_of
+from cluster.store.formats import use_format
+from cluster.store.state import ClusterState
+from cluster.store.transaction import ClusterStore, Transaction
+from cluster.store.volume_homes import homes_of, set_home
+from cluster.task_group import TaskGroup
+
+LOOK_S: Final = 2.0
+RETRY_S: Final = 30.0
+PRUNE_EVERY_S: Final = 24 * 3600.0
+AT_ONCE: Final = 2
+"""Groups of volumes that are saved or fetched at a time, in the whole cluster."""
+
+_BACKUP: Final = "cluster.backup"
+
+
+async def fetch_cluster(source: Destination, generation: str, state_dir: StateDir) -> ClusterState:
+    """Put the images of a generation, "" for the newest, in place; return its state.
+
+    Raises:
+        ClusterError: the destination does not have it, or cannot be read.
+    """
+    restic = Restic(source.repository(CLUSTER), state_dir.tasks)
+    try:
+        chosen = rules.choose({CLUSTER: await restic.generations()}, generation)[CLUSTER]
+        backup = await restic.read(chosen.id, _BACKUP)
+        state = await asyncio.to_thread(decrypt_backup, backup, source.password)
+        state_dir.images.mkdir(mode=0o700, exist_ok=True)
+        await restic.fetch(chosen.id, state_dir.images)
+    except BaseException:
+        shutil.rmtree(state_dir.images, ignore_errors=True)
+        raise
+    return state
+
+
+class ElsewhereCopies:
+    """The leader's part. Methods without a docstring are described in the API's port."""
+
+    def __init__(
+        self,
+        store: ClusterStore,
+        requests: NodeRequests,
+        volumes: VolumeControl,
+        state_dir: StateDir,
+        clock: Clock,
+    ) -> None:
+        """Work on the volumes in `store`, and on the images in `state_dir`."""
+        self._store = store
+        self._requests = requests
+        self._volumes = volumes
+        self._state_dir = state_dir
+        self._clock = clock
+        self._turns = asyncio.Semaphore(AT_ONCE)
+        self._backing_up = asyncio.Lock()
+        self._busy: set[str] = set()  # names whose repositories are in use
+        self._next_s: dict[str, float] = {}  # after a failure
+        self._pruned_s: defaultdict[str, float] = defaultdict(lambda: -PRUNE_EVERY_S)
+
+    async def run(self) -> None:
+        """Do what is due, until cancelled; run while this manager leads."""
+        self._busy.clear()
+        before: object = None
+        async with TaskGroup() as tasks:
+            while True:
+                state, now = self._store.view(), self._clock.now()
+                setting = rules.elsewhere_of(state)
+                usable = [
+                    (n.id, n.spec) for n in state.nodes if n.volumes is not None and n.accepts_tasks
+                ]
+                if before != (before := (usable, setting and setting.destination)):
+                    self._next_s.clear()  # what has failed may work now
+                due: dict[tuple[str, ...], Callable[[], Awaitable[object]]] = {
+                    **{g.names: partial(self._save, g) for g in rules.due_groups(state, now)},
+                    **{names: partial(self._bring_back, names) for names in rules.awaited(state)},
+                }
+                if rules.is_backup_due(state, now):
+                    due[CLUSTER,] = self._back_up
+                for names, work in due.items():
+                    is_early = self._clock.monotonic_s() < self._next_s.get(names[0], 0)
+                    if not is_early and self._busy.isdisjoint(names):
+                        self._busy.update(names)
+                        tasks.create_task(self._attempt(names, work), name="copy elsewhere")
+                await asyncio.sleep(LOOK_S)
+
+    async def _attempt(self, names: Sequence[str], work: Callable[[], Awaitable[object]]) -> None:
+        try:
+            await self._noting_failure(names, work)
+        except ClusterError as error:
+            log.warning("a copy elsewhere failed", volumes=",".join(names), error=str(error))
+            self._next_s[names[0]] = self._clock.monotonic_s() + RETRY_S
+        finally:
+            self._busy.difference_update(names)
+
+    async def _noting_failure(
+        self, names: Sequence[str], work: Callable[[], Awaitable[object]]
+    ) -> None:
+        setting = rules.the_elsewhere(self._store.view())
+        try:
+            await work()
+        except ClusterError as error:
+            text = "".join(filter(str.isprintable, str(error)[:600]))
+            with suppress(ClusterError):
+                await self._note(setting, names, error=text)
+            raise
+
+    async def _note(self, setting: Elsewhere, names: Sequence[str], **outcome: Any) -> None:
+        url = setting.destination.url
+        for name in names:
+            await self._store.update(partial(rules.note, url=url, name=name, **outcome))
+
+    # -- for the API -------------------------------------------------------------------------
+
+    async def prepare(self, destination: Destination, keep: Mapping[str, int]) -> Elsewhere:
+        await self._store.update(lambda tx: use_format(tx, 2, "copies elsewhere"))
+        state, restic = self._store.view(), self._restic(destination, CLUSTER)
+        assert state.cluster is not None
+        await restic.create()
+        found, former = await restic.generations(), rules.elsewhere_of(state)
+        if any(one.cluster_id != state.cluster.id for one in found):
+            raise FailedPrecondition(
+                f"{destination.url} has the copies of another cluster: choose another folder, or"
+                " bring that one back with `stack cluster restore --from` on a node in no cluster"
+            )
+        keep = keep or (former.keep if former else rules.DEFAULT_KEEP)
+        if former is not None and found:
+            saved = former.saved if former.destination.url == destination.url else {}
+            return replace(former, destination=destination, keep=keep, saved=saved)
+        key = secrets.token_hex(32)
+        return Elsewhere(destination=destination, key=key, line=self._clock.now(), keep=keep)
+
+    async def check_nodes(self) -> list[str]:
+        async def check(node: Node) -> str:
+            try:
+                await self._carry_out(node, VolumeStep(action="restic"), RETRY_S)
+            except ClusterError as error:
+                return str(error)
+            return ""
+
+        async with TaskGroup() as group:
+            checks = [group.create_task(check(node)) for node in self._store.view().nodes]
+        return sorted(filter(None, (one.result() for one in checks)))
+
+    async def save_now(self, names: Sequence[str]) -> None:
+        rules.the_elsewhere(self._store.view(), writes=True)
+        for group in rules.groups_with(self._store.view(), names):
+            while not self._busy.isdisjoint(group.names):  # noqa: ASYNC110
+                await asyncio.sleep(LOOK_S / 10)
+            self._busy.update(group.names)
+            try:
+                await self._noting_failure(group.names, partial(self._save, group, is_ordered=True))
+            finally:
+                self._busy.difference_update(group.names)
+        if not names:
+            await self._noting_failure((CLUSTER,), self._back_up)
+
+    async def generations(self, name: str) -> list[Generation]:
+        destination = rules.the_elsewhere(self._store.view()).destination
+        try:
+            return await self._restic(destination, name).generations()
+        except NotFound:
+            await self._restic(destination, CLUSTER).open()
+            raise NotFound(f"{destination.url} has no volume {name}") from None
+
+    async def choose(self, names: Sequence[str], wanted: str) -> dict[str, Generation]:
+        return rules.choose({name: await self.generations(name) for name in names}, wanted)
+
+    def restore(self, chosen: Mapping[str, Generation], node: Node) -> str:
+        return self._volumes.start(tuple(chosen), partial(self._fetch, chosen, node))
+
+    # -- saving ------------------------------------------------------------------------------
+
+    async def _back_up(self) -> None:
+        async with self._backing_up:
+            setting = rules.the_elsewhere(self._store.view(), writes=True)
+            restic = self._restic(setting.destination, CLUSTER)
+            if any(one.line > setting.line for one in await restic.generations()):
+                await self._store.update(lambda tx: rules.pause(tx, is_replaced=True))
+                raise FailedPrecondition("a cluster that was restored from here writes there now")
+            state, now, images = self._store.view(), self._clock.now(), self._state_dir.images
+            assert state.cluster is not None
+            password = setting.destination.password
+            backup = await asyncio.to_thread(encrypt_backup, state, password, now)
+            images.mkdir(mode=0o700, exist_ok=True)
+            new = Generation(at=now, line=setting.line, cluster_id=state.cluster.id)
+            await restic.save(images, new, {_BACKUP: backup}, but=("blobs/*.part",))
+            await self._note(setting, (CLUSTER,), at=now, error="")
+            await self._forget(setting, CLUSTER, setting.line)
+
+    async def _save(self, group: Group, *, is_ordered: bool = False) -> None:
+        async with self._turns:
+            setting = rules.the_elsewhere(self._store.view(), writes=True)
+            for name in group.names:
+                await self._admit_nodes(setting, name)
+            lines = {}
+            async with self._volumes.rounds.frozen(group, is_shared=not group.copies) as frozen:
+                for name, record in frozen.records.items():
+                    size = 0 if record.is_empty else max(1, record.size_bytes)
+                    if not (size or is_ordered) and setting.saved.get(name, Saved()).size_bytes:
+                        raise FailedPrecondition(
+                            f"volume {name} is empty, so its generations stay as they are: if that"
+                            f" is right, run `stack cluster elsewhere save {name}`"
+                        )
+                    lines[name] = Timestamp(max(setting.line, record.generation))
+                    new = Generation(at=frozen.taken_at, line=lines[name], is_dump=record.is_dump)
+                    step = frozen.step(
+                        action="backup", volume=name, repository=setting.for_node(name), saved=new
+                    )
+                    await self._carry_out(frozen.source, step, COPY_TIMEOUT_S)
+                    await self._note(setting, (name,), at=new.at, size_bytes=size, error="")
+            for name, line in lines.items():
+                await self._forget(setting, name, line)
+
+    async def _admit_nodes(self, setting: Elsewhere, name: str) -> None:
+        """Give a volume a repository that the password for nodes opens, unless it had one."""
+        if name in setting.saved and not setting.saved[name].error:
+            return
+        try:
+            await Restic(setting.for_node(name), self._state_dir.tasks).open()
+        except (NotFound, Unauthenticated):
+            await self._restic(setting.destination, CLUSTER).open()  # a share may not be mounted
+            restic = self._restic(setting.destination, name)
+            await restic.create()
+            await restic.add_password(setting.for_node(name).password)
+
+    async def _forget(self, setting: Elsewhere, name: str, line: Timestamp) -> None:
+        rules.the_elsewhere(self._store.view(), writes=True)
+        now_s = self._clock.monotonic_s()
+        prunes = now_s - self._pruned_s[name] >= PRUNE_EVERY_S
+        await self._restic(setting.destination, name).forget(line, setting.keep, prunes=prunes)
+        if prunes:
+            self._pruned_s[name] = now_s
+
+    # -- fetching ----------------------------------------------------------------------------
+
+    async def _bring_back(self, names: tuple[str, ...]) -> None:
+        _node_for(self._store.view(), names)  # says at once what it waits for
+        async with self._turns:
+            chosen = await self.choose(names, "")
+            node = await self._store.update(lambda tx: _begin_restore(tx, names))
+            work = partial(self._fetch, chosen, node, is_awaited=True)
+            job_id = self._volumes.start(names, work)
+            while not (job := self._volumes.job(job_id)).is_done:  # noqa: ASYNC110
+                await asyncio.sleep(LOOK_S / 10)
+        if job.error:
+            raise FailedPrecondition(job.error)
+
+    async def _fetch(
+        self,
+        chosen: Mapping[str, Generation],
+        node: Node,
+        report: Report,
+        *,
+        is_awaited: bool = False,
+    ) -> None:
+        state = self._store.view()
+        setting = rules.the_elsewhere(state)
+
+        async def fill(step: Step) -> None:
+            name = step(action="").volume
+            report(f"fetching generation {chosen[name].id[:8]} of {name} to {node.shown_name}")
+            await self._admit_nodes(replace(setting, saved={}), name)
+            fetch = step(action="fetch", repository=setting.for_node(name), saved=chosen[name])
+            if wish := wishes_of(state).get(name):
+                fetch = replace(fetch, service=wish.service.spec.name)
+            await self._carry_out(node, fetch, COPY_TIMEOUT_S)
+            if is_awaited and tuple(chosen) not in rules.awaited(self._store.view()):
+                raise FailedPrecondition(f"volume {name} has got other data meanwhile")
+
+        def end(tx: Transaction) -> None:
+            leave_behind(tx, tuple(chosen), node)
+            for name in chosen if is_awaited else ():
+                rules.note(tx, setting.destination.url, name, at=chosen[name].at, error="")
+
+        labels = {name: rules.labels_of(state, name) for name in chosen}
+        await self._volumes.copies.replace(labels, node, fill, report, end)
+        report(f"restored on {node.shown_name}")
+
+    def _restic(self, destination: Destination, name: str) -> Restic:
+        return Restic(destination.repository(name), self._state_dir.tasks)
+
+    async def _carry_out(self, node: Node, step: VolumeStep, timeout_s: float) -> None:
+        if not node.supports(FEATURE):
+            raise FailedPrecondition(f"node {node.shown_name} has an older release: upgrade it")
+        await self._requests.carry_out(node, step, timeout_s=timeout_s)
+
+
+def _begin_restore(tx: Transaction, names: Sequence[str]) -> Node:
+    """Choose a node, and record that what a failure leaves there is not the volumes' data."""
+    if tuple(names) not in rules.awaited(tx.state):
+        raise FailedPrecondition(f"volume {names[0]} has got other data meanwhile")
+    node = _node_for(tx.state, names)
+    for name in names:
+        home = homes_of(tx.state)[name]
+        set_home(tx, name, replace(home, copies=tuple(dict.fromkeys((*home.copies, node.id)))))
+    return node
+
+
+def _node_for(state: ClusterState, names: Sequence[str]) -> Node:
+    """Return the node with the fewest volumes among those where the services may run.
+
+    One that was tried before comes last, as it may lack room.
+    """
+    homes, ready = homes_of(state), [n for n in state.nodes if n.status.state == "ready"]
+    tried = {node_id for name in names if name in homes for node_id in homes[name].copies}
+    for node in ready:
+        for name in {one.name for one in node.volumes or () if node.id not in tried} & set(names):
+            raise FailedPrecondition(
+                f"{node.shown_name} has a volume {name}, which may be newer: take it with `stack"
+                f" volume use {name} {node.shown_name}`, or run `stack volume restore`"
+            )
+    reasons = {n.id: why_not_on(state, n, names) for n in ready if n.volumes is not None}
+    fitting = [node for node in ready if reasons.get(node.id) == ""]
+    if not fitting:
+        why = "; ".join(f"{n.shown_name}: {reasons[n.id]}" for n in ready if n.id in reasons)
+        raise FailedPrecondition(f"no node can run its services: add one ({why[:300]})")
+    return min(fitting, key=lambda node: (node.id in tried, len(node.volumes or ()), node.id))
