@@ -24,7 +24,7 @@ from cluster.rules.extensions import PLACE
 from stack.engine_api.extensions import ContainerExtensions, routes_of
 from stack.engine_api.well_known import PREDEFINED_NETWORKS
 
-_SYSTEM_PORTS: Final = frozenset({*range(1, 1024), *range(2375, 2378), 4788, 4789, 7946}) - {
+_SYSTEM_PORTS: Final = frozenset({*range(1, 1024), *range(2375, 2379), 4788, 4789, 7946}) - {
     80,
     443,
 }

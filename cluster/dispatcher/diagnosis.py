@@ -16,6 +16,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.dispatcher import node_status
+from cluster.dispatcher.copy_findings import copy_findings
 from cluster.dispatcher.encryption_findings import encryption_findings
 from cluster.dispatcher.limit_findings import limit_findings
 from cluster.dispatcher.network_views import mtu_of
@@ -163,6 +164,7 @@ def findings(
     found += service_findings(state, now)
     found += schedule_findings(state)
     found += volume_findings(state)
+    found += copy_findings(state, now)
     found += proof_findings(state, now)
     found += mount_findings(state)
     found += limit_findings(state, responses)

@@ -37,6 +37,17 @@ VOLUME_PROVEN: Final = gauge(
 VOLUME_PROOF_FAILED: Final = gauge(
     "stackyard_volume_proof_failed", "Whether the last proof of a volume's copies failed.", "volume"
 )
+COPY_TIME: Final = gauge(
+    "stackyard_volume_copy_timestamp_seconds",
+    "The moment that the newest copy of a volume on another node shows; 0 without one.",
+    "volume",
+)
+COPY_MAX_AGE: Final = gauge(
+    "stackyard_volume_copy_max_age_seconds", "The age beyond which that copy is too old.", "volume"
+)
+COPIES_MISSING: Final = gauge(
+    "stackyard_volume_copies_missing", "Copies that a volume asks for and does not have.", "volume"
+)
 REPLICAS_WANTED: Final = gauge(
     "stackyard_service_replicas_wanted",
     "Tasks that a service is to run, without those that have completed; for global services, one "

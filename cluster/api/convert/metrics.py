@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Any, Final, get_args
 
+from cluster.api.convert.copies import add_copies
 from cluster.api.convert.schedules import add_schedule
 from cluster.api.convert.services import down_nodes, is_one_shot, service_status
 from cluster.metrics import of_managers, of_nodes
@@ -46,6 +47,7 @@ def cluster_metrics(state: ClusterState) -> bytes:
     page.add(of_managers.SECRETS, len(state.secrets))
     page.add(of_managers.CONFIGS, len(state.configs))
     _add_services(page, state)
+    add_copies(page, state)
     for stack in state.stacks:
         if is_archived(stack.name):
             continue

@@ -8,10 +8,11 @@ const LATELY_MS = 60 * 60 * 1000;
 // → [{id, kind: "bad" | "warn" | "busy", title, href, what, why, where, at, times, service?, task?}]
 //   what: in a few words; why: the error in full; where: the node's name; times: how often it failed;
 //   task: the one with the error
-export function findProblems({ nodes, services, tasks }, now = serverTime()) {
+export function findProblems({ nodes, services, tasks, copies = [] }, now = serverTime()) {
   const byService = Map.groupBy(tasks, (task) => task.serviceId);
   const found = [
     ...nodes.map(nodeProblem),
+    ...copies.map(copyProblem),
     ...services.map((service) => serviceProblem(service, byService.get(service.id) ?? [], nodes, now)),
   ].filter(Boolean);
   const weight = { bad: 0, warn: 1, busy: 2 };
@@ -32,6 +33,11 @@ function nodeProblem(node) {
     at: node.updatedAt,
     times: 1,
   };
+}
+
+function copyProblem({ Name, Trouble, Error, Kept }) {
+  const at = Date.parse(Kept[0]?.TakenAt) || 0;
+  return Trouble && { id: `copies ${Name}`, kind: "warn", title: Name, href: "#/volumes", what: Trouble, why: Error, where: Kept[0]?.Node ?? "", at, times: 1 };
 }
 
 function serviceProblem(service, tasks, nodes, now) {

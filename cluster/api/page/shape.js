@@ -130,9 +130,10 @@ export function usageOf(usage) {
 }
 
 // The volumes as the API has them, with an `id`, as nodes may have equal names; `unreported` has the
-// names of nodes that have not told theirs yet.
-export function volumesOf({ Volumes, Unreported }) {
+// names of nodes that have not told theirs yet, and `copies` what other nodes keep of each volume.
+export function volumesOf({ Volumes, Copies, Unreported }) {
   const all = makeList(Volumes.map((volume) => ({ id: `${volume.Name} ${volume.NodeID}`, ...volume })));
+  all.copies = Copies ?? [];
   all.unreported = Unreported ?? [];
   return all;
 }

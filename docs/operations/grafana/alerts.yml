@@ -73,6 +73,13 @@ groups:
         annotations:
           summary: "The data of volume {{ $labels.volume }} is on {{ $labels.node_name }}, which is not ready"
 
+      - alert: VolumeCopyTooOld
+        expr: time() - max by (volume) (stackyard_volume_copy_timestamp_seconds) > max by (volume) (stackyard_volume_copy_max_age_seconds)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Volume {{ $labels.volume }} has no recent copy: see stack cluster doctor"
+
       - alert: NodeWithoutRoom
         expr: max by (node_name) (stackyard_node_disk_full and on (instance) stackyard_raft_has_leader == 1) == 1
         for: 1m

@@ -96,7 +96,8 @@ function Vital({ title, value, of, note, part, whole, isLacking }) {
 
 function Problems({ nodes, services, tasks }) {
   const [isWhole, setWhole] = useState(false);
-  const problems = useMemo(() => findProblems({ nodes, services, tasks }), [nodes, services, tasks]);
+  const copies = useLive("volumes").volumes?.copies;
+  const problems = useMemo(() => findProblems({ nodes, services, tasks, copies }), [nodes, services, tasks, copies]);
   if (!problems.length) {
     return html`<p class="muted"><${StateDot} state="running" label="Nothing needs attention" /></p>`;
   }

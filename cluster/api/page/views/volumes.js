@@ -18,6 +18,7 @@ export default function Volumes() {
   );
   const names = new Set(rows.map((row) => row.Name)).size;
   const copies = rows.filter((row) => row.Use === "copy").length;
+  const kept = copyRows(live.volumes.copies.filter((one) => one.Name.toLowerCase().includes(text)));
   const measure = async () => {
     setSizes({ ...sizes, isBusy: true });
     try {
@@ -49,6 +50,8 @@ export default function Volumes() {
           : html`<${Empty} title="No named volumes">Services get them from <code>volumes:</code> in their compose file.</${Empty}>`}
       />
     </${Card}>
+    ${kept.length > 0 &&
+    html`<${Card} title="Copies on other nodes"><${Table} caption="Copies" columns=${COPY_COLUMNS} rows=${kept} /></${Card}>`}
     ${copies > 0 &&
     html`<p class="note">${count(copies, "old copy", "old copies")} stayed when volumes were moved. <code>stack volume prune</code> removes old copies.</p>`}
   </${Page}>`;
@@ -69,6 +72,25 @@ const COLUMNS = [
   { title: "Size", align: "end", value: (one) => one.size, format: bytes },
   { title: "Created", minor: true, cell: (one) => html`<${Ago} time=${one.CreatedAt && Date.parse(one.CreatedAt)} />`, value: (one) => one.CreatedAt ?? "" },
 ];
+
+// a row for each copy, and one for a volume that has none
+const copyRows = (volumes) =>
+  volumes.flatMap((one) => (one.Kept.length ? one.Kept : [{}]).map((copy, index) => ({ ...one, ...copy, id: `${one.Name} ${index}` })));
+
+const COPY_COLUMNS = [
+  COLUMNS[0],
+  { title: "Kept on", cell: (one) => one.Node && COLUMNS[1].cell(one), value: (one) => one.Node ?? "" },
+  { title: "Taken", cell: (one) => html`<${Ago} time=${one.TakenAt && Date.parse(one.TakenAt)} />`, value: (one) => one.TakenAt ?? "" },
+  { title: "Size", align: "end", value: (one) => one.Size, format: bytes },
+  { title: "State", cell: (one) => html`<${CopyState} copy=${one} />`, value: (one) => one.Trouble ?? "" },
+];
+
+function CopyState({ copy }) {
+  if (copy.IsDamaged) return html`<${Badge} kind="bad">damaged</${Badge}>`;
+  if (copy.IsRenewed === false) return html`<${Badge} kind="warn" title="stack volume rm --old-copies removes it">not renewed</${Badge}>`;
+  if (copy.Trouble) return html`<${Badge} kind="warn">${copy.Trouble}</${Badge}> <span class="muted">${copy.Error}</span>`;
+  return copy.Node ? html`<${Badge} kind="ok">${copy.IsDump ? "dump" : "files"}</${Badge}>` : html`<span class="muted">being made</span>`;
+}
 
 const NodeNote = ({ volume }) =>
   volume.NodeState && volume.NodeState !== "ready" && html`<${StateDot} state=${volume.NodeState} />`;
