@@ -17,7 +17,6 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.clock import Clock
-from cluster.dispatcher.copy_plans import with_data
 from cluster.dispatcher.node_pipes import COPY_TIMEOUT_S
 from cluster.dispatcher.node_requests import NodeRequests, time_limit
 from cluster.errors import ClusterError, FailedPrecondition, NotLeader, Unavailable
@@ -35,6 +34,7 @@ from cluster.model.volume import Proof, VolumeStep
 from cluster.model.volume_mounts import volumes_of_slot
 from cluster.orchestrator.slot_reconciler import new_task
 from cluster.store.copy_groups import CopySet, Group, copy_sets, groups_of
+from cluster.store.copy_health import with_data
 from cluster.store.proofs import next_proof, note_proof
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
