@@ -59,8 +59,10 @@ def given_context(ctx: click.Context) -> str:
 
 def context_of(ctx: click.Context) -> FollowedContext | None:
     """The context of Docker's client that decides where a command connects, if any does."""
-    from stack.engine.endpoint import followed_context
+    from stack.engine.endpoint import followed_context, remembered_host
 
+    if remembered_host(ctx.obj, os.environ, given_context(ctx)):
+        return None
     return followed_context(ctx.obj, os.environ, given_context(ctx))
 
 
@@ -86,6 +88,15 @@ def _add_server_notes(error: StackError, ctx: click.Context) -> None:
         from stack.engine.endpoint import add_context_note as add_note  # only errors need it here
 
         add_note(error, context_of(ctx))
+    if isinstance(error, EngineUnreachable | Unavailable):
+        from stack.engine.endpoint import remembered_host
+        from stack.engine.own_cluster import cluster_file
+
+        if remembered_host(ctx.obj, os.environ, given_context(ctx)):
+            error.add_note(
+                f"{cluster_file(os.environ)} names this manager: choose another with -H, or remove"
+                " the file if the cluster is gone"
+            )
 
 
 def _add_managers(error: StackError, ctx: click.Context) -> None:

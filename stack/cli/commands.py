@@ -16,13 +16,17 @@ if TYPE_CHECKING:
 HELP = """Deploy Compose files on several hosts, and manage the cluster that runs them.
 
 \b
-To begin, as root:
-  stackd install                            start the daemons; run it on each host
-  stack cluster init                        make this host the first manager
-  stack cluster join --token TOKEN ADDRESS  add another host; 'init' prints this line
+To begin:
+  stack node add root@h1 root@h2 root@h3    make hosts a cluster, through ssh
   stack deploy -c docker-compose.yml shop   run a compose file as the stack 'shop'
   stack status shop                         see whether it is running
   stack dashboard                           see the cluster in a browser
+
+\b
+Or without ssh, as root:
+  stackd install                            start the daemons; run it on each host
+  stack cluster init                        make this host the first manager
+  stack cluster join --token TOKEN ADDRESS  add another host; 'init' prints this line
 """
 
 EXIT_CODES = """\b

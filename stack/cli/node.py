@@ -8,6 +8,7 @@ from copy import deepcopy
 from stack.cli.command_context import now_s, pass_client, print_warnings, say
 from stack.cli.duration_type import seconds_option
 from stack.cli.filters import NODE_KEYS, Wanted, filter_option, of_tasks, within
+from stack.cli.node_hosts import add, uninstall
 from stack.cli.output.listings import node_name, show_tasks
 from stack.cli.output.tables import Listing, list_options, object_format_option, show_objects
 from stack.cli.parser import lazy_click as click
@@ -33,6 +34,10 @@ _COLUMNS = {
 @click.group()
 def node() -> None:
     """Manage nodes."""
+
+
+node.add_command(add)
+node.add_command(uninstall)
 
 
 @node.command("ls")
@@ -314,6 +319,7 @@ def remove(client: EngineClient, names: tuple[str, ...], *, force: bool) -> None
     """Remove nodes from the cluster.
 
     Run 'stack cluster leave' on the node first, if it still exists. A removed node must join again.
+    'stack node uninstall' does both through ssh, and cleans the host.
     """
     for one in [_find(client, name) for name in names]:
         client.remove_node(one["ID"], force=force)

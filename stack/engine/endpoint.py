@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from types import SimpleNamespace  # importing `typing` takes a tenth of a command's time
 
 from stack.engine.docker_contexts import DEFAULT, config_directory, current_context, read_context
+from stack.engine.own_cluster import own_cluster
 from stack.errors import UsageError
 
 TYPE_CHECKING = False
@@ -84,8 +85,8 @@ def find_endpoint(host: str | None, environment: Mapping[str, str], context: str
     """Choose the endpoint.
 
     The first of these that is set decides: the given host or context, DOCKER_HOST, DOCKER_CONTEXT,
-    the current context, stackd's socket where that runs or is installed, the engine's socket. The
-    context "default" stands for DOCKER_HOST and the sockets.
+    the `remembered_host`, the current context, stackd's socket where that runs or is installed, the
+    engine's socket. The context "default" stands for DOCKER_HOST and the sockets.
 
     Args:
         host: the value of -H, or None.
@@ -96,6 +97,7 @@ def find_endpoint(host: str | None, environment: Mapping[str, str], context: str
     Raises:
         UsageError: the host or context is invalid, or a token would be sent without verified TLS.
     """
+    host = remembered_host(host, environment, context) or host
     endpoint = find_address(host, environment, context)
     token = environment.get("STACK_TOKEN", "").strip()
     if not token:
@@ -119,8 +121,19 @@ def find_endpoint(host: str | None, environment: Mapping[str, str], context: str
     return endpoint.with_changes(token=token)
 
 
+def remembered_host(host: str | None, environment: Mapping[str, str], context: str = "") -> str:
+    """Return the cluster that ``stack node add`` has made, if nothing else is chosen; else "".
+
+    A machine with a stackd of its own stays with that.
+    """
+    is_chosen = environment.get("DOCKER_HOST") or environment.get("DOCKER_CONTEXT")
+    if host is not None or context or is_chosen or _has_stackd():
+        return ""
+    return own_cluster(environment)
+
+
 def find_address(host: str | None, environment: Mapping[str, str], context: str = "") -> Endpoint:
-    """Choose the endpoint like `find_endpoint`, but without a token."""
+    """Choose the endpoint like `find_endpoint`, but without a token or a remembered cluster."""
     if followed := followed_context(host, environment, context):
         return _context_endpoint(followed, environment)
     host = host or environment.get("DOCKER_HOST", "")

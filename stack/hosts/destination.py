@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from stack.engine.endpoint import Endpoint
 from stack.errors import UsageError
 
 if TYPE_CHECKING:
@@ -28,6 +29,11 @@ class Destination(NamedTuple):
     user: str = ""
     port: int = 0
 
+    @property
+    def endpoint(self) -> Endpoint:
+        """The API of the host's stackd."""
+        return Endpoint("ssh", self.host, self.port, user=self.user)
+
     def __str__(self) -> str:
         """As `parse_destination` reads it."""
         host = f"[{self.host}]" if ":" in self.host else self.host
@@ -46,7 +52,7 @@ def parse_destination(text: str) -> Destination:
     """
     found = _PATTERN.fullmatch(text)
     if not found or int(found["port"] or 0) > 0xFFFF:
-        shown = re.sub(r":[^/@]*@", "@", text)  # without a password
+        shown = text.rpartition("@")[2] if ":" in text.rpartition("@")[0] else text  # no password
         raise UsageError(
             f"invalid host {shown!r}: expected [USER@]HOST[:PORT], an IPv6 address in brackets"
         )

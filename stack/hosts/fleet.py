@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 AT_ONCE: Final = 8
 """Below the ten logins at a time that a jump host's sshd accepts by default."""
 
+_MAX_LINE: Final = 600  # characters
 _Result = TypeVar("_Result")
 
 
@@ -122,7 +123,7 @@ class Fleet:
     def _say(self, host: Host, text: str) -> None:
         width = max(len(one.name) for one in self._hosts.values())
         with self._printing:
-            self._report(host.name.ljust(width), text)
+            self._report(host.name.ljust(width), text[:_MAX_LINE])
 
     def _close(self) -> None:
         for host in self._hosts.values():

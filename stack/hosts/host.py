@@ -64,11 +64,17 @@ class Host:
         """Keep the files of the connection in `folder`, and give lines of progress to `report`."""
         self.destination = destination
         self.name = str(destination) or "this host"
+        self.reached_at = ""  # the host's own address at which ssh has arrived
         self._folder = folder
         self._report = report
         self._connection: subprocess.Popen[bytes] | None = None
         self._sudo = ""
         self._password = ""
+
+    @property
+    def has_password(self) -> bool:
+        """Whether sudo needs one."""
+        return bool(self._password)
 
     def say(self, text: str) -> None:
         """Show a line of this host's progress."""
@@ -115,7 +121,9 @@ class Host:
         Raises:
             HostError: the user is not root, and there is no sudo.
         """
-        if self._shell("id -u")[1].split()[-1:] == ["0"]:
+        said = self._shell("""sh -c 'echo; echo $SSH_CONNECTION; id -u'""")[1].splitlines()
+        self.reached_at = "".join("".join(said[-2:-1]).split()[2:3])
+        if said[-1:] == ["0"]:
             return False
         self._sudo = f"{_SUDO} -n"
         code = self._shell(f"{self._sudo} true")[0]

@@ -8,7 +8,9 @@ folder of Debian's packages. A laptop on the same switch logs in to h1, h2, … 
 
 from __future__ import annotations
 
+import hashlib
 import json
+import re
 import shlex
 import subprocess
 import time
@@ -53,7 +55,8 @@ rm -rf /etc/apt/sources.list /etc/apt/sources.list.d/* /var/lib/apt/lists/* /etc
 echo "deb [trusted=yes] file:{repository} ./" >/etc/apt/sources.list
 echo 'APT::Sandbox::User "root";' >/etc/apt/apt.conf.d/lab
 echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/lab
-rm -f /var/lib/man-db/auto-update
+rm -f /var/lib/man-db/auto-update /etc/apt/apt.conf.d/*packagekit
+cp "$(command -v nft)" /lab-nft
 dpkg --purge --force-depends docker.io containerd runc tini nftables rsync wireguard-go restic
 groupdel docker || true
 rm -rf /etc/systemd/system/*.wants /etc/docker /opt/containerd /var/lib/containerd
@@ -70,6 +73,23 @@ printf '%s\n' 'AuthorizedKeysFile /etc/ssh/lab_keys' 'StrictModes no' 'Banner /e
 systemctl enable ssh.service
 touch /etc/lab-host
 """
+
+_STATE = r"""
+/lab-nft -s list ruleset | sed 's/^/rule /'
+ip -o link | awk '{ print "link", $2 }'
+ip netns | sed 's/^/namespace /'
+{ ip route show table all; ip rule; } | sed 's/^/route /'
+sysctl net 2>/dev/null | grep -v nf_conntrack_count | sed 's/^/sysctl /'
+dpkg-query -W -f 'package ${Package} ${Status}\n'
+findmnt -rno TARGET | sed 's/^/mount /'
+systemctl list-units --plain --no-legend --state=running,listening,failed | awk '{ print "unit", $1 }'
+find /run /var/lib/docker -mindepth 1 -maxdepth 1 ! -name adduser ! -name sudo ! -name '*.lock' | sed 's/^/file /'
+"""
+_OF_THE_SYSTEM = re.compile(
+    r"var/(cache|lib/(apt|dpkg|systemd|sudo))(/.*)?|etc/(ld\.so\.cache|g?shadow-|group-)"
+    r"|home/\w+/\.sudo_as_admin_successful"
+)
+"""What apt, dpkg, systemd and sudo keep for themselves."""
 
 
 class SshHosts:
@@ -149,6 +169,18 @@ class SshHosts:
         """Where the machine finds a file of a host; its stackd's socket too."""
         return Path(f"/proc/{running(self.lab.host(which), 'init')}/root{path}")
 
+    def state(self, which: int | str) -> set[str]:
+        """A line for each file that a host has written, and each rule, link, sysctl and so on."""
+        lines = set(self.run(which, _STATE).splitlines())
+        layer = self.lab.host(which).folder / "upper"
+        for path in layer.rglob("*"):
+            name = path.relative_to(layer)
+            if path.is_char_device() or _OF_THE_SYSTEM.fullmatch(str(name)):  # a deleted file
+                continue
+            if (content := _content(path)) != _content("/" / name):
+                lines.add(f"file /{name} {content}")
+        return lines
+
     def argv_on_laptop(self, *command: str) -> list[str]:
         """The command line that runs something on the laptop, which has no engine and no stackd."""
         script = 'mount -t tmpfs tmpfs /run; PATH=$HOME/bin:$PATH; exec "$@"'
@@ -182,3 +214,11 @@ class SshHosts:
         client = self.home / "bin/ssh"  # ssh takes the home from /etc/passwd
         client.write_text(f'#!/bin/sh\nexec /usr/bin/ssh -F "{folder / "config"}" "$@"\n')
         client.chmod(0o755)
+
+
+def _content(path: Path) -> str:
+    if path.is_symlink():
+        return f"-> {path.readlink()}"
+    if path.is_file():
+        return hashlib.sha256(path.read_bytes()).hexdigest()[:12]
+    return "folder" if path.exists() else "missing"

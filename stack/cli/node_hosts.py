@@ -1,0 +1,177 @@
+"""``stack node add`` and ``stack node uninstall``, which work on hosts through ssh."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import sys
+
+from stack.cli.command_context import (
+    api_client,
+    context_of,
+    given_context,
+    print_warnings,
+    say,
+)
+from stack.cli.confirmation import confirm, yes_option
+from stack.cli.duration_type import seconds_option
+from stack.cli.fleet_options import open_fleet, package_option
+from stack.cli.parser import lazy_click as click
+from stack.errors import EngineUnreachable, StackError, UsageError
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from stack.engine.client import EngineClient
+    from stack.hosts.destination import Destination
+    from stack.hosts.fleet import Fleet
+    from stack.hosts.host import Host
+
+
+@click.command(
+    "add",
+    epilog="""\b
+Examples:
+  stack node add root@h1 root@h2 root@h3 --managers 3    a new cluster
+  stack node add admin@h4=10.0.0.4                       a worker, with its private address
+""",
+)
+@click.argument("hosts", nargs=-1, required=True, metavar="[USER@]HOST[:PORT][=ADDRESS]...")
+@click.option(
+    "--managers",
+    type=click.IntRange(0, 99),
+    default=0,
+    metavar="N",
+    help="The first N of these hosts become managers, the others workers.",
+)
+@click.option("--encrypt", is_flag=True, help="For a new cluster: as for 'stack cluster init'.")
+@package_option
+@seconds_option("--timeout", "timeout_s", default=600.0, text="How long to wait for apt or a node.")
+@click.pass_context
+def add(
+    ctx: click.Context,
+    hosts: tuple[str, ...],
+    *,
+    managers: int,
+    encrypt: bool,
+    packages: tuple[str, ...],
+    timeout_s: float,
+) -> None:
+    """Install Stackyard on hosts through ssh, and add them to the cluster.
+
+    Installs the Docker Engine where there is none, opens ufw or firewalld to the other nodes, and
+    tries the ports between the hosts before they join. Without a cluster the first host becomes
+    one, and later commands on this machine go there. Run it again to finish what has failed.
+
+    ADDRESS is the host's own address for the other nodes. The password of sudo is asked for once,
+    or taken from STACK_SUDO_PASSWORD.
+    """
+    from stack.hosts.adding import Addition, Request  # slow to import
+    from stack.hosts.package import Packages
+
+    addresses = dict(map(_with_address, hosts))
+    if managers > len(addresses):
+        raise UsageError(f"--managers {managers}: more than the hosts that are named")
+    client = _cluster(ctx)
+    if client and encrypt and not _is_encrypted(client):
+        raise UsageError("--encrypt is for a new cluster: see 'stack cluster encryption'")
+    with Packages(packages) as brought, open_fleet() as fleet:
+        request = Request(addresses, managers, encrypt, timeout_s)
+        addition = Addition(fleet, brought, request, lambda text: print_warnings([text]))
+        addition.run(client, _remember)
+        _raise_failures(fleet, addition.hosts)
+
+
+@click.command("uninstall")
+@click.argument("names", nargs=-1, required=True, metavar="NODE|[USER@]HOST...")
+@click.option(
+    "--volumes",
+    type=click.Choice(["move", "keep", "delete"]),
+    help="For volumes with data. move: those of services go to other nodes; keep: they stay on the"
+    " host, with its engine.",
+)
+@seconds_option("--timeout", "timeout_s", default=600.0, text="How long to wait for tasks or apt.")
+@yes_option
+@click.pass_context
+def uninstall(
+    ctx: click.Context, names: tuple[str, ...], *, volumes: str | None, timeout_s: float, yes: bool
+) -> None:
+    """Drain nodes, remove them from the cluster, and undo 'stack node add' on their hosts.
+
+    Volumes with data are named first, and nothing happens until --volumes says what becomes of
+    them. With the last manager the cluster ends. Run it again to finish what has failed.
+    """
+    from stack.cli.volume_copies import move_volume  # slow to import
+    from stack.engine.own_cluster import own_cluster
+    from stack.hosts.removal import Removal
+
+    client = _cluster(ctx)
+    with open_fleet() as fleet, Removal(fleet, client, names, timeout_s) as removal:
+        if removal.name_volumes() and not volumes:
+            raise StackError("nothing was changed: choose with --volumes move, keep or delete")
+        if removal.ends_cluster and volumes == "move":
+            raise UsageError("--volumes move: no node stays: see 'stack volume save'")
+        if removal.ends_cluster and not (yes or (sys.stdin.isatty() and sys.stderr.isatty())):
+            raise UsageError("this ends the cluster, with its stacks and secrets: pass --yes")
+        if hosts := fleet.working(removal.hosts):
+            ending = " The cluster ends, with its stacks and secrets." * removal.ends_cluster
+            confirm(f"Uninstall {', '.join(one.name for one in hosts)}?{ending}", yes=yes)
+        is_own = client is not None and client.endpoint.url == own_cluster(os.environ)
+        removal.run(
+            volumes or "keep",
+            lambda api, name, node: move_volume(api, name, source=node, no_mirror=False),
+            _remember if is_own else lambda _: None,
+        )
+        _raise_failures(fleet, removal.hosts)
+
+
+def _with_address(text: str) -> tuple[Destination, str]:
+    from stack.hosts.destination import parse_destination
+    from stack.hosts.steps import checked_address
+
+    host, has_address, address = text.partition("=")
+    destination = parse_destination(host)
+    try:
+        return destination, checked_address(address) if has_address else ""
+    except StackError as error:
+        raise UsageError(f"{destination}: {error}") from None
+
+
+def _cluster(ctx: click.Context) -> EngineClient | None:
+    """Connect to the cluster that commands go to; None if they go to a Docker Engine by default."""
+    from stack.engine.endpoint import DOCKER_SOCKET
+
+    client, followed = api_client(ctx), context_of(ctx)
+    is_named = ctx.obj or os.environ.get("DOCKER_HOST") or (followed and not followed.is_current)
+    if client.endpoint.address == DOCKER_SOCKET and not is_named:
+        return None
+    is_local = followed and followed.is_current and client.endpoint.scheme == "unix"
+    with contextlib.suppress(*[EngineUnreachable] if is_local else []):  # as Docker Desktop, off
+        if client.is_stackd():
+            client.cluster()  # refuses workers and deploy tokens
+            return client
+    if is_named or given_context(ctx):
+        raise UsageError(
+            f"{client.endpoint.url} is a Docker Engine, not stackd: name a manager, or for a new"
+            " cluster neither -H nor DOCKER_HOST nor a context"
+        )
+    return None
+
+
+def _is_encrypted(client: EngineClient) -> bool:
+    from stack.engine_api.well_known import ENCRYPT_LABEL
+
+    labels: dict[str, str] = client.cluster()["Spec"].get("Labels") or {}
+    return labels.get(ENCRYPT_LABEL, "false") != "false"
+
+
+def _remember(manager: Destination | None) -> None:
+    from stack.engine.own_cluster import cluster_file, remember_cluster
+
+    remember_cluster(manager.endpoint.url if manager else "", os.environ)
+    if manager:
+        say(f"Commands of stack go to {manager} from now on ({cluster_file(os.environ)}).")
+
+
+def _raise_failures(fleet: Fleet, hosts: list[Host]) -> None:
+    if failed := [host.name for host in hosts if host in fleet.failures]:
+        raise StackError(f"failed on {', '.join(failed)}: the same command finishes the work")

@@ -1,0 +1,260 @@
+"""Makes hosts nodes of a cluster: ``stack node add``.
+
+All hosts are checked before one is changed, and the ports are tried before anything is installed
+or joins. Each step looks at what is there, so the same command finishes what an earlier one left.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, NamedTuple
+
+from stack.deploy.poller import Poller
+from stack.engine.client import EngineClient
+from stack.engine_api.well_known import ENCRYPT_LABEL
+from stack.errors import StackError
+from stack.hosts.destination import SSH_LABEL, Destination, address_of
+from stack.hosts.fleet import Fleet, destinations_of
+from stack.hosts.host import Host, HostError
+from stack.hosts.nodes import change_spec, name_of
+from stack.hosts.package import Packages
+from stack.hosts.ports import CONTROL, Peer, Ports, Trial
+from stack.hosts.steps import apt_step, checked_address, membership, node_of, step
+
+if TYPE_CHECKING:
+    from stack.engine.payloads import Json, Node
+
+
+class Request(NamedTuple):
+    """What the user has asked for."""
+
+    addresses: Mapping[Destination, str]  # "" lets the host choose
+    managers: int  # so many of the first
+    encrypt: bool
+    timeout_s: float
+
+
+class Addition:
+    """One run of the command."""
+
+    def __init__(
+        self, fleet: Fleet, packages: Packages, request: Request, warn: Callable[[str], None]
+    ) -> None:
+        """Log in to the hosts."""
+        self._fleet, self._packages, self._request, self._warn = fleet, packages, request, warn
+        self.hosts = fleet.connect(request.addresses)
+        self._peers: dict[Host, Peer] = {}
+        self._others: list[Peer] = []  # nodes that are ready, and were not named
+        self._addresses: list[str] = []  # of all nodes
+        self._ports = Ports.of({"Spec": {"Labels": {ENCRYPT_LABEL: str(request.encrypt).lower()}}})
+
+    def run(self, client: EngineClient | None, on_founded: Callable[[Destination], None]) -> None:
+        """Add the hosts to the cluster of `client`; without one, to that of the first host.
+
+        Hosts that fail are in the fleet's `failures`.
+
+        Raises:
+            StackError: the cluster refuses, or there is none as the first host has failed.
+        """
+        first = self.hosts[0]
+        said = self._fleet.each(self.hosts, membership)
+        with contextlib.ExitStack() as closing:
+            if client is None and said.get(first, {}).get("ControlAvailable"):
+                client = closing.enter_context(self._client_of(first))
+                on_founded(first.destination)
+            self._look(client, said)
+            try:
+                self._try_ports(is_founding=client is None)
+                self._fleet.each(self._newcomers(), self._install)
+                if client is None:
+                    self._fleet.each([first], self._found)
+                    self._require(first)
+                    client = closing.enter_context(self._client_of(first))
+                    on_founded(first.destination)
+            finally:
+                self._withdraw_failed()
+            self._join_all(client)
+
+    def _look(self, client: EngineClient | None, said: Mapping[Host, Json]) -> None:
+        """Check the hosts and find their addresses; changes nothing."""
+        nodes = client.nodes() if client else []
+        if client:
+            self._ports = Ports.of(client.cluster())
+        known = {node["ID"]: _peer_of(node) for node in nodes if address_of(node)}
+        anchor = next((peer.address for peer in known.values() if peer.is_manager), "")
+
+        def look(host: Host) -> None:
+            if node := node_of(host, said[host], nodes):
+                peer = self._peers[host] = known.get(node["ID"]) or _peer_of(node)
+                peer.host = host
+                return
+            step(host, "check", str(self._packages.fitting(host).size_bytes // 1000))
+            chosen = self._request.addresses[host.destination]
+            address = checked_address(step(host, "address", chosen, anchor, host.reached_at))
+            self._peers[host] = Peer(host.name, address, self._is_manager(host), host)
+
+        if client is None:
+            self._fleet.each(self.hosts[:1], look)
+            self._require(self.hosts[0])
+            self._peers[self.hosts[0]].is_manager = True
+            anchor = self._peers[self.hosts[0]].address
+        self._fleet.each([host for host in self.hosts if host not in self._peers], look)
+        ready = [node for node in nodes if node["Status"]["State"] == "ready"]
+        self._others = [known[n["ID"]] for n in ready if not known[n["ID"]].host]
+        self._addresses = [peer.address for peer in known.values()]
+        taken = {known[node["ID"]].address: name_of(node) for node in ready}
+        for host in self._newcomers():
+            address = self._peers[host].address
+            if taken.setdefault(address, host.name) is not host.name:
+                self._fleet.fail(host, HostError(f"{address} is the address of {taken[address]}"))
+                del self._peers[host]
+        if client and self._newcomers():
+            self._connect_others(destinations_of(client, nodes))
+
+    def _connect_others(self, destinations: Mapping[str, Destination]) -> None:
+        reached = [peer for peer in self._others if peer.node_id in destinations]
+        hosts = self._fleet.connect(destinations[peer.node_id] for peer in reached)
+        for peer, host in zip(reached, hosts, strict=True):
+            if host not in self.hosts:  # else it was set up anew, and its node is not down yet
+                peer.host, self._peers[host] = host, peer
+
+    def _try_ports(self, *, is_founding: bool) -> None:
+        fleet = self._fleet
+        for host, folder in fleet.each(self._newcomers(), self._packages.bring).items():
+            self._peers[host].folder = folder
+        fleet.each(self._peers, self._open_firewall)
+        newcomers = [self._peers[host] for host in self._newcomers()]
+        if not newcomers:
+            return
+        members = [peer for peer in self._peers.values() if peer.node_id]
+        members += [peer for peer in self._others if not peer.host]
+        for peer in members:
+            peer.host = None if peer.host in fleet.failures else peer.host
+        trial = Trial([*members, *newcomers], self._ports)
+        hosts = fleet.working(self._peers)
+        found = fleet.each(hosts, lambda host: trial.probe(self._peers[host]), at_once=len(hosts))
+        arrivals = {self._peers[host]: one for host, one in found.items()}
+        if untried := [peer.name for peer in members if peer not in arrivals]:
+            self._warn(
+                f"no login to {', '.join(untried)}, so no firewall was opened and no UDP port tried"
+                " there: run 'stack cluster doctor'; 'stack node add USER@HOST' records a login"
+            )
+        for host in self._newcomers():
+            error, warning = trial.problems(self._peers[host], members, arrivals)
+            if error:
+                fleet.fail(host, HostError(error))
+                continue
+            members.append(self._peers[host])
+            if warning:
+                host.say(f"warning: {warning}")
+        if is_founding:
+            if len(members) == 1 < len(arrivals):  # the fault may well be the first one's
+                for host in fleet.working(self.hosts[:1]):
+                    fleet.fail(host, HostError("no other host works with it"))
+            self._require(self.hosts[0])
+
+    def _open_firewall(self, host: Host) -> None:
+        peer = self._peers[host]
+        addresses = {self._peers[one].address for one in self._newcomers()}
+        addresses |= {*self._addresses} if host in self.hosts else set()
+        ports = " ".join((peer.control, *self._ports))
+        others = sorted(addresses - {peer.address})
+        if opened := step(host, "open_firewall", peer.address, ports, *others).split():
+            host.say(f"{opened[0]}: opened {ports} to {', '.join(others)}")
+
+    def _install(self, host: Host) -> None:
+        if missing := sorted({*step(host, "missing").split()}):
+            host.say(f"installing from the distribution: {' '.join(missing)}")
+            try:
+                apt_step(host, "install_packages", *missing, patience_s=self._request.timeout_s)
+            except HostError as error:
+                if "docker.io" in missing or step(host, "needed"):
+                    raise
+                host.say(f"warning: going on without them: {error}")
+        host.say("starting stackd")
+        for warning in step(host, "install_node", self._peers[host].folder).splitlines()[:10]:
+            host.say(warning)
+
+    def _found(self, host: Host) -> None:
+        peer = self._peers[host]
+        options = ["--advertise-addr", peer.address, *["--encrypt"] * self._request.encrypt]
+        host.run('stack cluster init "$@"', *options)
+        peer.node_id = str(membership(host).get("NodeID"))
+
+    def _withdraw_failed(self) -> None:
+        """Take back package and rules of hosts that do not join; all, if there is no cluster."""
+        has_cluster = self._others or any(peer.node_id for peer in self._peers.values())
+        gone = {
+            host: peer
+            for host, peer in self._peers.items()
+            if not peer.node_id and (host in self._fleet.failures or not has_cluster)
+        }
+        addresses = {peer.address for peer in gone.values()} - {*self._addresses}
+        for host, peer in self._peers.items() if gone else ():
+            with contextlib.suppress(HostError):  # 'stack node uninstall' does the rest
+                if host in gone and peer.folder:
+                    step(host, "withdraw", peer.folder)
+                elif addresses:
+                    step(host, "close_firewall", *addresses)
+
+    def _join_all(self, client: EngineClient) -> None:
+        tokens = client.cluster()["JoinTokens"]
+        managers = [n["ManagerStatus"]["Addr"] for n in client.nodes() if n.get("ManagerStatus")]
+
+        def join(host: Host) -> None:
+            peer = self._peers[host]
+            if not peer.node_id:
+                host.run(
+                    't=$1; shift; echo "$t" | stack cluster join --token-file /dev/stdin "$@"',
+                    tokens["Manager" if peer.is_manager else "Worker"],
+                    *("--advertise-addr", peer.address, *managers),
+                )
+
+        self._fleet.each(filter(self._is_manager, self.hosts), join, at_once=1)
+        self._fleet.each([host for host in self.hosts if not self._is_manager(host)], join)
+        said = self._fleet.each(self.hosts, membership)
+        self._fleet.each(said, lambda host: self._finish(client, host, said[host]), at_once=1)
+
+    def _finish(self, client: EngineClient, host: Host, swarm: Json) -> None:
+        node = node_of(host, swarm, client.nodes())
+        if node is None:
+            raise HostError("it has not joined: see 'journalctl -u stackd' there")
+        role = "manager" if self._is_manager(host) else node["Spec"]["Role"]
+        change_spec(client, node["ID"], {SSH_LABEL: str(host.destination)}, Role=role)
+        if role == "manager":
+            self._allow_login(host)
+
+        def is_ready() -> bool:
+            node.update(client.node(node["ID"]))
+            votes = (node.get("ManagerStatus") or {}).get("Reachability") == "reachable"
+            return node["Status"]["State"] == "ready" and (votes or role != "manager")
+
+        late = HostError("it has joined, but is not ready: see 'stack cluster doctor'")
+        Poller().wait_until(is_ready, lambda: late, self._request.timeout_s)
+        host.say(f"ready: {role} {name_of(node)} at {self._peers[host].address}")
+
+    def _client_of(self, host: Host) -> EngineClient:
+        self._allow_login(host)
+        return EngineClient(host.destination.endpoint)
+
+    def _allow_login(self, host: Host) -> None:
+        if host.has_password and (file := step(host, "allow_login")):
+            host.say(f"{file} lets this user manage the cluster, as root, without a password")
+
+    def _is_manager(self, host: Host) -> bool:
+        return host in self.hosts[: self._request.managers]
+
+    def _newcomers(self) -> list[Host]:
+        return [host for host in self._fleet.working(self.hosts) if not self._peers[host].node_id]
+
+    def _require(self, first: Host) -> None:
+        if first in self._fleet.failures:
+            raise StackError(f"no cluster was made, as its first host {first.name} has failed")
+
+
+def _peer_of(node: Node) -> Peer:
+    port = (node.get("ManagerStatus") or {}).get("Addr", "").rpartition(":")[2]
+    control = f"{port}/tcp" if port.isdecimal() else CONTROL
+    address = checked_address(address_of(node))
+    return Peer(name_of(node), address, bool(port), node_id=node["ID"], control=control)

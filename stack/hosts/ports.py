@@ -1,0 +1,136 @@
+"""Tries the cluster's ports between hosts with `port_probe`, and says which are closed."""
+
+from __future__ import annotations
+
+import json
+import secrets
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from stack.engine_api.well_known import (
+    DEFAULT_ENCRYPTION_PORT,
+    ENCRYPT_LABEL,
+    ENCRYPTION_PORT_LABEL,
+)
+from stack.hosts.host import Host, HostError
+from stack.hosts.steps import step
+
+if TYPE_CHECKING:
+    from stack.engine.payloads import Json
+
+CONTROL: Final = "2377/tcp"
+_SECONDS: Final = 15
+
+
+@dataclass(eq=False)
+class Peer:
+    """A node, or a host that is to become one."""
+
+    name: str
+    address: str
+    is_manager: bool
+    host: Host | None = None  # None if ssh does not reach it
+    node_id: str = ""
+    control: str = CONTROL
+    folder: str = ""  # of the package that was brought
+
+
+class Ports(NamedTuple):
+    """The UDP ports of a cluster, as ``4789/udp``."""
+
+    needed: str
+    optional: str
+
+    @classmethod
+    def of(cls, cluster: Json) -> Ports:
+        """Read them from the response of ``GET /swarm``."""
+        labels = (cluster.get("Spec") or {}).get("Labels") or {}
+        plain = f"{int(cluster.get('DataPathPort') or 4789)}/udp"
+        encrypted = f"{int(labels.get(ENCRYPTION_PORT_LABEL, DEFAULT_ENCRYPTION_PORT))}/udp"
+        is_plain = labels.get(ENCRYPT_LABEL, "false") == "false"
+        return cls(plain, encrypted) if is_plain else cls(encrypted, plain)
+
+
+class Arrivals(NamedTuple):
+    """What the probe of one host has printed."""
+
+    busy: set[str]
+    connected: set[str]
+    heard: dict[str, str]
+
+
+class Trial:
+    """Packets between each newcomer and all other peers."""
+
+    def __init__(self, peers: Sequence[Peer], ports: Ports) -> None:
+        """Prepare it; `probe` has to run for all of `peers` that have a host, at the same time."""
+        self._peers = peers
+        self._ports = ports
+        self._word = secrets.token_hex(8)
+
+    def probe(self, peer: Peer) -> Arrivals:
+        """Send and listen on one host."""
+        assert peer.host is not None
+        others = [p for p in self._peers if p is not peer and not (p.node_id and peer.node_id)]
+        order = {
+            "own": peer.address,
+            "is_node": bool(peer.node_id),
+            "word": self._word,
+            "ports": [*self._ports] if peer.node_id else [CONTROL, *self._ports],
+            "targets": [f"{to.address} {port}" for to in others for port in self._tried(peer, to)],
+            "senders": [other.address for other in others if other.host],
+            "seconds": _SECONDS,
+        }
+        program = Path(__file__).with_name("port_probe.py").read_text()
+        printed = step(peer.host, "python", peer.folder, program, json.dumps(order))
+        try:
+            found = json.loads(printed)
+            arrivals = Arrivals({*found["busy"]}, {*found["connected"]}, {**found["heard"]})
+        except (ValueError, TypeError, KeyError, RecursionError):
+            raise HostError("the trial of its ports gave no valid answer") from None
+        for port in (CONTROL, self._ports.needed):
+            if port in arrivals.busy and not peer.node_id:
+                raise HostError(f"port {port} is in use: stop the program that 'ss -ltunp' shows")
+        return arrivals
+
+    def problems(
+        self, peer: Peer, others: Sequence[Peer], arrivals: Mapping[Peer, Arrivals]
+    ) -> tuple[str, str]:
+        """Return what keeps a peer from working with others, and what may later; "" for nothing."""
+        closed: dict[bool, list[str]] = {True: [], False: []}
+        for other in others:
+            for source, to in ((peer, other), (other, peer)):
+                heard = arrivals[to].heard if to in arrivals else {}
+                seen = heard.get(f"{source.address} {self._ports.needed}", source.address)
+                if seen != source.address:
+                    return (
+                        f"{source.name} is behind NAT: {to.name} sees {source.address} as"
+                        f" {str(seen)[:45]}. Join the hosts by a VPN, and name its addresses:"
+                        " HOST=ADDRESS"
+                    ), ""
+                for port in self._lost(source, to, arrivals):
+                    is_needed = port == self._ports.needed or ("tcp" in port and to.is_manager)
+                    closed[is_needed].append(f"{port} from {source.address} to {to.address}")
+        error, warning = (_listed(closed[is_needed]) for is_needed in (True, False))
+        return (
+            error and f"closed: {error}: open that in the provider's firewall, or the host's own",
+            warning and f"closed, and needed by later managers or other networks: {warning}",
+        )
+
+    def _tried(self, source: Peer, to: Peer) -> list[str]:
+        listens = to.is_manager or not to.node_id
+        return [*[to.control] * listens, *(self._ports if source.host and to.host else ())]
+
+    def _lost(self, source: Peer, to: Peer, arrivals: Mapping[Peer, Arrivals]) -> Iterator[str]:
+        for port in self._tried(source, to) if source in arrivals else ():
+            if "tcp" in port:
+                if f"{to.address} {port}" not in arrivals[source].connected:
+                    yield port
+            elif to in arrivals and f"{source.address} {port}" not in arrivals[to].heard:
+                yield port
+
+
+def _listed(items: list[str], most: int = 4) -> str:
+    return ", ".join(items[:most]) + f" and {len(items) - most} more" * (len(items) > most)

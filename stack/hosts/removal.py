@@ -1,0 +1,197 @@
+"""Takes hosts out of the cluster and undoes `stack.hosts.adding`: ``stack node uninstall``."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Self
+
+from stack.deploy.poller import Poller
+from stack.deploy.rebalancing import wait_until_empty
+from stack.engine.client import EngineClient
+from stack.errors import NotFound, StackError, Unavailable, UsageError
+from stack.hosts.destination import (
+    THIS_HOST,
+    Destination,
+    address_of,
+    parse_destination,
+)
+from stack.hosts.fleet import Fleet, destinations_of
+from stack.hosts.host import Host, HostError
+from stack.hosts.nodes import change_spec, name_of
+from stack.hosts.steps import apt_step, checked_address, membership, node_of, step
+
+if TYPE_CHECKING:
+    from stack.engine.payloads import Node
+
+
+class Removal:
+    """One run of the command; nothing is changed before `run`."""
+
+    def __init__(
+        self, fleet: Fleet, client: EngineClient | None, names: Sequence[str], timeout_s: float
+    ) -> None:
+        """Log in to the hosts, and find their nodes.
+
+        Raises:
+            StackError: the other nodes would have no manager, or none that can be reached.
+        """
+        self._fleet, self._client, self._timeout_s = fleet, client, timeout_s
+        nodes = client.nodes() if client else []
+        self._destinations = destinations_of(client, nodes) if client else {}
+        self.hosts = fleet.connect(self._destination(name, nodes) for name in names)
+        found = fleet.each(self.hosts, lambda host: self._node(host, nodes))
+        self._nodes = {host: node for host, node in found.items() if node}
+        self._staying = [node for node in nodes if node not in self._nodes.values()]
+        self._volumes: dict[Host, list[str]] = {}
+        self._moved: dict[Host, list[str]] = {}  # their old copies are deleted
+        self._own_id = client.info()["Swarm"]["NodeID"] if client else ""
+        self._successor: Destination | None = None
+        self.ends_cluster = bool(nodes) and not self._staying
+        if self._staying and all(node["ID"] != self._own_id for node in self._staying):
+            self._use_another_manager()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self._client and self._successor:
+            self._client.close()
+
+    def name_volumes(self) -> bool:
+        """Show the volumes with data that the hosts have of the cluster; return whether any has."""
+        known = self._client.volumes()["Volumes"] if self._client else []
+
+        def name(host: Host) -> list[str]:
+            node_id = self._nodes[host]["ID"] if host in self._nodes else None
+            used = {v["Name"]: v for v in known if v["NodeID"] == node_id and v["Use"] != "own"}
+            lines = re.findall(r"(?m)^(\w[\w.-]*) (\d{1,15}) (\d)$", step(host, "volumes"))
+            sizes = {one: int(kb) for one, kb, is_ours in lines if is_ours == "1" or one in used}
+            for one, kb in sizes.items():
+                services = ", ".join(used[one]["Services"]) if one in used else ""
+                host.say(f"volume {one} has {kb:,} kB{services and f' of {services}'}")
+            return [*sizes]
+
+        self._volumes = self._fleet.each(self.hosts, name)
+        return any(self._volumes.values())
+
+    def run(
+        self,
+        volumes: str,
+        move: Callable[[EngineClient, str, str], None],
+        on_other_manager: Callable[[Destination | None], None],
+    ) -> None:
+        """Remove the hosts; those that fail are in the fleet's `failures`.
+
+        Args:
+            volumes: "move", "keep" or "delete".
+            move: moves the volume of a name away from the node of an ID.
+            on_other_manager: is told where commands have to go from now on; None for nowhere.
+        """
+        fleet, client = self._fleet, self._client
+        if client and (leaving := fleet.working(self._nodes)):
+            others = [self._destinations.get(node["ID"]) for node in self._staying]
+            staying = fleet.connect(filter(None, others))  # it may have a question
+            if self._successor:
+                on_other_manager(self._successor)
+            if not self.ends_cluster:
+                self._drain(client, leaving, move if volumes == "move" else None)
+            leaving.sort(key=lambda host: self._nodes[host]["ID"] == self._own_id)
+            left = fleet.each(leaving, lambda host: self._leave(client, host), at_once=1)
+            if self.ends_cluster and len(left) == len(self._nodes):
+                on_other_manager(None)
+            addresses = {*left.values()} - {"", *map(address_of, self._staying)}
+            if addresses:
+                fleet.each(staying, lambda host: step(host, "close_firewall", *addresses))
+
+        def uninstall(host: Host) -> None:
+            if deleted := (self._volumes if volumes == "delete" else self._moved).get(host):
+                host.run('docker volume rm -f "$@"', *deleted)
+            kept = apt_step(host, "uninstall", patience_s=self._timeout_s)
+            host.say(f"uninstalled{kept and f'; {kept[:400]}'}")
+
+        fleet.each(self.hosts, uninstall)
+
+    def _destination(self, name: str, nodes: Sequence[Node]) -> Destination:
+        named = [node["ID"] for node in nodes if name in (node["ID"], name_of(node))]
+        if len(named) > 1:
+            raise UsageError(f"several nodes are called {name}: use an ID: {', '.join(named)}")
+        return (self._destinations.get(named[0]) if named else None) or parse_destination(name)
+
+    def _node(self, host: Host, nodes: Sequence[Node]) -> Node | None:
+        """The host's node, also one that has left and is still listed."""
+        swarm = membership(host)
+        for node in nodes:
+            is_there = self._destinations.get(node["ID"]) == host.destination
+            if is_there and swarm.get("NodeID", node["ID"]) == node["ID"]:
+                return node
+        return node_of(host, swarm, nodes)
+
+    def _use_another_manager(self) -> None:
+        managers = [
+            node
+            for node in self._staying
+            if (node.get("ManagerStatus") or {}).get("Reachability") == "reachable"
+        ]
+        if not managers:
+            raise StackError(
+                f"{', '.join(map(name_of, self._staying))} would have no manager: name them too, or"
+                " run 'stack node promote' first"
+            )
+        reached = (self._destinations.get(node["ID"]) for node in managers)
+        self._successor = next((one for one in reached if one and one != THIS_HOST), None)
+        if self._successor is None:
+            raise StackError(f"this manager is to go: run the command on {name_of(managers[0])}")
+        self._client = EngineClient(self._successor.endpoint)
+
+    def _drain(
+        self,
+        client: EngineClient,
+        hosts: Sequence[Host],
+        move: Callable[[EngineClient, str, str], None] | None,
+    ) -> None:
+        def empty(host: Host) -> None:
+            node = self._nodes[host]
+            if move:
+                for name in _volumes_of(client, node, "data"):
+                    move(client, name, node["ID"])
+            change_spec(client, node["ID"], {}, Availability="drain")
+            if node["Status"]["State"] == "ready":
+                wait_until_empty(client, [node], timeout_s=self._timeout_s, report=host.say)
+            for name in _volumes_of(client, node, "copy") if move else ():
+                self._moved.setdefault(host, []).append(name)
+
+        for host in hosts:  # all first: nothing may move to a node that goes next
+            if self._nodes[host]["Spec"].get("Availability") == "active":
+                change_spec(client, self._nodes[host]["ID"], {}, Availability="pause")
+        self._fleet.each(hosts, empty, at_once=1)
+
+    def _leave(self, client: EngineClient, host: Host) -> str:
+        """Take a node out of the cluster; return its address."""
+        node = self._nodes[host]
+        is_last = self.ends_cluster and node["ID"] == self._own_id
+        if is_last and len(client.nodes()) > 1:
+            raise HostError("it stays as the manager of the nodes that have failed")
+
+        def is_worker() -> bool:
+            with contextlib.suppress(Unavailable):  # while another manager takes the lead
+                change_spec(client, node["ID"], {}, Role="worker")
+                return not client.node(node["ID"]).get("ManagerStatus")
+            return False
+
+        if not is_last:
+            late = HostError("it is still a manager: see 'stack cluster doctor'")
+            Poller().wait_until(is_worker, lambda: late, self._timeout_s)
+        if membership(host):
+            host.run("stack cluster leave --force --yes")
+        if not is_last:
+            with contextlib.suppress(NotFound):
+                client.remove_node(node["ID"], force=True)
+        host.say("left the cluster")
+        return address_of(node) and checked_address(address_of(node))
+
+
+def _volumes_of(client: EngineClient, node: Node, use: str) -> list[str]:
+    volumes = client.volumes()["Volumes"]
+    return [one["Name"] for one in volumes if (one["NodeID"], one["Use"]) == (node["ID"], use)]

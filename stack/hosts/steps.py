@@ -1,0 +1,86 @@
+"""Calls the functions of ``steps.sh`` on a host, and checks what they print."""
+
+from __future__ import annotations
+
+import ipaddress
+import json
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from stack.deploy.poller import Poller
+from stack.hosts.destination import THIS_HOST, remembered_destination
+from stack.hosts.host import Host, HostError
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from stack.engine.payloads import Json, Node
+
+_STEPS: Final = Path(__file__).with_suffix(".sh").read_text()
+_APT_TIMEOUT_S: Final = 3600.0
+
+
+def step(host: Host, name: str, *values: str, timeout_s: float = 600) -> str:
+    """Run a step, and return what it has printed."""
+    return host.run(f'{_STEPS}\n"$@"', name, *values, timeout_s=timeout_s).strip()
+
+
+def apt_step(host: Host, name: str, *values: str, patience_s: float) -> str:
+    """Run a step that needs apt, which a new host may use by itself for minutes."""
+    said: list[str] = []
+    locked: list[HostError] = []
+
+    def is_done() -> bool:
+        try:
+            said.append(step(host, name, *values, timeout_s=_APT_TIMEOUT_S))
+        except HostError as error:
+            if not any(words in str(error) for words in ("not get lock", "by another process")):
+                raise
+            if not locked:
+                host.say("waiting for another program that uses apt")
+            locked.append(error)
+        return bool(said)
+
+    Poller().wait_until(is_done, lambda: HostError(f"apt is locked: {locked[-1]}"), patience_s)
+    return said[0]
+
+
+def membership(host: Host) -> Json:
+    """Return what a host says of its cluster, as ``Swarm`` of ``GET /info``; {} if it has none."""
+    try:
+        swarm = json.loads(step(host, "membership") or "{}")
+        return {} if swarm.get("LocalNodeState", "inactive") == "inactive" else dict(swarm)
+    except (ValueError, AttributeError, RecursionError):
+        raise HostError("its stackd gives no valid answer") from None
+
+
+def node_of(host: Host, swarm: Json, nodes: Sequence[Node]) -> Node | None:
+    """Return the node that a host says it is, if it is in a cluster.
+
+    Raises:
+        HostError: that is another cluster, or the node is known to be another host.
+    """
+    if not swarm:
+        return None
+    node = next((one for one in nodes if one["ID"] == swarm.get("NodeID")), None)
+    if node is None:
+        raise HostError(
+            "it is a node of another cluster, or a locked or removed one: name a manager with -H,"
+            " or run 'stack cluster leave' there"
+        )
+    known = remembered_destination(node)
+    if known and host.destination != THIS_HOST and known[::2] != host.destination[::2]:
+        raise HostError(f"it says that it is node {node['ID']}, which is {known}: use that name")
+    return node
+
+
+def checked_address(text: str) -> str:
+    """Return an IP address in its usual form.
+
+    Raises:
+        HostError: it is none.
+    """
+    try:
+        return str(ipaddress.ip_address(text.replace("%", " ")))  # a zone may be any text
+    except ValueError:
+        raise HostError(f"{text[:60]!r} is not an IP address") from None

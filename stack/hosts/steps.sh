@@ -1,0 +1,285 @@
+# The steps of 'stack node add' and 'stack node uninstall' on a host; steps.py calls them.
+# Each can be repeated. What a step adds to the host is recorded first, so that it can be undone.
+
+RECORD=/var/lib/stackyard-setup
+SUDOERS=/etc/sudoers.d/zz-stackyard # of several rules the last one counts
+SOCKET=/run/stackyard/stackd.sock
+FORWARDING=/proc/sys/net/ipv4/ip_forward
+export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
+
+# Prints what the node says of its cluster, as JSON; nothing without stackd.
+membership() {
+    if [ -S $SOCKET ] && docker -H unix://$SOCKET info --format '{{json .Swarm}}'; then return; fi
+    [ ! -e /var/lib/stackyard/membership.json ] ||
+        fail "it is a node whose stackd does not answer: see 'systemctl status stackd docker'"
+}
+
+# Fails if the host does not suit. $1: kB that the package takes.
+check() {
+    [ -d /run/systemd/system ] || fail "it has no systemd: install by hand, with 'stackd install'"
+    [ ! -e /snap/bin/docker ] ||
+        fail "its Docker Engine is from snap, which hides files from it: 'snap remove docker'"
+    if ! systemctl -q is-active docker.service; then
+        for socket in /run/user/*/docker.sock; do
+            [ ! -S "$socket" ] || fail "its Docker Engine is rootless: a node needs one of root"
+        done
+    fi
+    state=$(docker info --format '{{.Swarm.LocalNodeState}}' 2>/dev/null) || state=
+    [ -n "$state" ] || [ ! -e /var/lib/docker/swarm/docker-state.json ] || state=stopped
+    [ "${state:-inactive}" = inactive ] ||
+        fail "its Docker Engine is in swarm mode: run 'docker swarm leave' there first"
+    case $(dockerd --version 2>/dev/null) in
+        'Docker version 1'*) fail "its Docker Engine is too old: install 20.10 or newer" ;;
+    esac
+    [ -z "$(needed)" ] || has apt-get || fail "it has no apt: install there first:" $(needed)
+    room /opt "$1"
+    if has dockerd; then room /var/lib $(($1 + 100000)); else room /var/lib $(($1 + 600000)); fi
+}
+
+room() {
+    free=$(df -Pk "$1" | awk 'NR == 2 { print $4 }')
+    [ "${free:-$2}" -ge "$2" ] || fail "the disk of $1 has $((free / 1000)) MB free: $(($2 / 1000)) MB are needed"
+}
+
+# Prints the host's address for the cluster. $1: the user's choice, $2: a node, $3: where ssh arrived.
+address() {
+    if [ -n "$1" ]; then
+        [ -n "$(ip -o address show to "$1")" ] || fail "$1 is not an address of this host: nodes must reach each other without NAT"
+        echo "$1"
+    elif [ -n "$2" ]; then
+        source_to "$2" || fail "it has no route to the node $2"
+    elif [ -n "$3" ] && ip -o address show to "$3" scope global | grep -qv ' tailscale'; then
+        echo "$3"
+    else # ssh came through a tunnel. These are addresses of documentation, and nothing is sent.
+        source_to 192.0.2.1 || source_to 2001:db8::1 || fail "name its address: HOST=ADDRESS"
+    fi
+}
+
+source_to() { ip -o route get "$1" 2>/dev/null | sed -n 's/.* src \([^ ]*\).*/\1/p' | grep .; }
+
+# Runs the program $2 with the argument $3, by the Python of the package $1 or else that of stackd.
+python() {
+    program=/proc/$(systemctl show -p MainPID --value stackd)/exe
+    [ -z "$1" ] || for program in "$1"/python/bin/python3*; do break; done
+    "$(readlink -f "$program")" -I -B -c "$2" "$3"
+}
+
+# ---- the host's firewall
+
+# Opens ports to some addresses, and prints the firewall's name if that was new.
+# $1: the host's own address, $2: ports as 2377/tcp, then the addresses.
+open_firewall() {
+    own=$1 ports=$2
+    shift 2
+    if has ufw && ufw status | grep -q '^Status: active'; then
+        kind=ufw zone=- rules=$(ufw show added)
+    elif has firewall-cmd && firewall-cmd -q --state; then
+        device=$(ip -o address show to "$own" | awk '{ print $2; exit }')
+        zone=$(firewall-cmd --get-zone-of-interface "$device" 2>/dev/null) || zone=$(firewall-cmd --get-default-zone)
+        kind=firewalld rules=$(firewall-cmd --zone "$zone" --list-rich-rules)
+        [ -e "/etc/firewalld/zones/$zone.xml" ] ||
+            note "zone-$zone" "$(firewall-cmd --permanent --zone "$zone" --list-all)"
+    else
+        return 0
+    fi
+    for peer; do
+        for port in $ports; do
+            if echo "$rules" | grep -qF "$(rule $kind "$peer" "$port")"; then continue; fi
+            note firewall "$peer $port $kind $zone"
+            change_rule add "$peer" "$port" $kind "$zone"
+            echo $kind
+        done
+    done
+}
+
+# Removes the rules that open_firewall has made for some addresses, or for all.
+close_firewall() {
+    [ -e $RECORD/firewall ] || return 0
+    sort -u $RECORD/firewall | while read -r peer port kind zone; do
+        case " ${*:-$peer} " in *" $peer "*) ;; *) continue ;; esac
+        change_rule remove "$peer" "$port" "$kind" "$zone" </dev/null
+        sed -i "\|^$peer $port |d" $RECORD/firewall
+    done
+    [ ! -s $RECORD/firewall ] || return 0
+    for file in "$RECORD"/zone-*; do # a zone that is as it came needs no file of its own
+        zone=${file##*/zone-}
+        if [ -e "$file" ] && [ "$(firewall-cmd --permanent --zone "$zone" --list-all)" = "$(cat "$file")" ]; then
+            firewall-cmd -q --permanent --load-zone-defaults "$zone" || true
+            rm -f "/etc/firewalld/zones/$zone.xml.old"
+        fi
+    done
+    rm -f $RECORD/firewall "$RECORD"/zone-*
+    rmdir $RECORD 2>/dev/null || true
+}
+
+rule() {
+    case $2 in *:*) family=ipv6 ;; *) family=ipv4 ;; esac
+    case $1 in
+        ufw) echo "allow from $2 to any port ${3%/*} proto ${3#*/}" ;;
+        *) echo "rule family=\"$family\" source address=\"$2\" port port=\"${3%/*}\" protocol=\"${3#*/}\" accept" ;;
+    esac
+}
+
+change_rule() {
+    text=$(rule "$4" "$2" "$3")
+    case $4-$1 in
+        ufw-add) ufw $text comment stackyard ;;
+        ufw-remove) ! has ufw || ufw delete $text ;;
+        *) # not by a reload, which drops the rules of others
+            if has firewall-cmd && firewall-cmd -q --state; then
+                firewall-cmd -q --zone "$5" "--$1-rich-rule" "$text"
+                firewall-cmd -q --permanent --zone "$5" "--$1-rich-rule" "$text"
+            elif has firewall-offline-cmd; then
+                firewall-offline-cmd --zone "$5" "--$1-rich-rule" "$text"
+            fi ;;
+    esac >/dev/null
+}
+
+note() { mkdir -p $RECORD; echo "$2" >>"$RECORD/$1"; }
+
+# ---- packages of the distribution
+
+needed() {
+    has dockerd || echo docker.io
+    has nft || echo nftables
+    has rsync || echo rsync
+}
+
+# Prints what is to be installed. A node does without the last ones, until it needs them.
+missing() {
+    has apt-get || return 0
+    needed
+    [ ! -e $RECORD/unfinished ] || cat $RECORD/unfinished
+    has docker || echo docker-cli
+    has restic || echo restic
+    has wireguard-go || modprobe -qn wireguard 2>/dev/null || echo wireguard-go
+    has apparmor_parser || ! grep -qs Y /sys/module/apparmor/parameters/enabled || echo apparmor
+}
+
+# apt and dpkg write into a file, so that they finish if the connection breaks.
+quietly() {
+    said=$(mktemp)
+    "$@" </dev/null >"$said" 2>&1 && code=0 || code=$?
+    [ $code = 0 ] || grep -m 2 -E '^E: |rror|No space' "$said" >&2 || tail -n 1 "$said" >&2
+    rm -f "$said"
+    return $code
+}
+
+install_packages() {
+    quietly dpkg --configure -a
+    quietly apt-get update || [ -n "$(apt-cache madison docker.io)" ] # one source may be broken
+    wanted=$(needed)
+    for name; do [ -z "$(apt-cache madison "$name")" ] || wanted="$wanted $name"; done
+    if ! has dockerd && [ ! -e $RECORD/engine ] && [ -z "$(ls -A /var/lib/docker 2>/dev/null)" ]; then
+        note engine "$(cat $FORWARDING)"
+        note tables "$(nft list tables 2>/dev/null; iptables-save 2>/dev/null | sed -n 's/^\*/table ip /p')"
+        getent group docker >/dev/null || note group docker
+    fi
+    install="apt-get install -y --no-install-recommends --no-remove --no-upgrade $wanted"
+    for name in $($install -s 2>/dev/null | awk '$1 == "Inst" && $3 !~ /^\[/ { print $2 }'); do
+        dpkg-query -W -f '${Status}' "$name" 2>/dev/null | grep -q config-files || note packages "$name"
+    done
+    note unfinished "$wanted"
+    quietly $install
+    rm $RECORD/unfinished
+}
+
+# ---- the node
+
+# $1: the folder of the package.
+install_node() {
+    systemctl reset-failed docker.service docker.socket 2>/dev/null || true
+    systemctl -q enable --now docker.service || fail "the Docker Engine does not start: see 'journalctl -u docker'"
+    said=$("$1/bin/stackd" install 2>&1) || { echo "$said" >&2; exit 1; }
+    echo "$said" | grep '^warning: ' || true
+}
+
+# Lets the user who logged in reach the API without a password, and prints the file if that is new.
+allow_login() {
+    line="#$SUDO_UID ALL=(root) NOPASSWD: $(unset -f stack; command -v stack) system dial-stdio"
+    if grep -qsxF "$line" $SUDOERS; then return; fi
+    { cat $SUDOERS 2>/dev/null || true; echo "$line"; } >$SUDOERS.new # sudo skips names with a dot
+    chmod 440 $SUDOERS.new
+    visudo -qcf $SUDOERS.new || { rm $SUDOERS.new; fail "sudo does not accept: $line"; }
+    mv $SUDOERS.new $SUDOERS
+    echo $SUDOERS
+}
+
+# Prints the volumes that have files: name, kB, and 1 if it is a stack's or would go with the engine.
+volumes() {
+    for name in $(docker volume ls -q --filter driver=local 2>/dev/null); do
+        docker volume inspect --format '{{.Name}} {{index .Labels "com.docker.stack.namespace" | len}} {{.Mountpoint}}' "$name" 2>/dev/null ||
+            docker volume inspect --format '{{.Name}} 0 {{.Mountpoint}}' "$name"
+    done | while read -r name of_stack folder; do
+        [ -n "$(ls -A "$folder")" ] || continue
+        if [ "$of_stack" != 0 ] || [ -e $RECORD/engine ]; then of_stack=1; fi
+        echo "$name $(du -sk "$folder" | cut -f 1) $of_stack"
+    done
+}
+
+# Takes back what was done for a host that has not joined: $1 is the folder of the package.
+withdraw() {
+    close_firewall
+    grep -qsF "$1/" /etc/systemd/system/stackd.service || rm -rf "$1"
+}
+
+# Removes Stackyard from a host that is in no cluster.
+uninstall() {
+    if has stackd; then
+        said=$(stackd uninstall --purge --yes)
+        echo "$said" | grep '^The package' | grep -v ' /opt/stackyard-' || true
+    fi
+    close_firewall
+    rm -rf $SUDOERS /opt/.stackyard-new.*
+    for folder in /opt/stackyard-*; do [ ! -e "$folder/release.json" ] || rm -rf "$folder"; done
+    rmdir /run/netns 2>/dev/null || true
+    # Files are looked at too, as the engine may not answer.
+    if [ -e $RECORD/engine ] && {
+        docker ps -aq || true
+        volumes
+        find /var/lib/docker/containers /var/lib/docker/volumes/*/_data -mindepth 1 -maxdepth 1 || true
+    } 2>/dev/null | grep -q .; then
+        echo "the Docker Engine stays, as it has containers or volumes"
+        return
+    fi
+    remove_packages
+    rm -rf $RECORD
+}
+
+remove_packages() {
+    ours=$(for name in $(sort -u $RECORD/packages 2>/dev/null); do
+        if dpkg-query -W "$name" >/dev/null 2>&1; then echo "$name"; fi
+    done)
+    if [ -n "$ours" ] && apt-get -s purge $ours | awk '$1 == "Purg" { print $2 }' | grep -qvxF "$ours"; then
+        echo "these packages stay, as others need them now:" $ours
+        return
+    fi
+    [ ! -e $RECORD/engine ] || ! has dockerd || stop_engine
+    if has nft && [ -e $RECORD/tables ]; then # iptables leaves its tables behind, without rules
+        nft list tables | grep -vxFf $RECORD/tables | while read -r table; do
+            nft list $table 2>/dev/null | grep -qvE '^\s*(table |chain |type .*policy accept|}|$)' || nft delete $table
+        done
+    fi
+    [ -z "$ours" ] || quietly apt-get -y purge $ours
+    if [ -e $RECORD/engine ]; then
+        rm -rf --one-file-system /var/lib/docker /var/lib/containerd /run/docker /run/docker.sock /run/containerd 2>/dev/null || true
+        rm -f /etc/docker/key.json
+        rmdir /etc/docker /etc/cni/net.d /etc/cni /opt/containerd/* /opt/containerd 2>/dev/null || true
+    fi
+    [ ! -e $RECORD/group ] || groupdel docker || true
+}
+
+# The engine leaves its bridge, its rules and forwarding behind.
+stop_engine() {
+    docker network prune -f >/dev/null 2>&1 || true
+    systemctl stop docker.socket docker.service containerd.service || ! systemctl -q is-active docker
+    cat $RECORD/engine >$FORWARDING
+    ip link delete docker0 2>/dev/null || true
+    for tables in iptables ip6tables; do
+        rules=$($tables-save 2>/dev/null | grep -vE 'DOCKER|docker0') || continue
+        if [ "$(cat $RECORD/engine)" = 0 ] && ! echo "$rules" | grep -q '^-A FORWARD'; then
+            rules=$(echo "$rules" | sed 's/^:FORWARD DROP/:FORWARD ACCEPT/')
+        fi
+        echo "$rules" | $tables-restore
+    done
+}
