@@ -56,7 +56,7 @@ def add(
     packages: tuple[str, ...],
     timeout_s: float,
 ) -> None:
-    """Install Stackyard on hosts through ssh, and add them to the cluster.
+    """Install hosts through ssh, and add them to the cluster.
 
     Installs the Docker Engine where there is none, opens ufw or firewalld to the other nodes, and
     tries the ports between the hosts before they join. Without a cluster the first host becomes
@@ -95,7 +95,7 @@ def add(
 def uninstall(
     ctx: click.Context, names: tuple[str, ...], *, volumes: str | None, timeout_s: float, yes: bool
 ) -> None:
-    """Drain nodes, remove them from the cluster, and undo 'stack node add' on their hosts.
+    """Drain and remove nodes, and undo 'stack node add' there.
 
     Volumes with data are named first, and nothing happens until --volumes says what becomes of
     them. With the last manager the cluster ends. Run it again to finish what has failed.

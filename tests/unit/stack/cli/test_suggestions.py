@@ -61,7 +61,7 @@ def test_suggested_commands_and_options_exist() -> None:
 
 def test_help_begins_with_the_first_steps_and_groups_the_commands(cli: Cli) -> None:
     text = cli("--help")
-    steps = ["stack cluster init", "stack cluster join", "stack deploy -c", "stack status"]
+    steps = ["stack node add", "stack deploy -c", "stack status", "stack cluster init"]
     headings = ["Options:", "Commands:", "Stacks:", "Compose files:", "Cluster:", "Tools:"]
     places = [text.index(one) for one in (*steps, *(f"\n{heading}\n" for heading in headings))]
     assert places == sorted(places)
