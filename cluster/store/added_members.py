@@ -27,6 +27,7 @@ ADDED: Final[Mapping[str, tuple[int, str]]] = {
     "VolumeHome.is_awaited": (2, "copies elsewhere"),
     "VolumeHome.mark": (2, "copies of volumes"),
     "VolumeHome.origin": (2, "copies of volumes"),
+    "VolumeHome.proof": (2, "copies of volumes"),
     "VolumeHome.recovery_error": (2, "recoveries"),
     "TaskExtensions.has_http": (2, "names of services"),
 }
