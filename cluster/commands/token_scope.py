@@ -26,6 +26,7 @@ from cluster.orchestrator.update_failures import is_paused
 from cluster.rules.containers import CONTAINER
 from cluster.rules.extensions import PLACE
 from cluster.store.change import Change, Created, Deleted, StoredObject
+from cluster.store.entry import stored_folders
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.extensions import dependencies_of
@@ -104,6 +105,7 @@ def check_service(
         try:
             check_permissions(token, run)
             _check_uses(state, run, token, others)
+            _check_entry_ports(state, run, token)
         except PermissionDenied as error:
             error.at(f"{PLACE}.pre_start[{number - 1}]: {error.place}" if number else error.place)
             raise
@@ -211,6 +213,18 @@ def _check_uses(state: ClusterState, run: Run, token: DeployToken, others: Other
                     f"give {kind} {one.name} to {run.name}",
                     f"it is not of a stack of the token; define the {kind} in the file",
                 ).at(f"{CONTAINER}.{kind.title()}s[{number}]")
+
+
+def _check_entry_ports(state: ClusterState, run: Run, token: DeployToken) -> None:
+    """Keep a token from answering for all names while the cluster's entry is down."""
+    ports = run.spec.endpoint_spec.ports if run.spec.endpoint_spec else ()
+    for number, port in enumerate(ports if "ports" not in token.allowed else ()):
+        if port.published_port in {80, 443} and port.protocol != "udp" and stored_folders(state):
+            raise denied(
+                token,
+                f"give {run.name} port {port.published_port}, which is the entry's",
+                "use x-stack.http, or let an administrator make a token with --allow ports",
+            ).at(f"EndpointSpec.Ports[{number}]")
 
 
 def _check_login(former: Service, service: Service, token: DeployToken) -> None:

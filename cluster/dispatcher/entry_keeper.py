@@ -150,8 +150,8 @@ class EntryKeeper:
 
 def _visiting(names: list[str]) -> str:
     """Return commands that visit names in the background; `cluster.rules` has checked them."""
-    visit = f"wget -qO- -T 3 http://{LOCAL_ADDRESS}/visit?domain=$name || :"
-    return f"( (sleep 1; for name in {' '.join(names)}; do {visit}; done) >/dev/null 2>&1 & )"
+    visit = f"sleep 1; wget -qO- http://{LOCAL_ADDRESS}/visit?domain=$name &"
+    return f"(for name in {' '.join(names)}; do {visit} done; wait) >/dev/null 2>&1 &"
 
 
 class _Shell:

@@ -81,6 +81,7 @@ SECTIONS = {
         "node": ("node:node", "Manage nodes."),
         "service": ("service:service", "Manage services."),
         "network": ("network:network", "Manage networks."),
+        "entry": ("entry:entry", "Manage the entry, which gives services domains and HTTPS."),
         "image": ("image:image", "Manage images that the cluster keeps."),
         "volume": ("volume:volume", "Manage named volumes."),
         "secret": ("secrets_and_configs:secret", "Manage secrets."),
@@ -122,6 +123,8 @@ def without_alias(words: list[str]) -> list[str]:
     """Replace other spellings: ``secrets ls``, ``config ls``, and ``deploy --detach=true``."""
     if words[0] == "config" and words[1:2] and words[1] in _OF_CONFIGS:
         return ["configs", *words[1:]]
+    if words[0] == "entry" and all(w[:1] == "-" and w not in ("--help", "-h") for w in words[1:2]):
+        return ["entry", "status", *words[1:]]
     if words[0] in _DETACHING:
         return [_without_value(word) for word in words]
     return [_ALIASES.get(words[0], words[0]), *words[1:]]

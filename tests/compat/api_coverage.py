@@ -300,6 +300,7 @@ OWN_OPERATIONS: dict[str, str] = {
     "GET /stackyard/changes": "unit/cluster/api/test_changes.py::test_the_first_response_is_complete_and_later_ones_are_differences",
     "GET /stackyard/usage": "unit/cluster/api/routes/test_usage.py::test_the_newest_samples_are_listed_by_node_and_task",
     "GET /stackyard/usage/history": "unit/cluster/api/routes/test_usage.py::test_a_history_has_a_value_or_null_for_each_time",
+    "GET /stackyard/entry": "e2e/test_entry.py::test_names_are_served_and_keep_their_certificates_when_the_entrys_node_is_lost",
     "POST /stackyard/diagnosis": "e2e/network/test_doctor.py::test_closed_ports_are_found_between_the_affected_nodes",
 }  # fmt: skip
 """The other operations that are served here, the project's own among them."""

@@ -100,9 +100,9 @@ def test_names_are_served_and_keep_their_certificates_when_the_entrys_node_is_lo
     host = entry_host(cluster)
     beside = echo("other", "other.test", placement={"constraints": [f"node.hostname==h{host}"]})
     cluster.deploy("other", {"web": beside})
-    ask = ("wget", "-qO-", "-T", "2", f"http://{vip}:8080/")
+    ask = ("wget", "-qO-", f"http://{vip}:8080/")
     assert "api / " in cluster.stack("exec", SERVICE, *ask).stdout
-    cluster.stack("exec", "other_web", *ask, code=1)
+    assert cluster.stack("exec", "other_web", "timeout", "3", *ask, code=None).stdout == ""
     cluster.stack("rm", "--yes", "other")
 
     key = cluster.stack("exec", SERVICE, "sh", "-c", "cat /run/entry/storage/*/*/app.test/*.key")

@@ -19,7 +19,7 @@ from urllib.parse import urlencode
 from tests.support.cluster import wait_for
 from tests.support.lab import Lab
 from tests.support.lab_engine import call
-from tests.support.lab_host import environment
+from tests.support.lab_host import Host, environment, in_parallel
 from tests.support.small_image import busybox_archive
 from tests.support.tools import tool
 
@@ -39,11 +39,15 @@ def import_caddy(lab: Lab) -> None:
             link = tarfile.TarInfo(f"bin/{program}")
             link.type, link.linkname = tarfile.SYMTYPE, "busybox"
             tar.addfile(link)
-    with tempfile.TemporaryFile() as file:
-        file.write(archive.getvalue())
-        for host in lab.hosts():
-            file.seek(0)
-            call(host.engine_socket, "POST", f"/images/create?{query}", file)
+    with tempfile.TemporaryDirectory() as folder:
+        file = Path(folder) / "caddy.tar"
+        file.write_bytes(archive.getvalue())
+
+        def give(host: Host) -> None:
+            with file.open("rb") as content:
+                call(host.engine_socket, "POST", f"/images/create?{query}", content)
+
+        in_parallel(give, lab.hosts())
 
 
 def set_names(lab: Lab, addresses: Mapping[str, str]) -> None:
