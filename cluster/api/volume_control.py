@@ -27,6 +27,15 @@ class VolumeControl(Protocol):
         """
         ...
 
+    async def remove_copies(self, name: str, *, only_left: bool) -> list[Node]:
+        """Remove the copies of a volume, or those that no round renews; return their nodes.
+
+        Raises:
+            NotFound: there are none.
+            Unavailable: a node with one does not respond.
+        """
+        ...
+
     async def save(
         self,
         names: tuple[str, ...],

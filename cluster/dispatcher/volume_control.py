@@ -132,6 +132,11 @@ class VolumeControl:
         await self._requests.carry_out(node, step, timeout_s=REMOVE_TIMEOUT_S)
         await self._store.update(lambda tx: forget_home(tx, name, node.id))
 
+    async def remove_copies(self, name: str, *, only_left: bool) -> list[Node]:
+        self._leading()
+        check_free(self._store.view(), name)
+        return await self.rounds.remove(name, only_left=only_left)
+
     async def save(
         self, names: tuple[str, ...], options: SaveOptions, write: Write, job_id: str = ""
     ) -> None:

@@ -27,6 +27,20 @@ def rate(client: EngineClient, megabytes: int | None) -> None:
     say(f"{rate_of(labels) // 1_000_000} MB/s")
 
 
+def add_copies(
+    rows: list[Json], listed: Sequence[Json], members: Sequence[str], node: str, now_s: float
+) -> None:
+    """Give the first row of each volume its copies; one that is gone gets a row of `members`."""
+    unshown = {one["Name"]: one for one in listed}
+    for row in rows:
+        found = unshown.pop(row["Name"], None)
+        row["Copies"] = copies_text(found, now_s) if found else ""
+    for name, one in unshown.items():
+        if any(node in ("", copy["Node"], copy["NodeID"]) for copy in one["Kept"]):
+            row = {**dict.fromkeys(members, ""), "ID": name, "Name": name, "State": "only copies"}
+            rows.append({**row, "Copies": copies_text(one, now_s)})
+
+
 def copies_text(copies: Json, now_s: float) -> str:
     """Return place, age and size of each copy of a volume."""
     return "; ".join(_shown(one, now_s) for one in copies["Kept"]) or "none yet"

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from stack.cli.command_context import pass_client, print_warnings, say
 from stack.cli.confirmation import confirm, yes_option
 from stack.cli.elsewhere import restore_volumes
+from stack.cli.kept_copies import add_copies, copy_warnings, rate, remove_copies, size_text
 from stack.cli.output.tables import (
     Listing,
     label_list,
@@ -20,7 +21,7 @@ from stack.cli.volume_proofs import prove, proven
 from stack.cli.volume_recover import recover
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
-from stack.errors import NotFound, StackError
+from stack.errors import NotFound, StackError, UsageError
 
 _COLUMNS = {
     "Name": "VOLUME NAME",
@@ -52,6 +53,7 @@ def ls(client: EngineClient, *, size: bool, node: str, listing: Listing) -> None
 
     STATE is 'data' where a service has its data, 'begins empty' where its next task makes the
     volume, 'old copy' where a volume was before it was moved, and empty for other volumes.
+    COPIES are those that other nodes keep, with the age of their data.
     """
     answer = client.volumes(sizes=size)
     found = [one for one in answer["Volumes"] if node in ("", one["Node"], one["NodeID"])]
@@ -61,8 +63,13 @@ def ls(client: EngineClient, *, size: bool, node: str, listing: Listing) -> None
         columns = {**columns, "Proven": "PROVEN"}
         for row, one in zip(rows, found, strict=True):
             row["Proven"] = proven(one.get("Proof"), client.now_s())
+    copies = [] if listing.quiet else answer.get("Copies", [])
+    if copies:
+        columns = {**columns, "Copies": "COPIES"}
+        add_copies(rows, copies, (*columns, "Size", "Labels"), node, client.now_s())
     listing.show(rows, columns)
     if not listing.quiet:
+        print_warnings(copy_warnings(copies))
         print_warnings(f"node {name} does not report volumes" for name in answer["Unreported"])
 
 
@@ -73,7 +80,7 @@ def _row(one: Json) -> Json:
         "Node": one["Node"],
         "State": _state(one),
         "Services": ", ".join(one["Services"]),
-        "Size": _size(one.get("Size")),
+        "Size": size_text(one.get("Size")),
         "Labels": label_list(one.get("Labels")),
     }
 
@@ -88,17 +95,6 @@ def _state(one: Json) -> str:
     if one.get("NodeState", "ready") != "ready":
         notes.append(f"node is {one['NodeState']}")
     return ", ".join(filter(None, (words, *notes)))
-
-
-def _size(number: int | None) -> str:
-    if number is None:
-        return ""
-    size = float(number)
-    for unit in ("B", "kB", "MB", "GB"):
-        if size < 1000:
-            return f"{size:.3g} {unit}"
-        size /= 1000
-    return f"{size:.3g} TB"
 
 
 @volume.command("inspect")
@@ -116,13 +112,28 @@ def inspect(client: EngineClient, names: tuple[str, ...], *, form: str) -> None:
 @volume.command("rm")
 @click.argument("names", nargs=-1, required=True, metavar="VOLUME...")
 @node_option
+@click.option("--copies", is_flag=True, help="Remove the copies on other nodes, not the volume.")
+@click.option("--old-copies", is_flag=True, help="Remove only the copies that are not renewed.")
 @yes_option
 @pass_client
-def rm(client: EngineClient, names: tuple[str, ...], *, node: str, yes: bool) -> None:
+def rm(
+    client: EngineClient,
+    names: tuple[str, ...],
+    *,
+    node: str,
+    copies: bool,
+    old_copies: bool,
+    yes: bool,
+) -> None:
     """Remove volumes with their data, from all nodes or from one.
 
-    Fails if a container has the volume, except those of tasks that have ended.
+    Fails if a container has the volume, except those of tasks that have ended. Its copies stay.
     """
+    if copies or old_copies:
+        if node:
+            raise UsageError("copies are removed from all nodes: leave out --node")
+        remove_copies(client, names, only_old=old_copies, yes=yes)
+        return
     found = [one for name in names for one in _find(client, name, node=node)]
     confirm(f"Remove {_listed(found)} with all data?", yes=yes)
     _remove(client, found)
@@ -217,3 +228,4 @@ volume.add_command(recover)
 volume.add_command(save)
 volume.add_command(load)
 volume.add_command(restore_volumes)
+volume.add_command(rate)

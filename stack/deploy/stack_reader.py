@@ -20,6 +20,7 @@ from stack.deploy.plan import ObservedStack, Step
 from stack.deploy.progress import is_given_up
 from stack.engine.client import EngineClient
 from stack.engine.payloads import FileKind, Json, Named, Service, Task
+from stack.engine_api.copy_policy import COPIES_LABEL
 from stack.engine_api.well_known import CONTENT_LABEL, taken_by_local_network
 from stack.errors import EngineError, NotConverged, NotFound, StackError
 from stack.translate.object_names import is_predefined, stack_label
@@ -54,6 +55,7 @@ def read_stack(
     label = stack_label(wanted.name)
     services = client.services({"label": label}, status=True)
     volumes = _volumes(client, wanted)
+    _check_copies(client, wanted)
     moved: tuple[str, ...] = ()
     if wanted.former is not None:
         from stack.deploy.former_stack import other_mounts, refuse_second_stack  # as few have
@@ -121,6 +123,22 @@ def _volumes(client: EngineClient, wanted: StackSpec) -> list[Json]:
         with contextlib.suppress(EngineError):
             return list(client.volumes()["Volumes"])
     return []
+
+
+def _check_copies(client: EngineClient, wanted: StackSpec) -> None:
+    """Refuse to deploy where the keys for copies would be stored, and no copy made."""
+    containers = (spec["TaskTemplate"]["ContainerSpec"] for spec in wanted.services)
+    for mount in (one for container in containers for one in container.get("Mounts") or ()):
+        if COPIES_LABEL in (mount.get("VolumeOptions") or {}).get("Labels", ()):
+            with contextlib.suppress(NotFound):
+                if "Copies" in client.volumes():
+                    return
+            old = (n for n in client.nodes() if (n.get("ManagerStatus") or {}).get("Leader"))
+            leader = next((n["Description"]["Hostname"] for n in old), "the managers")
+            raise StackError(
+                f"volume {mount['Source']} asks for copies, which this cluster does not make:"
+                f" install this release of stackd on {leader}, or leave the key out"
+            )
 
 
 def _given_up(client: EngineClient, label: str, services: Iterable[Service]) -> frozenset[str]:

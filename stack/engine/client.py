@@ -404,6 +404,11 @@ class EngineClient(Connection):
         """Remove a volume from a node."""
         self.request("DELETE", f"/stackyard/volumes/{percent_encode(name)}", {"node": node_id})
 
+    def remove_copies(self, name: str, *, only_old: bool) -> list[str]:
+        """Remove the copies of a volume, or those that are not renewed; returns their nodes."""
+        path = f"/stackyard/volumes/{percent_encode(name)}/copies"
+        return self.request("DELETE", path, {"old": "1" if only_old else None})["Nodes"]
+
     def use_volume(self, name: str, node: str) -> None:
         """Let tasks use a volume on another node, as it is there."""
         self.request("POST", f"/stackyard/volumes/{percent_encode(name)}/use", {"node": node})

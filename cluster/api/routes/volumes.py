@@ -10,6 +10,7 @@ from typing import Any
 from aiohttp import web
 
 from cluster.api.context import RequestContext
+from cluster.api.convert.copies import copies_json
 from cluster.api.convert.objects import rfc3339
 from cluster.api.convert.volumes import Sizes, volumes_json
 from cluster.api.error_response import empty_response, json_response
@@ -71,6 +72,16 @@ async def delete_volume(api: RequestContext, request: ApiRequest) -> web.StreamR
     await api.node.volumes().remove(name, node)
     await _record(api, name, "removed", node)
     return empty_response(204)
+
+
+@ROUTES.add("DELETE", "/stackyard/volumes/{name}/copies", audit="volume rm --copies")
+async def delete_copies(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Remove the copies that nodes keep of a volume; with ``old`` those that are not renewed."""
+    name, only_old = request.parameter("name"), lenient_flag(request.query, "old")
+    nodes = await api.node.volumes().remove_copies(name, only_left=only_old)
+    for node in nodes:
+        await _record(api, name, "updated", node)
+    return json_response({"Nodes": [node.shown_name for node in nodes]})
 
 
 @ROUTES.add("POST", "/stackyard/volumes/{name}/use", audit="volume use")
@@ -252,18 +263,23 @@ def _part(answer: dict[str, Any], state: ClusterState, token: DeployToken) -> di
     """Return what a deploy token may see of an answer, without the services of others."""
     own = {s.spec.name for s in state.services if token.covers(stack_of(s.spec.labels))}
     others = OtherStacks(state, token)
+
+    def is_own(one: dict[str, Any]) -> bool:
+        return token.covers_name(one["Name"]) and not others.owner_of_volume(one["Name"])
+
     shown = []
     for one in answer["Volumes"]:
-        if token.covers_name(one["Name"]) and not others.owner_of_volume(one["Name"]):
+        if is_own(one):
             stacks = [stack for stack in one.get("RestorableBy", ()) if token.covers(stack)]
             rest = {key: value for key, value in one.items() if key != "RestorableBy"}
             rest["Services"] = [name for name in one["Services"] if name in own]
             shown.append({**rest, "RestorableBy": stacks} if stacks else rest)
-    return {**answer, "Volumes": shown}
+    return {**answer, "Volumes": shown, "Copies": list(filter(is_own, answer["Copies"]))}
 
 
 def _answer(api: RequestContext, state: ClusterState, sizes: Sizes) -> dict[str, Any]:
     return {
         "Volumes": volumes_json(state, api.clock.now(), sizes),
+        "Copies": copies_json(state, api.clock.now()),
         "Unreported": sorted(n.shown_name for n in state.nodes if n.volumes is None),
     }

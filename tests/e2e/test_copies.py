@@ -1,0 +1,57 @@
+"""Volumes get copies on other nodes; `scripts/copy-trial` has more faults, on disks of their own."""
+
+from __future__ import annotations
+
+import random
+import shutil
+from collections.abc import Iterator
+
+import pytest
+
+from tests.support.cluster import MANAGER, WORKERS, Cluster, wait_for
+from tests.support.copy_trial import VOLUMES, CopyTrial
+
+
+@pytest.fixture
+def trial(cluster: Cluster) -> Iterator[CopyTrial]:
+    trial = CopyTrial(cluster)
+    yield trial
+    cluster.restore()
+    for host in WORKERS:
+        shutil.rmtree(trial.docker_dir(host) / "stackyard-copies", ignore_errors=True)
+
+
+def test_copies_begin_with_a_deployment_survive_kills_and_stay_until_they_are_removed(
+    cluster: Cluster, trial: CopyTrial
+) -> None:
+    trial.deploy()
+    containers = cluster.container_ids("kept_app")
+    trial.deploy(copies=1, every="10s")
+    trial.wait_for_a_copy()
+    trial.check()
+    assert cluster.container_ids("kept_app") == containers, "neither the key nor a pause ends it"
+    assert not any(copy.is_relayed for copy, _ in trial.records())
+    [row] = [one for one in cluster.rows("volume", "ls") if one["Name"] == VOLUMES[0]]
+    assert row["Copies"].startswith(f"h{trial.target}: ")
+    assert " ago, " in row["Copies"]
+    assert cluster.stack("volume", "rate", "100").stdout == "100 MB/s\n"
+    assert trial.lab.engine(trial.target, "GET", "/volumes")["Volumes"] in (None, [])
+
+    for fault in ("stackd of target", "stackd of leader"):
+        trial.suffer(fault, random.Random(1))
+
+    cluster.stack("volume", "move", VOLUMES[0], f"h{trial.target}")
+    trial.source, trial.target = trial.target, trial.source
+    trial.wait_for_a_copy()
+    trial.check()
+    assert "no direct link" not in (trial.lab.host(MANAGER).folder / "stackd.log").read_text()
+
+    trial.deploy()
+    volumes = trial.docker_dir(trial.source) / "volumes"
+    wait_for("the mirrors to go", lambda: not list(volumes.glob("kept_*/.stackyard-mirror-*")))
+    cluster.stack("volume", "prune", "--yes")
+    trial.check()
+    assert all(not c["IsRenewed"] for one in trial.listed().values() for c in one["Kept"])
+    cluster.stack("volume", "rm", "--old-copies", "--yes", *VOLUMES)
+    wait_for("the copies to go", lambda: not trial.listed())
+    assert not trial.records()
