@@ -25,6 +25,7 @@ from cluster.model.service import ServiceSpec
 from cluster.model.stack import plain_name, stack_of
 from cluster.model.token import DeployToken
 from cluster.store.state import ClusterState
+from stack.engine_api.entry import STACK as ENTRY
 
 Named = Callable[[str], Iterable[PushedImage]]
 """Returns the images that were pushed under a name."""
@@ -145,7 +146,7 @@ def _counts_for(state: ClusterState, image: PushedImage, stack: str) -> bool:
         return True
     # one pattern matches another only if that matches nothing more
     patterns = stacks_of_image(state, image)
-    return bool(stack) and any(fnmatchcase(stack, pattern) for pattern in patterns)
+    return stack not in {"", ENTRY} and any(fnmatchcase(stack, pattern) for pattern in patterns)
 
 
 @lru_cache(maxsize=1)

@@ -97,6 +97,7 @@ OLD, NEW = pushed(1, by=ADMIN), pushed(2, "redis", "cache-*")
         ((OLD, NEW), ("cache-*", "redis"), NEW),
         ((OLD, NEW), ("redis", "shop"), OLD),
         ((NEW,), ("cache*",), None),
+        ((pushed(2, "*"),), ("stackyard-entry",), None),
     ],
 )
 def test_an_image_pushed_by_a_token_is_used_only_by_its_stacks(
