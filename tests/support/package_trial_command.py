@@ -7,7 +7,7 @@
                  on that release's Docker Engine; needs root, systemd and debootstrap
     emulated     runs the archive of the other architecture, without an engine; needs root and debootstrap
 
-Without a name, all but bookworm and forky are tried.
+Without a name, all but bookworm and sid are tried.
 """
 
 from __future__ import annotations
@@ -85,7 +85,7 @@ def main() -> int:
     if unknown := set(wanted.trials) - set(TRIALS):
         parser.error(f"no such trial: {', '.join(sorted(unknown))}")
     code = 0
-    for name in wanted.trials or [name for name in TRIALS if name not in ("bookworm", "forky")]:
+    for name in wanted.trials or [name for name in TRIALS if name not in ("bookworm", "sid")]:
         started = time.monotonic()
         with tempfile.TemporaryDirectory(prefix="sy-pt-", dir="/var/tmp") as folder:
             try:

@@ -35,6 +35,14 @@ NOT_TYPED: Final = {
     "/opt/stackyard/bin/stackd install": _SERVICES,
     "stackd install --log-level debug": _SERVICES,
     "stackd uninstall": _SERVICES,
+    **dict.fromkeys(
+        (
+            "apt install ./stackyard_VERSION_ARCH.deb",
+            "tar -xf stackyard-VERSION-linux-ARCH.tar.gz -C /opt",
+            "/opt/stackyard-VERSION/bin/stackd install",
+        ),
+        "tests/integration/test_packages.py installs both, on a host with systemd",
+    ),
     "stack dashboard": "tests/e2e/managers/test_page.py does, with a browser",
     "stack token create wallboard --read-only --expires 90d": _PAGE,
     **dict.fromkeys(
