@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import Any
 from urllib.parse import quote
@@ -38,6 +39,7 @@ from cluster.engine.api_version import ApiVersion
 from cluster.errors import AlreadyExists, InvalidArgument, NotFound, PermissionDenied
 from cluster.model.ids import NetworkId
 from cluster.model.network import Network
+from cluster.model.network_view import NETWORK_OPTION
 from cluster.store.encryption import encryption_warnings
 from cluster.store.state import ClusterState
 from stack.engine_api.well_known import PREDEFINED_NETWORKS
@@ -45,6 +47,7 @@ from stack.engine_api.well_known import PREDEFINED_NETWORKS
 ROUTES = Routes()
 
 _FILTERS = ("dangling", "driver", "id", "label", "name", "scope", "type")
+_ENGINE_ID = re.compile(r"[0-9a-f]{64}")
 _ON_WORKER = (
     "Cannot create a multi-host network from a worker node. "
     "Please create the network from a manager node."
@@ -82,7 +85,7 @@ async def inspect_network(api: RequestContext, request: ApiRequest) -> web.Strea
     if state is None or scope == "local":
         _check_engine_is_visible(api, text)
         return await _show_local(api, request)
-    network = _cluster_network(state, text)
+    network = _cluster_network(state, text) or await _represented_network(api, state, text)
     if network is not None:
         shown = network_json(network, request.version)
         shown |= status_json(network, state, request.version)
@@ -101,6 +104,21 @@ async def inspect_network(api: RequestContext, request: ApiRequest) -> web.Strea
         raise NotFound(f"network {text} not found")
     _check_engine_is_visible(api, text)
     return await _show_local(api, request)
+
+
+async def _represented_network(
+    api: RequestContext, state: ClusterState, text: str
+) -> Network | None:
+    """Return the cluster's network for the ID that this node's containers have for it.
+
+    In Docker Swarm both IDs are the same, and proxies find their own networks by that.
+    """
+    if api.is_limited or not _ENGINE_ID.fullmatch(text):
+        return None
+    answer = await api.engine.request("GET", f"/networks/{text}")
+    if answer.status != 200 or not represents_cluster_network(answer.json()):
+        return None
+    return state.network(answer.json()["Options"][NETWORK_OPTION])
 
 
 async def _show_local(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
