@@ -10,7 +10,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from stack.check import health_rules, network_rules, running_rules, storage_rules
+from stack.check import health_rules, network_rules, proxy_rules, running_rules, storage_rules
 from stack.check.project import Place, Project
 from stack.check.rule import Finding, Rule, Severity
 from stack.compose.tree import Mapping, Mark, Node, Notice, Sequence
@@ -50,6 +50,7 @@ FILE_RULES = (NOT_LOADED, REFUSED, AGAINST_SPECIFICATION, NOT_APPLIED)
 RULES = (
     *storage_rules.RULES,
     *network_rules.RULES,
+    *proxy_rules.RULES,
     *running_rules.RULES,
     *health_rules.RULES,
     *FILE_RULES,

@@ -7,14 +7,14 @@ import re
 from collections.abc import Iterator
 
 from stack.check.project import Part, Project, ServicePart
+from stack.check.proxy_rules import OF_STACKD, proxy_of
 from stack.check.rule import Found, RuleTable, Severity
 from stack.errors import ComposeError
 
 _OF_THE_SYSTEM = ("/etc/localtime", "/etc/timezone", "/proc", "/sys", "/dev", "/run/udev")
 _ENGINE_SOCKETS = ("/var/run/docker.sock", "/run/docker.sock")
-_OF_STACKD = "/run/stackyard"  # a mount of only the socket in it is dead after stackd restarts
 _ON_MANAGERS = (
-    f"mount the folder {_OF_STACKD}:{_OF_STACKD}, keep the service on managers "
+    f"mount the folder {OF_STACKD}:{OF_STACKD}, keep the service on managers "
     "(deploy.placement.constraints: [node.role == manager]), and"
 )
 _OF_ONE_TASK = (".Task.", ".Node.")  # in templates, such as {{.Task.Slot}}
@@ -100,7 +100,7 @@ def _volume(project: Project, key: str) -> Part:
 
 
 def _is_known(source: str) -> bool:
-    known = (*_OF_THE_SYSTEM, *_ENGINE_SOCKETS, _OF_STACKD)
+    known = (*_OF_THE_SYSTEM, *_ENGINE_SOCKETS, OF_STACKD)
     return any(source == path or source.startswith(f"{path}/") for path in known)
 
 
@@ -109,7 +109,7 @@ def _is_known(source: str) -> bool:
     Severity.WARNING,
     "Mount of the engine's socket",
     "An engine has its own containers only. The stackd of a manager serves the whole cluster.",
-    f"{_ON_MANAGERS} let it ask {_OF_STACKD}/stackd.sock for services and tasks; a program that "
+    f"{_ON_MANAGERS} let it ask {OF_STACKD}/stackd.sock for services and tasks; a program that "
     "only knows containers needs deploy.mode: global instead",
 )
 def _engine_socket(project: Project) -> Found:
@@ -120,14 +120,8 @@ def _engine_socket(project: Project) -> Found:
             f"{source} is the engine of the node that runs the task: it has no services, "
             "and only the containers of that node"
         )
-        if re.match(r"(.*/)?traefik($|[:@])", service.text("image")):
-            instead = (
-                f"{_ON_MANAGERS} replace --providers.docker by --providers.swarm.endpoint="
-                f"unix://{_OF_STACKD}/stackd.sock (Traefik 3). Move the traefik labels of all "
-                "services to deploy.labels, each with its port: "
-                "traefik.http.services.NAME.loadbalancer.server.port"
-            )
-            yield mount.place, text, instead
+        if proxy := proxy_of(service):
+            yield mount.place, text, f"{_ON_MANAGERS} {proxy.setting}"
         elif not service.is_pinned and not service.is_global:
             yield mount.place, text
 

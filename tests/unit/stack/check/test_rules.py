@@ -45,7 +45,27 @@ def with_worker(image: str, worker: str = "", server: str = "") -> str:
     return f"services:\n  web: {{{image}, {server}}}\n  worker:\n    {image}\n    command: work\n    {worker}\n"
 
 
+TRAEFIK = "image: 'traefik:v3.7'"
+CADDY = "image: 'lucaslorentz/caddy-docker-proxy:2.10'"
+STACKD = "volumes: ['/run/stackyard:/run/stackyard']"
+ROUTER = "traefik.http.routers.web.rule=Host(`a`)"
+ROUTED = f"deploy: {{labels: [{ROUTER}, traefik.http.services.web.loadbalancer.server.port=80]}}"
+IN_TWO = "networks: [default, back]"
+
+
+def proxied(proxy: str, *lines: str) -> str:
+    return f"{web(*lines)}  proxy: {{{proxy}}}\nnetworks: {{back: }}\n"
+
+
 FOUND = [  # rule, file, line
+    ("proxy-labels", web(f"labels: [{ROUTER}]"), 4),
+    ("proxy-labels", web("labels: {caddy_0: a.example.com}"), 4),
+    ("proxy-provider", proxied(f"{CADDY}, {STACKD}"), 4),
+    ("proxy-provider", proxied(f"{TRAEFIK}, {STACKD}, {PINNED}, command: --providers.docker"), 4),
+    ("proxy-provider", proxied(f"{TRAEFIK}, {STACKD}, {PINNED}, environment: [TRAEFIK_PROVIDERS_DOCKER=1]"), 4),
+    ("proxy-port", web(f"deploy: {{labels: [{ROUTER}]}}"), 4),
+    ("proxy-network", proxied(CADDY, "networks: [back]", "deploy: {labels: [caddy=a]}"), 4),
+    ("proxy-network", proxied(TRAEFIK, IN_TWO, ROUTED), 4),
     ("refused", web("cap_add:", "- NET_ADMIN", "- NET_ADMN"), 6),
     ("bind-relative", web("volumes: [./conf:/etc/conf]"), 4),
     ("bind-relative", web("volumes: [~/conf:/etc/conf]"), 4),
@@ -137,6 +157,17 @@ def test_a_rule_finds_its_case_at_its_line(rule: str, text: str, line: int) -> N
 
 
 QUIET = [
+    ("proxy-labels", web("labels: {traefik.enable: false, caddyshack: 1}")),
+    (
+        "proxy-provider",
+        proxied(f"{TRAEFIK}, {STACKD}, {PINNED}, command: --providers.docker.swarmMode"),
+    ),
+    ("proxy-provider", proxied(f"image: 'traefik/whoami:v1', {STACKD}")),
+    ("proxy-port", web(ROUTED)),
+    ("proxy-port", web(f"deploy: {{labels: [{ROUTER}, traefik.enable=false]}}")),
+    ("proxy-network", web(IN_TWO, ROUTED, top="networks: {back: }")),
+    ("proxy-network", proxied(CADDY, IN_TWO, "deploy: {labels: [caddy=a]}")),
+    ("proxy-network", proxied(f"{TRAEFIK}, command: --providers.swarm.network=n", IN_TWO, ROUTED)),
     ("bind-relative", web("volumes: [data:/data]", top="volumes: {data: }")),
     ("bind-absolute", web("volumes: [/etc/localtime:/etc/localtime:ro, /dev/log:/dev/log]")),
     ("engine-socket", web("volumes: [/var/run/docker.sock:/s]", PINNED)),
@@ -337,6 +368,15 @@ def test_the_advice_for_a_mounted_file_is_a_config_that_passes(tmp_path: Path) -
     assert at_top == '{nginx_conf: {file: "./nginx.conf"}}'
     at_service = at_service.removesuffix(" at the service, and ")
     assert not errors(web(f"configs: {at_service}", top=f"configs: {at_top}"))
+
+
+def test_caddy_docker_proxy_is_led_to_the_stackd_of_a_manager() -> None:
+    text = proxied(f"{CADDY}, {PINNED}, volumes: ['/var/run/docker.sock:/s']", "labels: [caddy=a]")
+    found = {one.rule: one for one in look(text)}
+    assert "DOCKER_HOST=unix:///run/stackyard/stackd.sock" in found["engine-socket"].instead
+    assert found["proxy-labels"].message.startswith(
+        "caddy-docker-proxy needs caddy in deploy.labels"
+    )
 
 
 def test_traefik_is_led_to_the_swarm_provider_even_on_a_manager() -> None:

@@ -1,0 +1,149 @@
+"""The rules of ``stack check`` about proxies that find services by labels: Traefik and Caddy."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from stack.check.project import Part, Project, ServicePart
+from stack.check.rule import Found, RuleTable, Severity
+
+OF_STACKD = "/run/stackyard"  # a mount of only the socket in it is dead after stackd restarts
+_SOCKET = f"unix://{OF_STACKD}/stackd.sock"
+
+
+class Proxy(NamedTuple):
+    """A proxy: patterns of its image and labels, what reads them, and how that asks a manager."""
+
+    image: str
+    label: str
+    reader: str
+    setting: str
+
+
+_TRAEFIK = Proxy(
+    r"(.*/)?traefik($|[:@])",
+    r"traefik\.",
+    "Traefik's swarm provider",
+    f"replace --providers.docker by --providers.swarm.endpoint={_SOCKET} (Traefik 3). Move the "
+    "traefik labels of all services to deploy.labels, each with its port: "
+    "traefik.http.services.NAME.loadbalancer.server.port",
+)
+_CADDY = Proxy(
+    r"(.*/)?caddy-docker-proxy($|[:@])",
+    r"caddy(_\d+)?($|\.)",
+    "caddy-docker-proxy",
+    f"set DOCKER_HOST={_SOCKET} and CADDY_INGRESS_NETWORKS=NETWORK. Move the caddy labels of all "
+    "services to deploy.labels",
+)
+
+RULES = RuleTable()
+
+
+def proxy_of(service: ServicePart) -> Proxy | None:
+    """Return which proxy a service runs, going by its image."""
+    image = service.text("image")
+    return next((one for one in (_TRAEFIK, _CADDY) if re.match(one.image, image)), None)
+
+
+@RULES.add(
+    "proxy-labels",
+    Severity.WARNING,
+    "Labels for a proxy on containers",
+    "Traefik's swarm provider and caddy-docker-proxy find the tasks of all nodes by the labels of "
+    "the service. Those under labels are on its containers.",
+    "move them to deploy.labels",
+)
+def _proxy_labels(project: Project) -> Found:
+    for service in project.services:
+        for proxy in (_TRAEFIK, _CADDY):
+            labels = _labels(service, proxy)
+            if labels and not _labels(service.deploy, proxy) and not _is_off(service):
+                text = f"{proxy.reader} needs {labels[0]} in deploy.labels, not on the containers"
+                yield service.at("labels"), text
+
+
+@RULES.add(
+    "proxy-provider",
+    Severity.WARNING,
+    "Proxy that does not ask a manager for services",
+    "Only the stackd of a manager knows the services. Traefik's docker provider asks for none.",
+    "keep it on managers: deploy.placement.constraints: [node.role == manager]",
+)
+def _proxy_provider(project: Project) -> Found:
+    for service in project.services:
+        proxy = proxy_of(service)
+        sources = (mount.text("source") for mount in service.items("volumes"))
+        if proxy is None or not any(OF_STACKD in source for source in sources):
+            continue  # for the engine's socket there is engine-socket
+        if not service.is_pinned:
+            yield service.place, f"{proxy.reader} finds no services while it runs on a worker"
+        settings = _settings(service)
+        if proxy is _TRAEFIK and "providers.docker" in settings and "swarm" not in settings:
+            text = "Traefik's docker provider finds no services: the swarm provider does"
+            yield service.at("command"), text, proxy.setting
+
+
+@RULES.add(
+    "proxy-port",
+    Severity.WARNING,
+    "Service for Traefik without a port",
+    "Traefik's swarm provider takes no port from the image, and ignores the service.",
+    "add traefik.http.services.NAME.loadbalancer.server.port to deploy.labels",
+)
+def _proxy_port(project: Project) -> Found:
+    for service, proxy in _served(project):
+        labels = " ".join(_labels(service.deploy, proxy)).lower()
+        if proxy is _TRAEFIK and ".routers." in labels and ".loadbalancer.server." not in labels:
+            yield service.deploy.at("labels"), f"no label gives Traefik the port of {service.name}"
+
+
+@RULES.add(
+    "proxy-network",
+    Severity.WARNING,
+    "Proxy that may not reach a service",
+    "A proxy answers 502 or 504 if it takes an address in a network that it is not in.",
+    "put both into one network; for a service with several, name it in the label "
+    "traefik.swarm.network, as 'docker network ls' shows it",
+)
+def _proxy_network(project: Project) -> Found:
+    for service, proxy in _served(project):
+        own, labels = _networks(service), service.deploy.below("labels")
+        runs = [one for one in project.services if proxy_of(one) is proxy]
+        reached = {network for one in runs for network in _networks(one)}
+        is_named = labels.has("traefik.swarm.network") or labels.has("traefik.docker.network")
+        is_named |= any(re.search(r"providers\.\w+\.network", _settings(one)) for one in runs)
+        if not runs or any(one.has("network_mode") for one in (service, *runs)):
+            continue  # that of another stack has settings that are not known here
+        if own.isdisjoint(reached):
+            yield service.at("networks"), f"{service.name} shares no network with {runs[0].name}"
+        elif proxy is _TRAEFIK and not is_named and (others := sorted(own - reached)):
+            text = f"Traefik may take the address in {others[0]}, which {runs[0].name} is not in"
+            yield service.at("networks"), text
+
+
+def _served(project: Project) -> Iterator[tuple[ServicePart, Proxy]]:
+    for service in project.services:
+        for proxy in (_TRAEFIK, _CADDY):
+            if _labels(service.deploy, proxy) and not _is_off(service.deploy):
+                yield service, proxy
+
+
+def _labels(part: Part, proxy: Proxy) -> list[str]:
+    return [name for name, _ in part.below("labels").children() if re.match(proxy.label, name)]
+
+
+def _is_off(part: Part) -> bool:
+    return part.below("labels").text("traefik.enable").lower() == "false"
+
+
+def _networks(service: ServicePart) -> set[str]:
+    return {name for name, _ in service.below("networks").children()} or {"default"}
+
+
+def _settings(service: ServicePart) -> str:
+    """Return Traefik's options and variables, both in the spelling of options."""
+    words = [text for text, _ in service.texts("command")]
+    words += [name.replace("_", ".") for name, _ in service.below("environment").children()]
+    return " ".join(words).lower()
