@@ -9,8 +9,10 @@ from cluster.model.diagnosis import Finding, Severity
 from cluster.model.ids import NodeId
 from cluster.model.units import Timestamp
 from cluster.model.volume import LINK_PORT
-from cluster.store.copy_groups import left_copies, wishes_of
+from cluster.store.copy_groups import copied_names, left_copies
 from cluster.store.copy_health import healths
+from cluster.store.elsewhere import PAUSED
+from cluster.store.elsewhere_health import standings
 from cluster.store.lost_volumes import age_of
 from cluster.store.state import ClusterState
 
@@ -40,9 +42,15 @@ def copy_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
     for where in relayed.items():
         text = "copies of volumes reach this node through the leader"
         yield _finding("warning", *where, text, f"open TCP port {LINK_PORT} between all nodes")
-    wishes = wishes_of(state)
+    for there in standings(state, now):
+        if there.trouble and (there.reason != PAUSED or not there.name):
+            what = f"volume {there.name}" if there.name else "the cluster"
+            is_bad = now - there.saved.at > there.max_age_ns and there.reason != PAUSED
+            text, remedy = f"{what} {there.trouble}", there.reason or "wait until it has arrived"
+            yield _finding("error" if is_bad else "warning", NodeId(""), "", text, remedy)
+    copied = copied_names(state)
     for node, copy in left_copies(state):
-        is_asked = copy.volume in wishes and wishes[copy.volume].policy.copies
+        is_asked = copy.volume in copied
         why = "the volume has other data since" if is_asked else "no service asks for copies"
         yield _finding(
             "warning",

@@ -48,6 +48,19 @@ COPY_MAX_AGE: Final = gauge(
 COPIES_MISSING: Final = gauge(
     "stackyard_volume_copies_missing", "Copies that a volume asks for and does not have.", "volume"
 )
+ELSEWHERE_TIME: Final = gauge(
+    "stackyard_elsewhere_timestamp_seconds",
+    "The moment that the newest generation of a volume, or of `(cluster)`, shows; 0 without one.",
+    "volume",
+)
+ELSEWHERE_MAX_AGE: Final = gauge(
+    "stackyard_elsewhere_max_age_seconds", "The age beyond which it is too old.", "volume"
+)
+ELSEWHERE_FAILING: Final = gauge(
+    "stackyard_elsewhere_failing",
+    "Whether saving it has failed, is paused, or has no destination.",
+    "volume",
+)
 REPLICAS_WANTED: Final = gauge(
     "stackyard_service_replicas_wanted",
     "Tasks that a service is to run, without those that have completed; for global services, one "

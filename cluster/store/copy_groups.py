@@ -148,13 +148,17 @@ def copy_sets(state: ClusterState, names: Sequence[str], *, former: bool = False
     return sorted(found, key=lambda one: (-one.taken_at, one.node.id))
 
 
+def copied_names(state: ClusterState) -> set[str]:
+    """Return the volumes that get copies on nodes, with their companions that only go elsewhere."""
+    return {name for group in groups_of(state) if group.copies for name in group.names}
+
+
 def left_copies(state: ClusterState) -> Iterator[tuple[Node, VolumeCopy]]:
     """Yield the copies that no round renews: of other data, or of volumes that ask for none."""
-    wishes, homes = wishes_of(state), homes_of(state)
+    copied, homes = copied_names(state), homes_of(state)
     for node in state.nodes:
         for copy in node.copies:
-            is_asked = copy.volume in wishes and wishes[copy.volume].policy.copies
-            if not (is_asked and is_current(copy, homes.get(copy.volume))):
+            if not (copy.volume in copied and is_current(copy, homes.get(copy.volume))):
                 yield node, copy
 
 

@@ -28,6 +28,11 @@ DEFAULT_KEEP: Final = {"last": 3, "hourly": 24, "daily": 7, "weekly": 4, "monthl
 BACKUP_EVERY_NS: Final = 3600 * SECOND_NS
 BACKUP_AFTER_CHANGE_NS: Final = 30 * SECOND_NS
 SHORTEST_PASSWORD: Final = 16
+NOT_SET: Final = "there is no destination: run `stack cluster elsewhere set`"
+PAUSED: Final = (
+    "copies elsewhere are paused, as after a restore: unless another cluster writes there, run"
+    " `stack cluster elsewhere resume`"
+)
 
 _RULES: Final = (*DEFAULT_KEEP, "yearly")
 _HOST: Final = r"(\w[\w.-]*|\[[0-9a-f:]+\])"
@@ -86,12 +91,9 @@ def the_elsewhere(state: ClusterState, *, writes: bool = False) -> Elsewhere:
     """
     setting = elsewhere_of(state)
     if setting is None:
-        raise FailedPrecondition("there is no destination: run `stack cluster elsewhere set`")
+        raise FailedPrecondition(NOT_SET)
     if writes and setting.is_paused:
-        raise FailedPrecondition(
-            "copies elsewhere are paused, as after a restore: unless another cluster writes there,"
-            " run `stack cluster elsewhere resume`"
-        )
+        raise FailedPrecondition(PAUSED)
     return setting
 
 

@@ -155,10 +155,15 @@ def users_of(state: ClusterState, node: Node, names: Sequence[str]) -> Iterator[
 
 def offer_for(state: ClusterState, name: str, now: Timestamp) -> Offer | None:
     """Return how old the newest copy of a lost volume is, and how it is taken."""
-    if not any(node.copies for node in state.nodes):
-        return None
-    if not (sets := copy_sets(state, lost_with(state, name))):
-        return None
+    has_copies = any(node.copies for node in state.nodes)
+    if not (sets := copy_sets(state, lost_with(state, name)) if has_copies else []):
+        setting = state.cluster and state.cluster.elsewhere
+        if not (saved := setting and setting.saved.get(name)) or not saved.at:
+            return None
+        age, command = age_of(saved.at, now), f"stack volume restore {name} --node NODE"
+        return Offer(
+            f"the newest copy is {age.text} old, elsewhere: `{command}` takes it", age.until
+        )
     newest = min(sets, key=lambda one: (-one.taken_at, bool(_obstacle(state, one))))
     age, obstacle = age_of(newest.taken_at, now), _obstacle(state, newest)
     text = f"the newest copy is {age.text} old, on {newest.node.shown_name}"

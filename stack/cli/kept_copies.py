@@ -43,14 +43,19 @@ def add_copies(
 
 def copies_text(copies: Json, now_s: float) -> str:
     """Return place, age and size of each copy of a volume."""
-    return "; ".join(_shown(one, now_s) for one in copies["Kept"]) or "none yet"
+    shown = [_shown(one, now_s) for one in copies["Kept"]]
+    if (there := copies.get("Elsewhere")) and there["TakenAt"]:
+        shown.append(f"elsewhere: {age(there['TakenAt'], now_s)}")
+    return "; ".join(shown) or "none yet"
 
 
 def copy_warnings(listed: Sequence[Json]) -> Iterator[str]:
     """Yield a sentence for each volume whose copies are not as it asks."""
     for one in listed:
-        if one.get("Trouble"):
-            yield f"volume {one['Name']} {one['Trouble']}: {one['Error']}".rstrip(": ")
+        what = "the cluster" if one["Name"] == "(cluster)" else f"volume {one['Name']}"
+        for part in (one, one.get("Elsewhere", {})):
+            if part.get("Trouble"):
+                yield f"{what} {part['Trouble']}: {part['Error']}".rstrip(": ")
 
 
 def remove_copies(client: EngineClient, names: Sequence[str], *, only_old: bool, yes: bool) -> None:

@@ -24,7 +24,9 @@ def volume_keys(volume: Reader) -> tuple[bool, CopyPolicy]:
     if values and not policy.is_wanted and "copies" not in values:
         first = next(key for key, member in _MEMBERS.items() if member in values)
         if policy != CopyPolicy():
-            raise reader.fail(first, "has no effect without copies: add copies: 1")
+            raise reader.fail(
+                first, "has no effect without copies: add copies: 1, or elsewhere: true"
+            )
     return bool(reader.boolean("scratch")), policy
 
 

@@ -11,6 +11,7 @@ from cluster.metrics.page import MetricsPage
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.store.copy_groups import left_copies
 from cluster.store.copy_health import healths
+from cluster.store.elsewhere_health import standings
 from cluster.store.state import ClusterState
 
 
@@ -40,6 +41,13 @@ def copies_json(state: ClusterState, now: Timestamp) -> list[dict[str, Any]]:
                 "IsRenewed": (node.id, copy.volume, copy.id) not in left,
             }
         )
+    for there in standings(state, now):
+        found[there.name or "(cluster)"]["Elsewhere"] = {
+            "TakenAt": rfc3339(there.saved.at) if there.saved.at else "",
+            "Size": there.saved.size_bytes or None,
+            "Trouble": there.trouble,
+            "Error": there.reason,
+        }
     return [{"Name": name, **found[name]} for name in sorted(found)]
 
 
@@ -50,3 +58,8 @@ def add_copies(page: MetricsPage, state: ClusterState) -> None:
         page.add(of_managers.COPY_TIME, taken_at // SECOND_NS, one.name)
         page.add(of_managers.COPY_MAX_AGE, one.max_age_ns // SECOND_NS, one.name)
         page.add(of_managers.COPIES_MISSING, max(0, one.group.copies - len(one.sets)), one.name)
+    for there in standings(state, Timestamp(0)):  # ages are left to the reader
+        name = there.name or "(cluster)"
+        page.add(of_managers.ELSEWHERE_TIME, there.saved.at // SECOND_NS, name)
+        page.add(of_managers.ELSEWHERE_MAX_AGE, there.max_age_ns // SECOND_NS, name)
+        page.add(of_managers.ELSEWHERE_FAILING, int(bool(there.trouble)), name)

@@ -12,7 +12,7 @@ export function findProblems({ nodes, services, tasks, copies = [] }, now = serv
   const byService = Map.groupBy(tasks, (task) => task.serviceId);
   const found = [
     ...nodes.map(nodeProblem),
-    ...copies.map(copyProblem),
+    ...copies.map((one) => copyProblem(one.Trouble || !one.Elsewhere ? one : { ...one, ...one.Elsewhere, Kept: [one.Elsewhere] })),
     ...services.map((service) => serviceProblem(service, byService.get(service.id) ?? [], nodes, now)),
   ].filter(Boolean);
   const weight = { bad: 0, warn: 1, busy: 2 };

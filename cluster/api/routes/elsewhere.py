@@ -15,10 +15,11 @@ from cluster.api.request import ApiRequest
 from cluster.api.routing import NOT_AUDITED, Routes
 from cluster.commands.lookup import find_node
 from cluster.errors import InvalidArgument
-from cluster.model.elsewhere import CLUSTER, Destination, Saved
+from cluster.model.elsewhere import CLUSTER, Destination
 from cluster.model.spec_struct import SpecStruct
 from cluster.store import elsewhere as rules
 from cluster.store.audit_log import record_volume
+from cluster.store.elsewhere_health import standings
 from cluster.store.volume_homes import homes_of, load_target
 
 ROUTES = Routes()
@@ -35,8 +36,7 @@ async def show(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     state = api.state
     setting, homes = rules.the_elsewhere(state), homes_of(state)
     awaited = {name for name, home in homes.items() if home.is_awaited}
-    wanted = {name for group in rules.groups_with(state, ()) for name in group.names}
-    saved = {name: setting.saved.get(name, Saved()) for name in sorted({CLUSTER, *wanted})}
+    saved = {one.name: one.saved for one in standings(state, api.clock.now())}
     return json_response(
         {
             "Url": setting.destination.url,
@@ -50,7 +50,7 @@ async def show(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
                     "Error": one.error,
                     "IsAwaited": name in awaited,
                 }
-                for name, one in saved.items()
+                for name, one in sorted(saved.items())
             ],
         }
     )

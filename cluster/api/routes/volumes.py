@@ -274,7 +274,10 @@ def _part(answer: dict[str, Any], state: ClusterState, token: DeployToken) -> di
             rest = {key: value for key, value in one.items() if key != "RestorableBy"}
             rest["Services"] = [name for name in one["Services"] if name in own]
             shown.append({**rest, "RestorableBy": stacks} if stacks else rest)
-    return {**answer, "Volumes": shown, "Copies": list(filter(is_own, answer["Copies"]))}
+    copies = list(filter(is_own, answer["Copies"]))
+    for there in (one["Elsewhere"] for one in copies if "Elsewhere" in one):
+        there["Error"] = there["Error"] and "an administrator sees why"  # it names the destination
+    return {**answer, "Volumes": shown, "Copies": copies}
 
 
 def _answer(api: RequestContext, state: ClusterState, sizes: Sizes) -> dict[str, Any]:

@@ -51,7 +51,7 @@ export default function Volumes() {
       />
     </${Card}>
     ${kept.length > 0 &&
-    html`<${Card} title="Copies on other nodes"><${Table} caption="Copies" columns=${COPY_COLUMNS} rows=${kept} /></${Card}>`}
+    html`<${Card} title="Copies"><${Table} caption="Copies" columns=${COPY_COLUMNS} rows=${kept} /></${Card}>`}
     ${copies > 0 &&
     html`<p class="note">${count(copies, "old copy", "old copies")} stayed when volumes were moved. <code>stack volume prune</code> removes old copies.</p>`}
   </${Page}>`;
@@ -75,11 +75,15 @@ const COLUMNS = [
 
 // a row for each copy, and one for a volume that has none
 const copyRows = (volumes) =>
-  volumes.flatMap((one) => (one.Kept.length ? one.Kept : [{}]).map((copy, index) => ({ ...one, ...copy, id: `${one.Name} ${index}` })));
+  volumes.flatMap((one) =>
+    [...(one.Kept.length || !one.Wanted ? one.Kept : [{}]), ...(one.Elsewhere ? [{ ...one.Elsewhere, isElsewhere: true }] : [])].map(
+      (copy, index) => ({ ...one, ...copy, id: `${one.Name} ${index}` }),
+    ),
+  );
 
 const COPY_COLUMNS = [
   COLUMNS[0],
-  { title: "Kept on", cell: (one) => one.Node && COLUMNS[1].cell(one), value: (one) => one.Node ?? "" },
+  { title: "Kept on", cell: (one) => (one.isElsewhere ? "elsewhere" : one.Node && COLUMNS[1].cell(one)), value: (one) => one.Node ?? "" },
   { title: "Taken", cell: (one) => html`<${Ago} time=${one.TakenAt && Date.parse(one.TakenAt)} />`, value: (one) => one.TakenAt ?? "" },
   { title: "Size", align: "end", value: (one) => one.Size, format: bytes },
   { title: "State", cell: (one) => html`<${CopyState} copy=${one} />`, value: (one) => one.Trouble ?? "" },
@@ -89,6 +93,7 @@ function CopyState({ copy }) {
   if (copy.IsDamaged) return html`<${Badge} kind="bad">damaged</${Badge}>`;
   if (copy.IsRenewed === false) return html`<${Badge} kind="warn" title="stack volume rm --old-copies removes it">not renewed</${Badge}>`;
   if (copy.Trouble) return html`<${Badge} kind="warn">${copy.Trouble}</${Badge}> <span class="muted">${copy.Error}</span>`;
+  if (copy.isElsewhere && copy.TakenAt) return html`<${Badge} kind="ok">saved</${Badge}>`;
   return copy.Node ? html`<${Badge} kind="ok">${copy.IsDump ? "dump" : "files"}</${Badge}>` : html`<span class="muted">being made</span>`;
 }
 

@@ -11,6 +11,7 @@ from cluster.model.elsewhere import Destination, Elsewhere, Generation, Saved
 from cluster.model.units import Timestamp
 from cluster.model.volume import NodeVolume, VolumeHome
 from cluster.store import elsewhere as rules
+from cluster.store.elsewhere_health import standings
 from cluster.store.transaction import Transaction
 from cluster.store.volume_homes import homes_of, report_volumes, use_volume
 from stack.engine_api.copy_policy import CopyPolicy
@@ -122,3 +123,16 @@ def test_only_a_user_lets_a_volume_of_the_same_name_stand_for_an_awaited_one() -
     use_volume(tx, "data", node)
     assert not rules.awaited(tx.state)
     assert homes_of(tx.state)["data"].node_id == node.id
+
+
+@pytest.mark.parametrize(
+    ("now_s", "error", "trouble"),
+    [(280, "", ""), (281, "", "no recent copy"), (101, "it is full", "not saved elsewhere last")],
+)
+def test_a_failure_is_said_at_once_and_an_old_copy_after_two_more_were_due(
+    now_s: int, error: str, trouble: str
+) -> None:
+    tx = cluster_with_volume(now_s, Saved(at=seconds(100), error=error))
+    [found] = (one for one in standings(tx.state, tx.now) if one.name == "data")
+    assert trouble in found.trouble
+    assert bool(found.trouble) == bool(trouble)
