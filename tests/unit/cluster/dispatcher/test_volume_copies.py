@@ -618,7 +618,7 @@ async def test_absurd_sizes_of_a_node_end_only_the_move(lab: Lab) -> None:
     async def measure(*_: object) -> object:
         return msgspec.Raw(b'{"sizes": {"data": 1%b}}' % (b"0" * 400))
 
-    lab.a.steps._actions["measure"] = measure
+    lab.a.steps.actions["measure"] = measure
     assert "node a responds wrongly" in (await lab.move()).error
 
 
@@ -846,4 +846,4 @@ async def test_volumes_that_cannot_be_moved_are_refused(lab: Lab) -> None:
     job = await lab.finished(lab.control.move("data", lab.node("b")))
     assert "upgrade stackd there" in job.error
     with pytest.raises(FailedPrecondition, match="there is no other node"):
-        await lab.control._copies.move("data", None, lambda _: None, is_mirrored=True)
+        await lab.control.copies.move("data", None, lambda _: None, is_mirrored=True)
