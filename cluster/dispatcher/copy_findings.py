@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from cluster.dispatcher.copy_plans import lack_of_nodes, targets
 from cluster.dispatcher.volume_plans import companions
 from cluster.model.diagnosis import Finding, Severity
 from cluster.model.ids import NodeId
@@ -32,6 +33,9 @@ def copy_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
                 "wait until its node is ready and a copy has arrived; for a large volume raise"
                 " every, or `stack volume rate`"
             )
+            source = state.node(one.home.node_id)
+            if source and (found := len(targets(state, one.group, source))) < one.group.copies:
+                remedy = one.home.copy_error or lack_of_nodes(state, one.group, found)
             is_bad = not is_safe and bool(one.sets or one.home.copy_error)
             yield _finding("error" if is_bad else "warning", *where, text, remedy)
         is_first = one.name == one.group.names[0]

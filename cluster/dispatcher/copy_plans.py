@@ -32,7 +32,12 @@ def is_due(state: ClusterState, group: Group, now: Timestamp) -> bool:
     source = state.node(homes[0].node_id)
     if source is None or source.status.state != "ready" or any(home.hold for home in homes):
         return False
-    fresh = sum(0 <= now - one.taken_at < group.every_ns for one in good_sets(state, group))
+    ages = [now - one.taken_at for one in good_sets(state, group)]
+    if _is_starting(state, group, source) and (not ages or ages[0] < 2 * group.every_ns):
+        return False  # a database that is half set up makes no good copy
+    if any(home.copy_error for home in homes):
+        return True
+    fresh = sum(0 <= age < group.every_ns for age in ages)
     return fresh < group.copies and (not fresh or fresh < len(targets(state, group, source)))
 
 
@@ -145,3 +150,11 @@ def note_error(tx: Transaction, group: Group, error: str) -> None:
     for name in group.names:
         if (home := homes_of(tx.state).get(name)) and home.copy_error != error:
             set_home(tx, name, replace(home, copy_error=error))
+
+
+def _is_starting(state: ClusterState, group: Group, source: Node) -> bool:
+    return any(
+        task.is_wanted and task.status.state < TaskState.RUNNING and task.node_id == source.id
+        for wish in group.wishes.values()
+        for task in state.tasks_of_service(wish.service.id)
+    )

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import re
 from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -51,6 +52,7 @@ ATTEMPTS: Final = 3
 """A transfer trusts sizes and times of the copy before; then its contents; then nothing."""
 
 _ERROR_CHARACTERS: Final = 600
+_FOR_COMMANDS: Final = re.compile(", or use --no-mirror|: run the command again")
 
 
 class Frozen(NamedTuple):
@@ -196,10 +198,8 @@ class CopyRounds:
             state = self._store.view()
             source = common_source(state, group.names, self._clock.now())
             nodes = plans.targets(state, group, source)[: group.copies + SPARE_TARGETS]
-            if len(nodes) < group.copies:
-                errors.append(plans.lack_of_nodes(state, group, len(nodes)))
             if not nodes:
-                return errors[0]
+                return plans.lack_of_nodes(state, group, 0)
             async with self.frozen(group) as frozen:
                 for node in nodes:
                     try:
@@ -218,7 +218,7 @@ class CopyRounds:
         text = "; ".join(dict.fromkeys(errors)).replace("--max-pause", "max_pause in x-stack")
         if text:
             log.warning("a round of copies failed", volumes=",".join(group.names), error=text)
-        return text.replace(", or use --no-mirror", "")[:_ERROR_CHARACTERS]
+        return _FOR_COMMANDS.sub("", text)[:_ERROR_CHARACTERS]
 
     async def _deliver(self, group: Group, frozen: Frozen, node: Node) -> set[str]:
         """Give a node copies of all volumes; return them as `plans.surplus` takes them."""

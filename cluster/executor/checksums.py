@@ -46,7 +46,7 @@ def list_files(root: Path, known: Known, *, is_written: bool = False) -> Listing
     In a mirror, files are written in place: it `is_written`, and their change times tell. In copies
     a new content is a new file, and each new link sets the change time.
     """
-    files, sums, size_bytes = {}, {}, 0
+    files, sums, size_bytes = {}, dict[bytes, bytes](), 0
     with closed_folder(root) as folder:
         for name, path, status, facts in walk(os.fsencode(path_of(folder))):
             content = b""

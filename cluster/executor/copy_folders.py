@@ -85,7 +85,8 @@ class CopyFolders:
     async def tidy(self) -> None:
         """Remove what an earlier process has left half done."""
         top = await self.top()
-        await in_thread(lambda: [remove_tree(left) for left in top.glob("*/.*")])
+        for left in await in_thread(lambda: sorted(top.glob("*/.*"))):
+            await in_thread(remove_tree, left)
 
 
 def _records(top: Path, volume: str) -> tuple[VolumeCopy, ...]:

@@ -183,7 +183,7 @@ class CopySteps:
                 folder.mkdir(parents=True)
             await stay(send)
         finally:
-            await clean_up(lambda: [remove_tree(folder) for folder in folders])
+            await clean_up(lambda: list(map(remove_tree, folders)))
 
     async def _copy(self, step: VolumeStep, received: Received, send: Send) -> None:
         grown = await self._grown(step)

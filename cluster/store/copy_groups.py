@@ -134,7 +134,7 @@ def copy_sets(state: ClusterState, names: Sequence[str], *, former: bool = False
     Nodes that are down are among them. Copies of former generations only count with `former`.
     """
     homes, found = homes_of(state), []
-    for node in state.nodes:
+    for node in state.nodes.find("copy", names[0]) if names else ():
         kept = [
             copy
             for copy in node.copies

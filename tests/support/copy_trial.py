@@ -6,6 +6,7 @@ The manager takes no tasks, so one worker has the data and the other the copies.
 from __future__ import annotations
 
 import random
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -14,7 +15,6 @@ from typing import Any
 
 import msgspec
 
-from cluster.executor.checksums import damaged_files
 from cluster.model.volume import VolumeCopy
 from tests.support.cluster import MANAGER, WORKERS, Cluster, lean, wait_for
 
@@ -29,6 +29,11 @@ _WRITER = (
     " dd if=/dev/urandom of=/1/big bs=64k count=1 seek=$((i%300)) conv=notrunc 2>/dev/null;"
     " usleep 50000; done"
 )
+_DAMAGED = """
+import sys, pathlib, cluster.executor.checksums as sums
+for one in map(pathlib.Path, sys.argv[1:]):
+    print(*sums.damaged_files(one / "files", one / "checksums"))
+"""
 
 
 class CopyTrial:
@@ -81,11 +86,17 @@ class CopyTrial:
         """Check that the target has both volumes whole and of one moment; return its number."""
         self.lab.freeze(self.target)
         try:
-            copies = {(copy.volume, copy.taken_at): folder for copy, folder in self.records()}
-            moments = [at for _, at in copies if all((name, at) in copies for name in VOLUMES)]
-            assert moments, f"no moment has both volumes: {copies}"
-            folders = [copies[name, max(moments)] for name in VOLUMES]
-            assert not any(damaged_files(one / "files", one / "checksums") for one in folders)
+            kept = self.records()
+            moments = (
+                {c.volume: folder for c, folder in kept if c.same_since <= at <= c.taken_at}
+                for at in sorted((copy.taken_at for copy, _ in kept), reverse=True)
+            )
+            whole = next((one for one in moments if len(one) == len(VOLUMES)), None)
+            assert whole, f"no moment has both volumes: {kept}"
+            folders = [whole[name] for name in VOLUMES]
+            inside = ("/" + str(one).split("/", 4)[4] for one in folders)  # after /proc/PID/root
+            damaged = self.lab.enter(self.target, sys.executable, "-c", _DAMAGED, *inside).stdout
+            assert not damaged.strip(), damaged
             first, second = (int((one / "files/n").read_text()) for one in folders)
         finally:
             self.lab.thaw(self.target)
@@ -104,7 +115,7 @@ class CopyTrial:
         with self._fault(what, host):
             if what.startswith("full"):
                 wait_for("a round to fail", lambda: self.listed()[VOLUMES[0]]["Error"], limit_s=180)
-            if fault != "crash of target" and fault != "stackd of target":
+            if fault not in ("crash of target", "stackd of target"):
                 self.check()
         assert self.check() >= before or what == "crash"
         self.wait_for_a_copy(limit_s=300)

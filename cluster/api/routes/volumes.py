@@ -78,7 +78,11 @@ async def delete_volume(api: RequestContext, request: ApiRequest) -> web.StreamR
 async def delete_copies(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Remove the copies that nodes keep of a volume; with ``old`` those that are not renewed."""
     name, only_old = request.parameter("name"), lenient_flag(request.query, "old")
-    nodes = await api.node.volumes().remove_copies(name, only_left=only_old)
+    try:
+        nodes = await api.node.volumes().remove_copies(name, only_left=only_old)
+    except Unavailable:  # those on the other nodes are gone
+        await _record(api, name, "updated", None)
+        raise
     for node in nodes:
         await _record(api, name, "updated", node)
     return json_response({"Nodes": [node.shown_name for node in nodes]})

@@ -29,6 +29,7 @@ from cluster.executor.checksums import damaged_files
 from cluster.model.container import ContainerSpec, Mount, VolumeOptions
 from cluster.model.container_request import FEATURE as CONTAINERS
 from cluster.model.ids import NodeId
+from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import (
     COPIES_FEATURE,
@@ -49,7 +50,7 @@ from cluster.rpc.server import RpcServer
 from cluster.store.copy_groups import Group, copy_sets, groups_of, with_copies
 from cluster.store.volume_homes import homes_of
 from stack.engine_api.copy_policy import RATE_LABEL, CopyPolicy
-from tests.support.builders import counting_ids, make_cluster, make_node, make_service
+from tests.support.builders import counting_ids, make_cluster, make_node, make_service, make_task
 from tests.support.identities import credentials
 from tests.support.memory_store import MemoryStore
 from tests.support.volume_trees import MIB, digest, fill
@@ -292,7 +293,10 @@ async def test_another_node_takes_over_and_the_surplus_goes(lab: Lab) -> None:
     assert len(lab.copies()) == 1
     lab.ask(copies=3)
     assert copy_plans.is_due(lab.store.view(), lab.group, SystemClock().now())
-    assert "copies: 3 needs as many other active nodes, and has 2" in await lab.round()
+    assert await lab.round() == ""
+    short = next(copy_findings(lab.store.view(), Timestamp(now + 600 * SECOND_NS)))
+    assert "has 2 of 3 copies" in short.text
+    assert "copies: 3 needs as many other active nodes, and has 2" in short.remedy
     assert not copy_plans.is_due(lab.store.view(), lab.group, SystemClock().now())
 
 
@@ -375,3 +379,10 @@ async def test_the_leader_begins_by_itself_and_removes_the_mirror_with_the_key(l
             await asyncio.sleep(0.05)
     running.cancel()
     assert "no service asks for copies" in lab.findings()[0]
+
+
+async def test_no_first_copy_is_made_while_the_service_starts(lab: Lab) -> None:
+    service = lab.group.wishes["data"].service
+    for state, is_due in ((TaskState.STARTING, False), (TaskState.RUNNING, True)):
+        lab.store.put(make_task("t", service, node="a", state=state))
+        assert copy_plans.is_due(lab.store.view(), lab.group, SystemClock().now()) == is_due
