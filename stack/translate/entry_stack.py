@@ -7,6 +7,7 @@ demand for the names that have a folder there.
 
 from __future__ import annotations
 
+import ipaddress
 import json
 from typing import Any, Final, NamedTuple
 
@@ -101,7 +102,8 @@ def _config(options: EntryOptions, cluster_id: str, own: list[str]) -> Json:
         "on_demand": {"permission": {"module": "http", "endpoint": f"http://{LOCAL_ADDRESS}/ask"}},
     }
     loaded = {"load_files": [{"certificate": path, "key": path} for path in own]}
-    servers = {"local": _server(LOCAL_ADDRESS, _local()), **_public(options.balancers, cluster_id)}
+    balancers = tuple(str(ipaddress.ip_network(one)) for one in options.balancers)
+    servers = {"local": _server(LOCAL_ADDRESS, _local()), **_public(balancers, cluster_id)}
     apps = {
         "tls": {"automation": automation, "certificates": loaded},
         "http": {"servers": servers, "shutdown_delay": "5s", "grace_period": "30s"},

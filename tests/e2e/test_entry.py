@@ -136,6 +136,6 @@ def test_no_request_is_lost_during_updates_scaling_a_drain_and_a_move_of_the_ent
     set_names(cluster.lab, dict.fromkeys(NAMES, cluster.address(1)))
     with cluster.long_heartbeats():
         cluster.stack("entry", "up", *authority.options, *ON_WORKERS)
-        counts = run_trial(cluster, authority, 1, 10, lambda _: None)
+        counts = run_trial(cluster, authority, 1, 10, print)
     assert counts["answered"] > 100
     assert not [what for what in counts if what.startswith("lost")], counts

@@ -104,6 +104,9 @@ def run_trial(
             change(edition := edition + 1)
             drain(entry_host(cluster))
         assert authority.requests("new-order") == orders, "a certificate was asked for again"
+        for line in cluster.stack("logs", SERVICE).stderr.splitlines():
+            if '"http.log.error"' in line and "new.test" not in line:
+                say(line[:400])
         return counts()
 
 
