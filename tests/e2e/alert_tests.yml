@@ -65,6 +65,8 @@ tests:
       - {series: 'stackyard_volume_available{volume="shop_data", node_name="h2"}', values: 0x60}
       - {series: 'stackyard_volume_copy_timestamp_seconds{volume="shop_data"}', values: 60x60}
       - {series: 'stackyard_volume_copy_max_age_seconds{volume="shop_data"}', values: 180x60}
+      - {series: 'stackyard_volume_proof_failed{volume="shop_data"}', values: 1x60}
+      - {series: 'stackyard_schedule_failed{service="shop_report"}', values: 1x60}
       - {series: 'stackyard_certificate_expiry_timestamp_seconds{certificate="api", instance="h1"}', values: 86400x60}
       - {series: 'container_fs_usage_bytes{id="/", instance="h1"}', values: 95x60}
       - {series: 'container_fs_limit_bytes{id="/", instance="h1"}', values: 100x60}
@@ -86,6 +88,8 @@ tests:
           - {labels: '{alertname="UpdateStopped"}', value: 1}
           - {labels: '{alertname="VolumeUnavailable"}', value: 1}
           - {labels: '{alertname="VolumeCopyTooOld"}', value: 1}
+          - {labels: '{alertname="VolumeProofFailed"}', value: 1}
+          - {labels: '{alertname="ScheduledRunFailed"}', value: 1}
           - {labels: '{alertname="CertificateExpires"}', value: 1}
           - {labels: '{alertname="DiskNearlyFull"}', value: 1}
           - {labels: '{alertname="NodeWithoutRoom"}', value: 1}

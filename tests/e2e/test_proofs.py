@@ -13,12 +13,21 @@ from tests.support.cluster import HOSTS, MANAGER, WORKERS, Cluster, lean, wait_f
 HOME, KEEPER = WORKERS
 COPIED = {"copies": 1, "every": "10s"}
 
+START = """cd /var/lib/postgresql; PATH=$PATH:$(echo /usr/lib/postgresql/*/bin)
+if test -d /live; then
+  set -e; initdb -N --locale=C -U postgres data
+  echo "create table a as select 'the-row'::text as b" | postgres --single -D data postgres
+fi
+exec start-postgres
+""".replace("$", "$$")
+
 # only the live service has /live; all else is what a proof must have, and must not
-CHECK = """test -d /live && exit
-psql -U postgres -tc 'table kept' | grep -q the-row || exit 1
+CHECK = """cd /var/lib/postgresql; grep -q ready data/postmaster.pid || exit 1
+grep -rq the-row data/base/5 && grep -q :1538 /proc/net/tcp || exit 1
+test -d /live && exit
 test "$(ls /sys/class/net | grep -v tunl0 | grep -v bonding)" = lo || exit 1
 test -s /run/secrets/own && test ! -e /run/secrets/other && test ! -e /cache/live || exit 1
-touch "$PGDATA/from-the-proof"
+touch /var/lib/postgresql/from-the-proof
 """.replace("$", "$$")
 
 
@@ -69,9 +78,10 @@ def test_a_database_is_proven_on_a_clone_and_a_damaged_file_turns_it_red(
     db = {
         **lean(),
         "image": "stackyard/postgres:1",
-        "environment": {"POSTGRES_PASSWORD": "a"},
+        "environment": {"POSTGRES_PASSWORD": "test"},
+        "command": ["sh", "-c", START],
         "secrets": ["own"],
-        "volumes": ["data:/var/lib/postgresql/data", "cache:/cache", "/tmp:/live:ro"],
+        "volumes": ["data:/var/lib/postgresql", "cache:/cache", "/tmp:/live:ro"],
         "healthcheck": check,
     }
     file = {
@@ -82,11 +92,9 @@ def test_a_database_is_proven_on_a_clone_and_a_damaged_file_turns_it_red(
     deploy(cluster, file)
     [live] = cluster.wait_running("proof_db", 1)
     cluster.enter(live, "touch", "/cache/live")
-    insert = ("psql", "-h", "127.0.0.1", "-U", "postgres", "-c")
-    insert += ("create table kept as select 'the-row' as a; checkpoint",)
-    wait_for("a row", lambda: not cluster.enter(live, "env", "PGPASSWORD=a", *insert).returncode)
     files = f"{copies(cluster, KEEPER)}/proof_data/*/files"
-    wait_for("a copy with it", lambda: on_keeper(f"grep -rl the-row {files}/base || true"))
+    wait_for("a copy with the row", lambda: on_keeper(f"grep -s ready {files}/data/*.pid || true"))
+    wait_for("its report", lambda: "ago" in cluster.stack("volume", "ls").stdout)
 
     said = prove(cluster, "proof_data")
     assert "proven: all checksums are right and its service is healthy on a clone" in said
@@ -97,10 +105,10 @@ def test_a_database_is_proven_on_a_clone_and_a_damaged_file_turns_it_red(
 
     # as a failing disk does it: size and time stay
     on_keeper(
-        f"for f in {files}/base/1/PG_VERSION; do t=$(stat -c %y $f);"
+        f"for f in {files}/data/base/1/PG_VERSION; do t=$(stat -c %y $f);"
         ' printf X | dd of=$f conv=notrunc; touch -d "$t" $f; done'
     )
-    assert "is damaged: base/1/PG_VERSION" in prove(cluster, "proof_data")
+    assert "is damaged: data/base/1/PG_VERSION" in prove(cluster, "proof_data")
     assert proven(cluster, "proof_data").startswith("FAILED ")
     doctor = cluster.stack("cluster", "doctor", code=1).stdout
     assert "volume proof_data: its proof of" in doctor

@@ -80,6 +80,20 @@ groups:
         annotations:
           summary: "Volume {{ $labels.volume }} has no recent copy: see stack cluster doctor"
 
+      - alert: VolumeProofFailed
+        expr: max by (volume) (stackyard_volume_proof_failed and on (instance) stackyard_raft_has_leader == 1) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The copies of volume {{ $labels.volume }} have failed their proof: see stack cluster doctor"
+
+      - alert: ScheduledRunFailed
+        expr: max by (service) (stackyard_schedule_failed and on (instance) stackyard_raft_has_leader == 1) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A run of {{ $labels.service }} has not completed: see stack service runs"
+
       - alert: NodeWithoutRoom
         expr: max by (node_name) (stackyard_node_disk_full and on (instance) stackyard_raft_has_leader == 1) == 1
         for: 1m
