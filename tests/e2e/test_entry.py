@@ -30,6 +30,7 @@ def authority(hosts: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Itera
 def typed(cluster: Cluster, folder: Path, command: str, *more: str) -> tuple[int, str]:
     """Type a command of the page on the first host."""
     assert command in commands(PAGE)
+    command = command.replace("ADDRESS", cluster.address(3))
     socket = cluster.lab.host(1).stackd_socket
     script = f"cd {folder}; PATH={ROOT}/.venv/bin:$PATH DOCKER_HOST=unix://{socket} {command} "
     done = cluster.lab.enter(1, "sh", "-c", script + shlex.join(more), check=False)
@@ -128,14 +129,20 @@ def test_names_are_served_and_keep_their_certificates_when_the_entrys_node_is_lo
     assert served().partition("Subject:")[2] == before
     assert authority.requests("new-account") == accounts
     assert STACK in cluster.stack("ls").stdout
+    assert typed(cluster, tmp_path, "stack entry up --ca local", *authority.options[:4])[0] == 0
+    assert get(cluster, root, "https://app.test/", "--insecure").startswith("web / ")
+    (token,) = (one for one in commands(PAGE) if one.startswith("stack token"))
+    assert typed(cluster, tmp_path, token)[0] == 0
+    cluster.stack("token", "rm", "ci")
 
 
 def test_no_request_is_lost_during_updates_scaling_a_drain_and_a_move_of_the_entry(
-    cluster: Cluster, authority: Authority
+    cluster: Cluster, authority: Authority, tmp_path: Path
 ) -> None:
     set_names(cluster.lab, dict.fromkeys(NAMES, cluster.address(1)))
     with cluster.long_heartbeats():
-        cluster.stack("entry", "up", *authority.options, *ON_WORKERS)
+        up = "stack entry up --behind ADDRESS"
+        assert typed(cluster, tmp_path, up, *authority.options, *ON_WORKERS)[0] == 0
         counts = run_trial(cluster, authority, 1, 10, print)
     assert counts["answered"] > 100
     assert not [what for what in counts if what.startswith("lost")], counts

@@ -23,6 +23,7 @@ from tests.support.lab_host import ROOT, LabError
 
 NAMES = ("shop.test", "chat.test", "new.test")
 ON_WORKERS = ("--constraint", "node.role==worker")
+_CLIENTS = 16
 _PROGRAMS = ROOT / "tests/support/entry_programs.py"
 
 
@@ -74,6 +75,8 @@ def run_trial(
             if arguments:
                 cluster.stack(*arguments)
             say(f"{what}: {dict(counts())}")
+            if any(key.startswith("lost") for key in counts()):
+                say(cluster.stack("logs", "--tail", "3", SERVICE).stderr)
 
         def drain(host: int) -> None:
             cluster.stack("node", "update", "--availability", "drain", f"h{host}")
@@ -83,7 +86,8 @@ def run_trial(
         def change(edition: int) -> None:
             cluster.deploy("shop", {"web": echo(str(edition), "shop.test", replicas=2)})
             step("updated")
-            step("scaled up", "service", "scale", "shop_web=4")
+            cluster.stack("service", "scale", "shop_web=4")
+            step("scaled up", "wait", "--stable", "0", "shop")
             drain(5 - entry_host(cluster))
             step("scaled down", "service", "scale", "shop_web=2")
             cluster.deploy("new", {"web": echo("new", "new.test")})
@@ -104,9 +108,6 @@ def run_trial(
             change(edition := edition + 1)
             drain(entry_host(cluster))
         assert authority.requests("new-order") == orders, "a certificate was asked for again"
-        for line in cluster.stack("logs", SERVICE).stderr.splitlines():
-            if '"http.log.error"' in line and "new.test" not in line:
-                say(line[:400])
         return counts()
 
 
@@ -114,7 +115,7 @@ def run_trial(
 def _load(cluster: Cluster, root: Path, sockets: int) -> Iterator[Callable[[], Counter[str]]]:
     urls = ("https://shop.test/", "https://chat.test/")
     argv = cluster.lab.argv_in(
-        1, sys.executable, str(_PROGRAMS), str(root), *urls, "8", str(sockets)
+        1, sys.executable, str(_PROGRAMS), str(root), *urls, str(_CLIENTS), str(sockets)
     )
     with subprocess.Popen(
         argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0
@@ -126,7 +127,7 @@ def _load(cluster: Cluster, root: Path, sockets: int) -> Iterator[Callable[[], C
             program.stdin.write(b"\n")
             return Counter(json.loads(program.stdout.readline()))
 
-        wait_for("kept connections", lambda: counts()["connections"] >= 8 + sockets)
+        wait_for("kept connections", lambda: counts()["connections"] >= _CLIENTS + sockets)
         yield counts
 
 
