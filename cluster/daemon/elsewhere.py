@@ -30,6 +30,7 @@ from cluster.dispatcher.volume_plans import why_not_on
 from cluster.dispatcher.volume_recovery import leave_behind
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unauthenticated
 from cluster.executor.restic import Restic
+from cluster.images.image_store import ImageStore
 from cluster.log import log
 from cluster.model.elsewhere import CLUSTER, FEATURE, Destination, Elsewhere, Generation, Saved
 from cluster.model.node import Node
@@ -46,11 +47,16 @@ from cluster.task_group import TaskGroup
 
 LOOK_S: Final = 2.0
 RETRY_S: Final = 30.0
+LONGEST_RETRY_S: Final = 600.0
+"""Each failure doubles the wait, as each attempt pauses a service."""
+
 PRUNE_EVERY_S: Final = 24 * 3600.0
 AT_ONCE: Final = 2
 """Groups of volumes that are saved or fetched at a time, in the whole cluster."""
 
 _BACKUP: Final = "cluster.backup"
+_Work = Callable[[], Awaitable[None]]
+_Due = dict[tuple[str, ...], _Work]
 
 
 async def fetch_cluster(source: Destination, generation: str, state_dir: StateDir) -> ClusterState:
@@ -65,7 +71,7 @@ async def fetch_cluster(source: Destination, generation: str, state_dir: StateDi
         backup = await restic.read(chosen.id, _BACKUP)
         state = await asyncio.to_thread(decrypt_backup, backup, source.password)
         state_dir.images.mkdir(mode=0o700, exist_ok=True)
-        await restic.fetch(chosen.id, state_dir.images)
+        await restic.fetch(chosen, state_dir.images)
     except BaseException:
         shutil.rmtree(state_dir.images, ignore_errors=True)
         raise
@@ -80,6 +86,7 @@ class ElsewhereCopies:
         store: ClusterStore,
         requests: NodeRequests,
         volumes: VolumeControl,
+        images: ImageStore,
         state_dir: StateDir,
         clock: Clock,
     ) -> None:
@@ -87,17 +94,17 @@ class ElsewhereCopies:
         self._store = store
         self._requests = requests
         self._volumes = volumes
+        self._images = images
         self._state_dir = state_dir
         self._clock = clock
         self._turns = asyncio.Semaphore(AT_ONCE)
-        self._backing_up = asyncio.Lock()
         self._busy: set[str] = set()  # names whose repositories are in use
-        self._next_s: dict[str, float] = {}  # after a failure
+        self._retries_s: dict[str, tuple[float, float]] = {}  # the wait after a failure, its end
         self._pruned_s: defaultdict[str, float] = defaultdict(lambda: -PRUNE_EVERY_S)
 
     async def run(self) -> None:
         """Do what is due, until cancelled; run while this manager leads."""
-        self._busy.clear()
+        self._busy.clear()  # of tasks that were cancelled before they began
         before: object = None
         async with TaskGroup() as tasks:
             while True:
@@ -107,40 +114,38 @@ class ElsewhereCopies:
                     (n.id, n.spec) for n in state.nodes if n.volumes is not None and n.accepts_tasks
                 ]
                 if before != (before := (usable, setting and setting.destination)):
-                    self._next_s.clear()  # what has failed may work now
-                due: dict[tuple[str, ...], Callable[[], Awaitable[object]]] = {
+                    self._retries_s.clear()  # what has failed may work now
+                due: _Due = {
                     **{g.names: partial(self._save, g) for g in rules.due_groups(state, now)},
                     **{names: partial(self._bring_back, names) for names in rules.awaited(state)},
                 }
                 if rules.is_backup_due(state, now):
                     due[CLUSTER,] = self._back_up
                 for names, work in due.items():
-                    is_early = self._clock.monotonic_s() < self._next_s.get(names[0], 0)
+                    is_early = self._clock.monotonic_s() < self._retries_s.get(names[0], (0, 0))[1]
                     if not is_early and self._busy.isdisjoint(names):
                         self._busy.update(names)
                         tasks.create_task(self._attempt(names, work), name="copy elsewhere")
                 await asyncio.sleep(LOOK_S)
 
-    async def _attempt(self, names: Sequence[str], work: Callable[[], Awaitable[object]]) -> None:
-        try:
-            await self._noting_failure(names, work)
-        except ClusterError as error:
-            log.warning("a copy elsewhere failed", volumes=",".join(names), error=str(error))
-            self._next_s[names[0]] = self._clock.monotonic_s() + RETRY_S
-        finally:
-            self._busy.difference_update(names)
-
-    async def _noting_failure(
-        self, names: Sequence[str], work: Callable[[], Awaitable[object]]
-    ) -> None:
-        setting = rules.the_elsewhere(self._store.view())
+    async def _attempt(self, names: Sequence[str], work: _Work) -> str:
+        """Work on names that are marked as busy; record and return why it has failed."""
+        setting = rules.elsewhere_of(self._store.view())
+        waited_s, _ = self._retries_s.pop(names[0], (0, 0))
         try:
             await work()
-        except ClusterError as error:
+        except (ClusterError, OSError) as error:
             text = "".join(filter(str.isprintable, str(error)[:600]))
+            log.warning("a copy elsewhere failed", volumes=",".join(names), error=text)
+            wait_s = min(2 * waited_s or RETRY_S, LONGEST_RETRY_S)
+            self._retries_s[names[0]] = wait_s, self._clock.monotonic_s() + wait_s
             with suppress(ClusterError):
-                await self._note(setting, names, error=text)
-            raise
+                if setting is not None:
+                    await self._note(setting, names, error=text)
+            return text
+        finally:
+            self._busy.difference_update(names)
+        return ""
 
     async def _note(self, setting: Elsewhere, names: Sequence[str], **outcome: Any) -> None:
         url = setting.destination.url
@@ -181,16 +186,18 @@ class ElsewhereCopies:
 
     async def save_now(self, names: Sequence[str]) -> None:
         rules.the_elsewhere(self._store.view(), writes=True)
-        for group in rules.groups_with(self._store.view(), names):
-            while not self._busy.isdisjoint(group.names):  # noqa: ASYNC110
-                await asyncio.sleep(LOOK_S / 10)
-            self._busy.update(group.names)
-            try:
-                await self._noting_failure(group.names, partial(self._save, group, is_ordered=True))
-            finally:
-                self._busy.difference_update(group.names)
+        groups = rules.groups_with(self._store.view(), names)
+        due: _Due = {one.names: partial(self._save, one, is_ordered=True) for one in groups}
         if not names:
-            await self._noting_failure((CLUSTER,), self._back_up)
+            due[CLUSTER,] = partial(self._back_up, is_ordered=True)
+        errors = []
+        for some, work in due.items():
+            while not self._busy.isdisjoint(some):  # noqa: ASYNC110
+                await asyncio.sleep(LOOK_S / 10)
+            self._busy.update(some)
+            errors.append(await self._attempt(some, work))
+        if any(errors):
+            raise FailedPrecondition("; ".join(dict.fromkeys(filter(None, errors))))
 
     async def generations(self, name: str) -> list[Generation]:
         destination = rules.the_elsewhere(self._store.view()).destination
@@ -208,22 +215,23 @@ class ElsewhereCopies:
 
     # -- saving ------------------------------------------------------------------------------
 
-    async def _back_up(self) -> None:
-        async with self._backing_up:
-            setting = rules.the_elsewhere(self._store.view(), writes=True)
-            restic = self._restic(setting.destination, CLUSTER)
-            if any(one.line > setting.line for one in await restic.generations()):
-                await self._store.update(lambda tx: rules.pause(tx, is_replaced=True))
-                raise FailedPrecondition("a cluster that was restored from here writes there now")
-            state, now, images = self._store.view(), self._clock.now(), self._state_dir.images
-            assert state.cluster is not None
-            password = setting.destination.password
-            backup = await asyncio.to_thread(encrypt_backup, state, password, now)
-            images.mkdir(mode=0o700, exist_ok=True)
-            new = Generation(at=now, line=setting.line, cluster_id=state.cluster.id)
-            await restic.save(images, new, {_BACKUP: backup}, but=("blobs/*.part",))
-            await self._note(setting, (CLUSTER,), at=now, error="")
-            await self._forget(setting, CLUSTER, setting.line)
+    async def _back_up(self, *, is_ordered: bool = False) -> None:
+        setting = rules.the_elsewhere(self._store.view(), writes=True)
+        restic = self._restic(setting.destination, CLUSTER)
+        if any(one.line > setting.line for one in await restic.generations()):
+            await self._store.update(lambda tx: rules.pause(tx, is_replaced=True))
+            raise FailedPrecondition("a cluster that was restored from here writes there now")
+        state, now, images = self._store.view(), self._clock.now(), self._state_dir.images
+        assert state.cluster is not None
+        backup = await asyncio.to_thread(encrypt_backup, state, setting.destination.password, now)
+        lacking = await self._images.incomplete()
+        images.mkdir(mode=0o700, exist_ok=True)
+        new = Generation(at=now, line=setting.line, cluster_id=state.cluster.id)
+        await restic.save(images, new, {_BACKUP: backup}, but=("blobs/*.part",))
+        await self._note(setting, (CLUSTER,), at=now, error="")
+        if lacking:
+            raise FailedPrecondition(f"the leader lacks image {lacking[0]}: see `stack image ls`")
+        await self._forget(setting, CLUSTER, setting.line, is_ordered=is_ordered)
 
     async def _save(self, group: Group, *, is_ordered: bool = False) -> None:
         async with self._turns:
@@ -247,7 +255,7 @@ class ElsewhereCopies:
                     await self._carry_out(frozen.source, step, COPY_TIMEOUT_S)
                     await self._note(setting, (name,), at=new.at, size_bytes=size, error="")
             for name, line in lines.items():
-                await self._forget(setting, name, line)
+                await self._forget(setting, name, line, is_ordered=is_ordered)
 
     async def _admit_nodes(self, setting: Elsewhere, name: str) -> None:
         """Give a volume a repository that the password for nodes opens, unless it had one."""
@@ -261,10 +269,12 @@ class ElsewhereCopies:
             await restic.create()
             await restic.add_password(setting.for_node(name).password)
 
-    async def _forget(self, setting: Elsewhere, name: str, line: Timestamp) -> None:
-        rules.the_elsewhere(self._store.view(), writes=True)
+    async def _forget(
+        self, setting: Elsewhere, name: str, line: Timestamp, *, is_ordered: bool
+    ) -> None:
+        """Apply the rules; a user's order frees no room, as it would go on under another leader."""
         now_s = self._clock.monotonic_s()
-        prunes = now_s - self._pruned_s[name] >= PRUNE_EVERY_S
+        prunes = not is_ordered and now_s - self._pruned_s[name] >= PRUNE_EVERY_S
         await self._restic(setting.destination, name).forget(line, setting.keep, prunes=prunes)
         if prunes:
             self._pruned_s[name] = now_s

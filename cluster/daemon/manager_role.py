@@ -172,16 +172,15 @@ class ManagerRole:
         self.containers.serve_on(self.server)
         self.volumes = VolumeControl(self.store, self.containers.requests, clock, new_id)
         self.volumes.serve_on(self.server)
+        images = ImageStore(state_dir.images, clock)
         self.elsewhere = ElsewhereCopies(
-            self.store, self.containers.requests, self.volumes, state_dir, clock
+            self.store, self.containers.requests, self.volumes, images, state_dir, clock
         )
         self.server.handle(
             methods.RENEW_CERTIFICATE,
             lambda caller, request: self.issuer.renew(caller, request.csr_pem),
         )
-        self.images = ImageReplication(
-            ImageStore(state_dir.images, clock), self.store, self._other_managers, self.connect
-        )
+        self.images = ImageReplication(images, self.store, self._other_managers, self.connect)
         self.images.serve_on(self.server)
         self.server.handle(methods.LEAVE, LeaveHandler(self.store, self.check_demotion).release)
         ForwardedRequests(context.config.socket, lambda: self.store.is_leader).serve_on(self.server)

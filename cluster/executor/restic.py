@@ -11,6 +11,7 @@ import contextlib
 import os
 import re
 import shutil
+import stat
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
@@ -25,6 +26,7 @@ from cluster.executor.closed_folder import FOLDER, Extras, check_mounts, closed_
 from cluster.executor.volume_files import ENVIRONMENT, in_thread, remove_devices, write_out
 from cluster.model.elsewhere import Destination, Generation
 from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.volume import DUMP_FILE
 from cluster.task_group import run_beside
 
 OPEN_TIMEOUT_S: Final = 30.0
@@ -147,14 +149,16 @@ class Restic:
         rules = (f"--keep-{rule}={count}" for rule, count in {"last": 1, **keep}.items())
         await self._run("forget", "--quiet", f"--tag=line={line}", *rules, *["--prune"] * prunes)
 
-    async def fetch(self, generation: str, folder: Path) -> None:
+    async def fetch(self, generation: Generation, folder: Path) -> None:
         """Fill an empty folder with that of a generation, and write it to the disk."""
         await self.open()
         has_holes = b"--sparse" in await self._run("restore", "--help")  # since restic 0.15
         await self._run(
             "restore", "--quiet", "--no-lock", "--target=/", f"--include={FOLDER}",
-            *["--sparse"] * has_holes, "--", generation, folder=folder, is_writable=True,
+            *["--sparse"] * has_holes, "--", generation.id, folder=folder, is_writable=True,
         )  # fmt: skip
+        if generation.is_dump and not await in_thread(_is_dump, folder):
+            raise self._error(f"generation {generation.id[:8]} is no dump, although it says so")
         await in_thread(remove_devices, folder)
         await in_thread(write_out, folder)
 
@@ -270,6 +274,12 @@ class Restic:
         for secret in (self._repository.password, *self._repository.credentials.values()):
             text = text.replace(secret, "***")
         return FailedPrecondition(f"{self._url}: {' '.join(text[:400].split())}")
+
+
+def _is_dump(folder: Path) -> bool:
+    """Whether a folder has one plain file; this process will open it, and write beside it."""
+    file = folder / DUMP_FILE
+    return list(folder.iterdir()) == [file] and stat.S_ISREG(file.lstat().st_mode)
 
 
 def _text(errors: IO[bytes]) -> str:

@@ -356,7 +356,7 @@ class VolumeSteps:
         if step.action == "receive":
             work = unpack(staged, received)
         elif step.action == "fetch":
-            work = self._restic(step).fetch(step.saved.id, staged)
+            work = self._restic(step).fetch(step.saved, staged)
         elif step.action == "patch":
             work = _patch(staged, received)
         else:

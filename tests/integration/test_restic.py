@@ -68,7 +68,10 @@ async def test_a_folder_comes_back_from_another_host_as_it_was(data: Path, tmp_p
         await restic.create()
         await restic.save(data, generation(0), {"more": b"text"})
         [saved] = await restic.generations()
-        await restic.fetch(saved.id, back)
+        await restic.fetch(saved, back)
+        (forged := tmp_path / "forged").mkdir()
+        with pytest.raises(FailedPrecondition, match="is no dump"):
+            await restic.fetch(replace(saved, is_dump=True), forged)
         assert await restic.read(saved.id, "more") == b"text"
         stranger = replace(there, credentials={**given, "SSH_KNOWN_HOSTS": "none"})
         with pytest.raises(FailedPrecondition, match="ssh cannot log in"):
