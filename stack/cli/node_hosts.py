@@ -62,7 +62,7 @@ def add(
     tries the ports between the hosts before they join. Without a cluster the first host becomes
     one, and later commands on this machine go there. Run it again to finish what has failed.
 
-    ADDRESS is the host's own address for the other nodes. The password of sudo is asked for once,
+    ADDRESS is where the other nodes reach the host. The password of sudo is asked for once,
     or taken from STACK_SUDO_PASSWORD.
     """
     from stack.hosts.adding import Addition, Request  # slow to import

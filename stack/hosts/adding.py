@@ -7,6 +7,7 @@ or joins. Each step looks at what is there, so the same command finishes what an
 from __future__ import annotations
 
 import contextlib
+import ipaddress
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -91,7 +92,7 @@ class Addition:
                 return
             step(host, "check", str(self._packages.fitting(host).size_bytes // 1000))
             chosen = self._request.addresses[host.destination]
-            address = checked_address(step(host, "address", chosen, anchor, host.reached_at))
+            address = checked_address(chosen or step(host, "address", anchor, host.reached_at))
             self._peers[host] = Peer(host.name, address, self._is_manager(host), host)
 
         if client is None:
@@ -178,7 +179,7 @@ class Addition:
 
     def _found(self, host: Host) -> None:
         peer = self._peers[host]
-        options = ["--advertise-addr", peer.address, *["--encrypt"] * self._request.encrypt]
+        options = [*_address_options(peer), *["--encrypt"] * self._request.encrypt]
         host.run('stack cluster init "$@"', *options)
         peer.node_id = str(membership(host).get("NodeID"))
 
@@ -208,7 +209,8 @@ class Addition:
                 host.run(
                     't=$1; shift; echo "$t" | stack cluster join --token-file /dev/stdin "$@"',
                     tokens["Manager" if peer.is_manager else "Worker"],
-                    *("--advertise-addr", peer.address, *managers),
+                    *_address_options(peer),
+                    *managers,
                 )
 
         self._fleet.each(filter(self._is_manager, self.hosts), join, at_once=1)
@@ -251,6 +253,12 @@ class Addition:
     def _require(self, first: Host) -> None:
         if first in self._fleet.failures:
             raise StackError(f"no cluster was made, as its first host {first.name} has failed")
+
+
+def _address_options(peer: Peer) -> list[str]:
+    """A router may have a public address; the node refuses a private one that it has not."""
+    is_public = ipaddress.ip_address(peer.address).is_global
+    return ["--advertise-addr", peer.address, *["--data-path-addr", peer.address] * is_public]
 
 
 def _peer_of(node: Node) -> Peer:

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
+import errno
 import json
 import select
 import socket
@@ -63,7 +64,12 @@ class Probe:
         made = socket.socket(self._family, socket.SOCK_STREAM if is_tcp else socket.SOCK_DGRAM)
         made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, is_tcp)
         made.settimeout(0)
-        made.bind((self._order["own"], number))
+        try:
+            made.bind((self._order["own"], number))
+        except OSError as error:
+            if error.errno != errno.EADDRNOTAVAIL:
+                raise
+            made.bind(("", number))  # a router has the address, and forwards it
         if is_tcp and number:
             made.listen(1024)
         return made

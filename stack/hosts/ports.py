@@ -107,7 +107,7 @@ class Trial:
                 if seen != source.address:
                     return (
                         f"{source.name} is behind NAT: {to.name} sees {source.address} as"
-                        f" {str(seen)[:45]}. Join the hosts by a VPN, and name its addresses:"
+                        f" {str(seen)[:45]}: name an address at which the others reach it, as"
                         " HOST=ADDRESS"
                     ), ""
                 for port in self._lost(source, to, arrivals):

@@ -41,15 +41,13 @@ room() {
     [ "${free:-$2}" -ge "$2" ] || fail "the disk of $1 has $((free / 1000)) MB free: $(($2 / 1000)) MB are needed"
 }
 
-# Prints the host's address for the cluster. $1: the user's choice, $2: a node, $3: where ssh arrived.
+# Prints the host's address for the cluster. $1: that of a node, $2: where ssh has arrived.
 address() {
+    has ip || fail "it has no 'ip': install iproute2"
     if [ -n "$1" ]; then
-        [ -n "$(ip -o address show to "$1")" ] || fail "$1 is not an address of this host: nodes must reach each other without NAT"
-        echo "$1"
-    elif [ -n "$2" ]; then
-        source_to "$2" || fail "it has no route to the node $2"
-    elif [ -n "$3" ] && ip -o address show to "$3" scope global | grep -qv ' tailscale'; then
-        echo "$3"
+        source_to "$1" || fail "it has no route to the node $1"
+    elif [ -n "$2" ] && ip -o address show to "$2" scope global | grep -qv ' tailscale'; then
+        echo "$2"
     else # ssh came through a tunnel. These are addresses of documentation, and nothing is sent.
         source_to 192.0.2.1 || source_to 2001:db8::1 || fail "name its address: HOST=ADDRESS"
     fi

@@ -314,7 +314,7 @@ def moving(word: str) -> str:
 
 def test_moving_begins_with_the_commands_of_the_installation() -> None:
     """`test_typed_commands` types those."""
-    first = commands("docs/migrate.md")[:6]
+    first = commands("docs/migrate.md")[:7]
     assert first[-1] == "stack cluster doctor"
     assert set(first) <= set(commands(INSTALL))
 

@@ -26,10 +26,12 @@ _BLOCK = re.compile(r"^(?:<!-- (\w+) -->\n)?```(\w+)\n(.*?)^```$", re.MULTILINE 
 _INSTALLS = "installs the package; scripts/bootstrap has done so for the tests"
 _SERVICES = "tests/integration/test_install.py does, on a host with systemd"
 _PAGE = "tests/e2e/test_page_access.py does, with a browser's requests"
+_SSH = "tests/e2e/test_node_add.py does, on hosts with systemd and sshd"
 _SYSTEMD = "a host of the lab has no systemd"
 
 NOT_TYPED: Final = {
     "scripts/demo": "brings up three hosts of its own beside those of the tests",
+    "scripts/package": "tests/integration/test_packages.py does",
     "scripts/test": "runs the tests",
     "python3 -m venv /opt/stackyard && sudo /opt/stackyard/bin/pip install .": _INSTALLS,
     "/opt/stackyard/bin/stackd install": _SERVICES,
@@ -43,6 +45,8 @@ NOT_TYPED: Final = {
         ),
         "tests/integration/test_packages.py installs both, on a host with systemd",
     ),
+    "stack node add root@h1 root@h2 root@h3": _SSH,
+    "stack node uninstall h3": _SSH,
     "stack dashboard": "tests/e2e/managers/test_page.py does, with a browser",
     "stack token create wallboard --read-only --expires 90d": _PAGE,
     **dict.fromkeys(
