@@ -11,10 +11,11 @@ from stack.check.rule import Found, RuleTable, Severity
 
 OF_STACKD = "/run/stackyard"  # a mount of only the socket in it is dead after stackd restarts
 _SOCKET = f"unix://{OF_STACKD}/stackd.sock"
+_FIRST_WORD = re.compile(r"([a-z]+)(?:_\d+)?(?:\.|$)")  # of labels such as caddy_1.tls
 
 
 class Proxy(NamedTuple):
-    """A proxy: patterns of its image and labels, what reads them, and how that asks a manager."""
+    """A proxy: the name of its image, its labels' first word, what reads them, how that asks."""
 
     image: str
     label: str
@@ -23,16 +24,16 @@ class Proxy(NamedTuple):
 
 
 _TRAEFIK = Proxy(
-    r"(.*/)?traefik($|[:@])",
-    r"traefik\.",
+    "traefik",
+    "traefik",
     "Traefik's swarm provider",
     f"replace --providers.docker by --providers.swarm.endpoint={_SOCKET} (Traefik 3). Move the "
     "traefik labels of all services to deploy.labels, each with its port: "
     "traefik.http.services.NAME.loadbalancer.server.port",
 )
 _CADDY = Proxy(
-    r"(.*/)?caddy-docker-proxy($|[:@])",
-    r"caddy(_\d+)?($|\.)",
+    "caddy-docker-proxy",
+    "caddy",
     "caddy-docker-proxy",
     f"set DOCKER_HOST={_SOCKET} and CADDY_INGRESS_NETWORKS=NETWORK. Move the caddy labels of all "
     "services to deploy.labels",
@@ -43,8 +44,8 @@ RULES = RuleTable()
 
 def proxy_of(service: ServicePart) -> Proxy | None:
     """Return which proxy a service runs, going by its image."""
-    image = service.text("image")
-    return next((one for one in (_TRAEFIK, _CADDY) if re.match(one.image, image)), None)
+    image = service.text("image").partition("@")[0].rpartition("/")[2].partition(":")[0]
+    return next((one for one in (_TRAEFIK, _CADDY) if one.image == image), None)
 
 
 @RULES.add(
@@ -131,7 +132,8 @@ def _served(project: Project) -> Iterator[tuple[ServicePart, Proxy]]:
 
 
 def _labels(part: Part, proxy: Proxy) -> list[str]:
-    return [name for name, _ in part.below("labels").children() if re.match(proxy.label, name)]
+    names = ((name, _FIRST_WORD.match(name)) for name, _ in part.below("labels").children())
+    return [name for name, first in names if first and first[1] == proxy.label]
 
 
 def _is_off(part: Part) -> bool:

@@ -133,7 +133,9 @@ def test_the_deb_is_installed_upgraded_removed_and_purged(host: SystemdHost) -> 
     assert host.run("pgrep", "-x", "stackd").stdout
     assert node() == [first]
 
-    dpkg("--remove", "stackyard")
+    said = dpkg("--remove", "stackyard")
+    assert "containers of tasks continue to run" in said
+    assert "package itself stays" not in said
     assert is_active() == {"inactive"}
     assert host.run("sh", "-c", "command -v stack; ls /usr/lib/stackyard", check=False).stdout == ""
     dpkg("--install", release_deb())

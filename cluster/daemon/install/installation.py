@@ -152,7 +152,9 @@ class Installation:
             click.echo(_REMAINING)
         if not purge and state.root.exists():
             click.echo(f"The state of the node stays in {state.root}: --purge deletes it")
-        click.echo(f"The package itself stays in {sys.prefix}")
+        above = Path(sys.prefix).parent  # the folder of an archive has the interpreter in it
+        package = above if (above / "release.json").exists() else sys.prefix
+        click.echo(f"The package itself stays in {package}")
 
     def _refuse_foreign(self, units: Iterable[HostFile]) -> None:
         if paths := self._files.foreign(units):
