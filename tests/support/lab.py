@@ -290,6 +290,9 @@ class Lab:
         while (pids := members(host)) or running(host, "init"):
             for pid in pids:
                 kill(pid, signal.SIGKILL)
+            with contextlib.suppress(OSError):  # with cgroup v1, paused containers do not die
+                for state in (CGROUPS / "freezer" / host.label).glob("**/freezer.state"):
+                    state.write_text("THAWED")
             if time.monotonic() > deadline:
                 raise LabError(f"{host.name}: processes {pids or 'of before'} do not end")
             time.sleep(0.01)
