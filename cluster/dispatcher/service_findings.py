@@ -18,6 +18,7 @@ from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume_mounts import volumes_of_service
 from cluster.model.volume_recovery import ASIDE_LABEL
 from cluster.orchestrator.rollout_outcome import service_facts
+from cluster.store.copy_groups import copy_sets
 from cluster.store.mount_conflicts import other_options, other_writers
 from cluster.store.state import ClusterState
 from cluster.store.volume_homes import homes_of, left_volumes
@@ -95,14 +96,14 @@ def volume_findings(state: ClusterState) -> Iterator[Finding]:
             text = f"volume {name} is missing, and its services wait for it"
         else:
             continue
+        way = "recover {}" if copy_sets(state, [name]) else "load {} -i FILE --node NODE"
         yield Finding(
             severity="error",
             check="volumes",
             node_id=home.node_id,
             node=home.node_name,
             text=text,
-            remedy=f"stack volume load {name} -i FILE --node NODE, or begin empty: "
-            f"stack volume use {name} NODE",
+            remedy=f"stack volume {way.format(name)}, or begin empty: stack volume use {name} NODE",
         )
 
 
