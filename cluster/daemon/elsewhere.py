@@ -218,9 +218,7 @@ class ElsewhereCopies:
     async def _back_up(self, *, is_ordered: bool = False) -> None:
         setting = rules.the_elsewhere(self._store.view(), writes=True)
         restic = self._restic(setting.destination, CLUSTER)
-        if any(one.line > setting.line for one in await restic.generations()):
-            await self._store.update(lambda tx: rules.pause(tx, is_replaced=True))
-            raise FailedPrecondition("a cluster that was restored from here writes there now")
+        await self._check_line(setting)
         state, now, images = self._store.view(), self._clock.now(), self._state_dir.images
         assert state.cluster is not None
         backup = await asyncio.to_thread(encrypt_backup, state, setting.destination.password, now)
@@ -257,6 +255,12 @@ class ElsewhereCopies:
             for name, line in lines.items():
                 await self._forget(setting, name, line, is_ordered=is_ordered)
 
+    async def _check_line(self, setting: Elsewhere) -> None:
+        found = await self._restic(setting.destination, CLUSTER).generations()
+        if any(one.line > setting.line for one in found):
+            await self._store.update(lambda tx: rules.pause(tx, is_replaced=True))
+            raise FailedPrecondition("a cluster that was restored from here writes there now")
+
     async def _admit_nodes(self, setting: Elsewhere, name: str) -> None:
         """Give a volume a repository that the password for nodes opens, unless it had one."""
         if name in setting.saved and not setting.saved[name].error:
@@ -275,6 +279,8 @@ class ElsewhereCopies:
         """Apply the rules; a user's order frees no room, as it would go on under another leader."""
         now_s = self._clock.monotonic_s()
         prunes = not is_ordered and now_s - self._pruned_s[name] >= PRUNE_EVERY_S
+        if prunes and name != CLUSTER:
+            await self._check_line(setting)
         await self._restic(setting.destination, name).forget(line, setting.keep, prunes=prunes)
         if prunes:
             self._pruned_s[name] = now_s

@@ -14,9 +14,10 @@ from cluster.api.payloads.decoding import decode_body
 from cluster.api.request import ApiRequest
 from cluster.api.routing import NOT_AUDITED, Routes
 from cluster.commands.lookup import find_node
-from cluster.errors import InvalidArgument
+from cluster.errors import InvalidArgument, Unavailable
 from cluster.model.elsewhere import CLUSTER, Destination
 from cluster.model.spec_struct import SpecStruct
+from cluster.model.units import SECOND_NS, Timestamp
 from cluster.store import elsewhere as rules
 from cluster.store.audit_log import record_volume
 from cluster.store.elsewhere_health import standings
@@ -45,7 +46,7 @@ async def show(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
             "Saved": [
                 {
                     "Volume": name,
-                    "Time": rfc3339(one.at) if one.at else "",
+                    "Time": rfc3339(Timestamp(one.at - one.at % SECOND_NS)) if one.at else "",
                     "Size": one.size_bytes,
                     "Error": one.error,
                     "IsAwaited": name in awaited,
@@ -113,6 +114,10 @@ async def restore(api: RequestContext, request: ApiRequest) -> web.StreamRespons
     for name in names:
         node = load_target(state, name, node)
     assert node is not None
+    if node.status.state != "ready":
+        raise Unavailable(
+            f"node {node.shown_name} is {node.status.state}: name another with --node"
+        )
     job_id, author, action = control.restore(chosen, node), api.author, api.action
     for name in names:
         await api.store.update(
