@@ -24,7 +24,7 @@ _UNIT: Final = "/etc/systemd/system/stackd.service"
 _INSTALL: Final = """
 trap '' HUP PIPE
 said=$(flock /etc/stackyard "$1/bin/stackd" install 2>&1) || fail "$(echo "$said" |
-    grep -v '^wrote \\|^warning: ' | tr -s '\\n ' ' ' | tail -c 390)"
+    sed '/^wrote /d; /^warning: /d; $!{/^  /d}; s/^stackd: //; s/^error: //' | tr -s '\\n ' ' ')"
 """
 _ASK: Final = """
 export DOCKER_HOST="unix://$2"
@@ -89,7 +89,9 @@ class Installed(NamedTuple):
 
     def remove_older_packages(self, folder: str) -> None:
         """Remove unpacked packages but the one in `folder`, the one before, and those in use."""
-        self.host.run(_REMOVE_OTHERS, folder, str(PurePosixPath(self.programs).parent))
+        before = str(PurePosixPath(self.programs).parent)
+        if before != folder:  # else an earlier run was here, and the one before is not known
+            self.host.run(_REMOVE_OTHERS, folder, before)
 
 
 def installed_on(host: Host, node_id: str) -> Installed:

@@ -32,6 +32,8 @@ _LONG_PERIOD_NS: Final = 10 * _SECOND_NS
 _STEADY_S: Final = 3.0
 """A node must be well for so long, without a restart, before the next one's turn."""
 
+_GIVING_UP_S: Final = 15.0
+
 _AGAIN: Final = "the same command goes on from here"
 
 
@@ -55,6 +57,7 @@ class Upgrade:
         self._timeout_s = timeout_s
         self._hosts: dict[str, Installed] = {}  # by node ID, like all that follows
         self._due: dict[str, Member] = {}
+        self._managers: list[Member] = []  # those whose hosts are asked
         self._broken: set[str] = set()  # managers that did not answer at the start
         self._skipped: Collection[str] = ()
         self._folders: dict[str, str] = {}
@@ -74,6 +77,7 @@ class Upgrade:
         self._due = {one.id: one for one in members if one.version != version or one.trouble}
         asks_managers = any(one.is_manager for one in self._due.values())
         needed = [m for m in members if m.id in self._due or (asks_managers and m.is_manager)]
+        self._managers = [one for one in needed if one.is_manager]
         known = destinations_of(self._client, nodes)
         addresses = {node["ID"]: address_of(node) for node in nodes}
         for one in needed:
@@ -94,6 +98,7 @@ class Upgrade:
             self._packages.fitting(host)
             if one.is_manager and self._silence_of(one):
                 self._broken.add(one.id)
+                self._due[one.id] = one
 
         if failed := self._each(needed, look_at):
             raise StackError(
@@ -128,10 +133,12 @@ class Upgrade:
                 self._hosts[one.id].host.say(f"restarting the {one.role} {one.name}")
             failed = self._each(group, self._restart)
             if failed:
-                programs = self._hosts[failed[0].id].programs
+                before = self._hosts[failed[0].id].programs
+                back = f". 'sudo {before}/stackd install' on {failed[0].name} puts back what it ran"
+                is_same = before == f"{self._folders[failed[0].id]}/bin"
                 raise StackError(
-                    f"stopped at {_names(failed)}; once that is repaired, {_AGAIN}. 'sudo"
-                    f" {programs}/stackd install' on {failed[0].name} brings back what ran before"
+                    f"stopped at {_names(failed)}; once that is repaired, {_AGAIN}"
+                    + ("" if is_same else back)
                 )
             for one in group:
                 del self._due[one.id]
@@ -149,9 +156,16 @@ class Upgrade:
             if is_needed and (usual_ns := self._set_period(is_long=True)):
                 time.sleep(2 * usual_ns / _SECOND_NS)  # nodes learn it with a heartbeat
             yield
-        except BaseException:
-            with contextlib.suppress(StackError):  # the first error says more
+        except BaseException as error:  # also Ctrl-C
+            self._timeout_s = min(self._timeout_s, _GIVING_UP_S)
+            try:
                 self._set_period(is_long=False)
+            except StackError:
+                if is_needed and isinstance(error, StackError):
+                    raise StackError(
+                        f"{error}. Failed nodes are noticed after 40 s until it has run again; if"
+                        " this manager stays away, name another with -H"
+                    ) from error
             raise
         self._set_period(is_long=False)
 
@@ -160,18 +174,21 @@ class Upgrade:
         group: list[Member] = []
 
         def why_not() -> str:
+            # First, as it may take long, and the list of nodes must be fresh for the decision.
+            is_asked = any(one.is_manager for one in self._due.values())
+            silent = {
+                one.id: reason
+                for one in (self._managers if is_asked else ())
+                if (reason := self._silence_of(one, self._unlock_key))
+            }
             members = [member_of(node) for node in self._client.nodes()]
-            due = [one for one in members if one.id in self._due]
-            self._due = {one.id: one for one in due}  # without nodes that were removed meanwhile
-            group[:] = next(iter(steps(due, self._batch, self._broken)), [])
-            if not group or not group[0].is_manager:
+            self._due = {one.id: one for one in members if one.id in self._due}  # some may be gone
+            broken = self._broken.intersection(silent)
+            group[:] = next(iter(steps(self._due.values(), self._batch, broken)), [])
+            if not group or not group[0].is_manager or group[0].id in broken:
                 return ""
-            if group[0].id in self._broken and self._silence_of(group[0]):
-                return ""
-            others = [m for m in members if m.is_manager and m.id in self._hosts and m != group[0]]
-            return obstacle(members, group[0], self._skipped) or next(
-                filter(None, (self._silence_of(one, self._unlock_key) for one in others)), ""
-            )
+            still = [silent[one.id] for one in members if one.is_manager and one.id in silent]
+            return still[0] if still else obstacle(members, group[0], self._skipped)
 
         if reason := self._wait(why_not):
             raise StackError(f"stopped, as {reason}; once it is back, {_AGAIN}")

@@ -38,6 +38,25 @@ services:
     image: {SMALL}
     command: [busybox, nc, -ll, -p, "8000", -e, sh, -c, "echo hello; read line; echo $$line"]
     deploy: {{replicas: 2}}
+  db:
+    image: {SMALL}
+    command: [sleep, "100000"]
+    volumes: ["data:/data"]
+volumes:
+  data:
+"""
+NIGHTLY = f"""
+services:
+  job:
+    image: {SMALL}
+    command: ["true"]
+    deploy: {{mode: replicated-job}}
+    x-stack: {{schedule: "0 3 * * *"}}
+"""
+OUT_OF_ORDER = """[Service]
+SyslogIdentifier=stackd
+ExecStart=
+ExecStart=/bin/sh -c "echo out of order; sleep 0.2; exit 1"
 """
 
 
@@ -53,6 +72,8 @@ class Site:
         hosts.up(len(HOSTS))
         in_parallel(lambda host: self._install(host.index), [hosts.lab.host(n) for n in HOSTS])
         first = hosts.lab.host(1).address
+        key = hosts.run(1, "cat /etc/ssh/ssh_host_ed25519_key.pub")
+        (hosts.home / ".ssh/known_hosts").write_text(f"{first} {key}")
         hosts.run(1, f"stack cluster init --advertise-addr {first}")
         for host in HOSTS[1:]:
             role = "manager" if host in MANAGERS else "worker"
@@ -95,7 +116,7 @@ class Site:
 
     def nodes(self) -> list[dict[str, str]]:
         said = self.hosts.run(1, "stack node ls --format json", check=False)
-        return [json.loads(line) for line in said.splitlines()]
+        return list(json.loads(said or "[]"))
 
     def wait_until_well(self) -> None:
         wait_for("all nodes", lambda: [n["Status"] for n in self.nodes()] == ["Ready"] * len(HOSTS))
@@ -153,11 +174,11 @@ def test_an_upgrade_goes_on_when_the_leader_is_killed(site: Site) -> None:
         assert process.stdout is not None
         for line in process.stdout:
             if " runs " in line and " runs " not in said:  # one manager is new
-                site.hosts.run(leader, "systemctl kill --signal=KILL stackd")
+                site.hosts.run(leader, "systemctl kill --kill-whom=main --signal=KILL stackd")
             said += line
         print(said)
         assert process.wait() == 0, said
-    assert said.count("restarting the leader") <= 2
+    assert said.count(" runs ") == len(HOSTS)
     assert len(site.having(site.new)) == len(HOSTS)
     assert len(list((site.hosts.home / "backups").iterdir())) == 1
     assert "--log-level" in site.hosts.run(4, "systemctl cat stackd")
@@ -174,18 +195,13 @@ def test_the_older_package_goes_back_also_on_locked_managers(site: Site) -> None
 
 def test_it_stops_at_a_node_that_does_not_come_back_and_then_goes_on(site: Site) -> None:
     first, second = [host for host in MANAGERS if host != site.leader()]
-    hindrance = "/etc/systemd/system/stackd.service.d"
+    hindrance = site.hosts.path_in(second, "/etc/systemd/system/stackd.service.d/broken.conf")
+    hindrance.parent.mkdir()
     with site.undisturbed():
-        site.hosts.run(
-            second,
-            f"mkdir {hindrance}; printf '[Service]\\nExecStart=\\nExecStart=/bin/sh -c"
-            f' "echo out of order; exit 1"\\n\' >{hindrance}/broken.conf',
-        )
-        process = site.begin(site.new, "--no-backup")
-        said = process.communicate()[0]
-        site.hosts.run(second, f"rm -r {hindrance}")
-        print(said)
-        assert process.returncode == 1
+        hindrance.write_text(OUT_OF_ORDER)
+        said = site.upgrade(site.new, "--no-backup", code=1)
+        hindrance.unlink()
+        assert "stackd does not start; the end of 'journalctl -u stackd': out of order" in said
         assert f"stopped at h{second}" in said
         assert said.count("restarting") == 2
         said = site.upgrade(site.new, "--no-backup")
@@ -195,7 +211,8 @@ def test_it_stops_at_a_node_that_does_not_come_back_and_then_goes_on(site: Site)
 
 
 def test_there_is_no_way_back_once_a_new_feature_is_in_use(site: Site) -> None:
-    site.hosts.run(1, "stack network create --opt encrypted secret")
-    said = site.upgrade(site.old, code=1)
-    assert "cannot go back to" in said
-    assert len(said.splitlines()) == 1
+    site.hosts.path_in(1, "/root/nightly.yml").write_text(NIGHTLY)
+    site.hosts.run(1, "stack deploy -c /root/nightly.yml --resolve-image never nightly")
+    [refusal] = site.upgrade(site.old, code=1).splitlines()
+    assert "cannot go back to" in refusal
+    assert "schedules" in refusal
