@@ -3,7 +3,8 @@
 `stack.hosts.ports` sends this text to the hosts, so it imports only the standard library. Its
 argument is JSON: ``own`` address, ``is_node``, a ``word`` that marks the packets, ``ports`` to
 bind, ``targets`` to send to, ``senders`` to wait for, and ``seconds``. It prints the ports that are
-``busy``, the targets ``connected`` to, and what it has ``heard`` with the source that it had.
+``busy``, the targets ``connected`` to, what it has ``heard``, and the sources of what was ``seen``
+on the link.
 """
 
 from __future__ import annotations
@@ -36,14 +37,14 @@ class Probe:
         self._calls: dict[socket.socket, str] = {}
         self._busy: list[str] = []
         self._connected: set[str] = set()
-        self._heard: dict[str, str] = {}
+        self._heard: set[str] = set()
+        self._seen: dict[str, str] = {}
         for port in order["ports"]:
             try:
                 self._readers[self._socket(port, int(port[:-4]))] = port
             except OSError:
                 self._busy.append(port)
-        if order["is_node"]:  # it drops strangers' packets for its tunnels
-            self._readers[self._link()] = "link"
+        self._readers[self._link()] = "link"
 
     def run(self) -> dict[str, Any]:
         """Send and listen until all has arrived, or the time is over."""
@@ -52,12 +53,13 @@ class Probe:
         calls = {target for target in self._order["targets"] if "tcp" in target}
         rounds_left, end = _LAST_ROUNDS, time.monotonic() + self._order["seconds"]
         while rounds_left and time.monotonic() < end:
-            rounds_left -= awaited <= self._heard.keys() and calls <= self._connected
+            rounds_left -= awaited <= self._heard and calls <= self._connected
             for target in set(self._order["targets"]) - self._connected - {*self._calls.values()}:
                 with contextlib.suppress(OSError):
                     self._send(target)
             self._listen(time.monotonic() + _ROUND_S)
-        return {"busy": self._busy, "connected": [*self._connected], "heard": self._heard}
+        found = {"busy": self._busy, "connected": [*self._connected], "heard": [*self._heard]}
+        return {**found, "seen": self._seen}
 
     def _socket(self, port: str, number: int = 0) -> socket.socket:
         is_tcp = "tcp" in port
@@ -112,15 +114,15 @@ class Probe:
         if "tcp" in port:
             connection, (source, *_) = reader.accept()
             connection.close()
-            self._heard[f"{source} {port}"] = source
+            self._heard.add(f"{source} {port}")
             return
-        data, (source, *_) = reader.recvfrom(256)
-        _, is_ours, text = data.partition(f"{self._order['word']} ".encode())
-        if is_ours and port == "link":
+        data = reader.recv(256)
+        text = data.partition(f"{self._order['word']} ".encode())[2].decode(errors="replace")
+        if port == "link":
             place = slice(8, 24) if self._family == socket.AF_INET6 else slice(12, 16)
-            source = socket.inet_ntop(self._family, data[place])
-        if is_ours and source != self._order["own"]:
-            self._heard[text.decode(errors="replace")] = source
+            self._seen[text] = socket.inet_ntop(self._family, data[place])
+        if port != "link" or self._order["is_node"]:  # a node drops strangers' packets itself
+            self._heard.add(text)
 
 
 if __name__ == "__main__":

@@ -58,7 +58,8 @@ class Arrivals(NamedTuple):
 
     busy: set[str]
     connected: set[str]
-    heard: dict[str, str]
+    heard: set[str]
+    seen: dict[str, str]
 
 
 class Trial:
@@ -87,7 +88,9 @@ class Trial:
         printed = step(peer.host, "python", peer.folder, program, json.dumps(order))
         try:
             found = json.loads(printed)
-            arrivals = Arrivals({*found["busy"]}, {*found["connected"]}, {**found["heard"]})
+            arrivals = Arrivals(
+                {*found["busy"]}, {*found["connected"]}, {*found["heard"]}, {**found["seen"]}
+            )
         except (ValueError, TypeError, KeyError, RecursionError):
             raise HostError("the trial of its ports gave no valid answer") from None
         for port in (CONTROL, self._ports.needed):
@@ -102,8 +105,8 @@ class Trial:
         closed: dict[bool, list[str]] = {True: [], False: []}
         for other in others:
             for source, to in ((peer, other), (other, peer)):
-                heard = arrivals[to].heard if to in arrivals else {}
-                seen = heard.get(f"{source.address} {self._ports.needed}", source.address)
+                sources = arrivals[to].seen if to in arrivals else {}
+                seen = sources.get(f"{source.address} {self._ports.needed}", source.address)
                 if seen != source.address:
                     return (
                         f"{source.name} is behind NAT: {to.name} sees {source.address} as"
@@ -112,10 +115,11 @@ class Trial:
                     ), ""
                 for port in self._lost(source, to, arrivals):
                     is_needed = port == self._ports.needed or ("tcp" in port and to.is_manager)
-                    closed[is_needed].append(f"{port} from {source.address} to {to.address}")
+                    by = " by its own firewall" * (f"{source.address} {port}" in sources)
+                    closed[is_needed].append(f"{port} from {source.address} to {to.address}{by}")
         error, warning = (_listed(closed[is_needed]) for is_needed in (True, False))
         return (
-            error and f"closed: {error}: open that in the provider's firewall, or the host's own",
+            error and f"closed: {error}: open that, at the provider or on the host",
             warning and f"closed, and needed by later managers or other networks: {warning}",
         )
 

@@ -115,6 +115,8 @@ class Removal:
 
     def _destination(self, name: str, nodes: Sequence[Node]) -> Destination:
         named = [node["ID"] for node in nodes if name in (node["ID"], name_of(node))]
+        if "@" in name:  # whatever a node calls itself
+            return parse_destination(name)
         if len(named) > 1:
             raise UsageError(f"several nodes are called {name}: use an ID: {', '.join(named)}")
         return (self._destinations.get(named[0]) if named else None) or parse_destination(name)

@@ -31,8 +31,8 @@ def test_a_port_that_is_not_needed_yet_is_a_warning(
 
     def arrivals(other: Peer, to_it: str, from_it: str) -> Arrivals:
         connected = {f"{other.address} 2377/tcp"} - {f"{other.address} {to_it}"}
-        heard = {f"{other.address} {port}": other.address for port in ports if port != from_it}
-        return Arrivals(set(), connected, heard)
+        heard = {f"{other.address} {port}" for port in ports if port != from_it}
+        return Arrivals(set(), connected, heard, {})
 
     found = {old: arrivals(new, lost, ""), new: arrivals(old, "", lost)}
     error, warning = Trial([old, new], ports).problems(new, [old], found)
