@@ -200,6 +200,7 @@ OPERATIONS: dict[str, str] = {
 
 _REVISIONS = "e2e/test_stacks.py::test_each_deployment_is_a_revision_that_can_be_restored"
 _LEASES = "e2e/test_stacks.py::test_an_operator_can_break_the_lock_of_a_deployment"
+_ELSEWHERE = "e2e/test_elsewhere.py::test_a_destroyed_cluster_comes_back_on_other_hosts"
 _VOLUME_DATA = "e2e/test_volumes.py::test_a_database_keeps_its_rows_while_its_volume_moves"
 _VOLUMES = "unit/cluster/api/test_volumes.py::test_volumes_are_listed_filtered_and_forgotten"
 _TOKENS = "unit/cluster/api/test_token_access.py::test_an_invalid_or_removed_token_gets_status_401"
@@ -294,6 +295,15 @@ OWN_OPERATIONS: dict[str, str] = {
     "GET /stackyard/audit": "unit/cluster/api/test_audit.py::test_the_log_is_filtered_by_stack_time_and_number",
     "POST /stackyard/backup": _COPIES,
     "POST /stackyard/restore": _COPIES,
+    "GET /stackyard/elsewhere": _ELSEWHERE,
+    "POST /stackyard/elsewhere": _ELSEWHERE,
+    "DELETE /stackyard/elsewhere": _ELSEWHERE,
+    "GET /stackyard/elsewhere/generations": _ELSEWHERE,
+    "POST /stackyard/elsewhere/pause": _ELSEWHERE,
+    "POST /stackyard/elsewhere/restore": _ELSEWHERE,
+    "POST /stackyard/elsewhere/restore-cluster": _ELSEWHERE,
+    "POST /stackyard/elsewhere/resume": _ELSEWHERE,
+    "POST /stackyard/elsewhere/save": _ELSEWHERE,
     "GET /stackyard/networks/{id}/counters": "e2e/network/test_doctor.py::test_counters_of_a_network_come_from_all_its_nodes",
     "GET /stackyard/images": _IMAGES,
     "GET /stackyard/images/nodes": "unit/cluster/api/routes/test_pushed_images.py::test_only_used_images_survive_a_prune",

@@ -65,6 +65,7 @@ tests:
       - {series: 'stackyard_volume_available{volume="shop_data", node_name="h2"}', values: 0x60}
       - {series: 'stackyard_volume_copy_timestamp_seconds{volume="shop_data"}', values: 60x60}
       - {series: 'stackyard_volume_copy_max_age_seconds{volume="shop_data"}', values: 180x60}
+      - {series: 'stackyard_elsewhere_failing{volume="shop_data"}', values: 1x60}
       - {series: 'stackyard_volume_proof_failed{volume="shop_data"}', values: 1x60}
       - {series: 'stackyard_schedule_failed{service="shop_report"}', values: 1x60}
       - {series: 'stackyard_certificate_expiry_timestamp_seconds{certificate="api", instance="h1"}', values: 86400x60}
@@ -88,6 +89,7 @@ tests:
           - {labels: '{alertname="UpdateStopped"}', value: 1}
           - {labels: '{alertname="VolumeUnavailable"}', value: 1}
           - {labels: '{alertname="VolumeCopyTooOld"}', value: 1}
+          - {labels: '{alertname="NoCopyElsewhere"}', value: 1}
           - {labels: '{alertname="VolumeProofFailed"}', value: 1}
           - {labels: '{alertname="ScheduledRunFailed"}', value: 1}
           - {labels: '{alertname="CertificateExpires"}', value: 1}

@@ -57,6 +57,17 @@ NOT_TYPED: Final = {
         ),
         "tests/e2e/test_cluster_upgrade.py does, on hosts with systemd and sshd",
     ),
+    **dict.fromkeys(
+        (
+            "stack cluster elsewhere set s3:https://s3.example.com/BUCKET/shop --keep daily=7,weekly=4",
+            "stack cluster elsewhere ls",
+            "stack cluster elsewhere generations shop_data",
+            "stack volume restore shop_data --generation ID",
+            "stack cluster restore --from s3:https://s3.example.com/BUCKET/shop --advertise-addr ADDRESS",
+            "stack cluster elsewhere resume",
+        ),
+        "tests/e2e/test_elsewhere.py does, with a bucket in the lab",
+    ),
     "systemctl stop stackd": _SYSTEMD,
     "systemctl start stackd": _SYSTEMD,
     **dict.fromkeys(

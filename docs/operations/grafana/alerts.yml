@@ -80,6 +80,13 @@ groups:
         annotations:
           summary: "Volume {{ $labels.volume }} has no recent copy: see stack cluster doctor"
 
+      - alert: NoCopyElsewhere
+        expr: max by (volume) (stackyard_elsewhere_failing) == 1 or time() - max by (volume) (stackyard_elsewhere_timestamp_seconds) > max by (volume) (stackyard_elsewhere_max_age_seconds)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.volume }} is not saved elsewhere: see stack cluster doctor"
+
       - alert: VolumeProofFailed
         expr: max by (volume) (stackyard_volume_proof_failed and on (instance) stackyard_raft_has_leader == 1) == 1
         for: 5m
