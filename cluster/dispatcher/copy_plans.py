@@ -8,7 +8,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition, Unavailable
-from cluster.model.constraint import node_fits
+from cluster.model.constraint import node_fits, parse
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.placement import Placement
@@ -42,24 +42,36 @@ def is_due(state: ClusterState, group: Group, now: Timestamp) -> bool:
 
 
 def targets(state: ClusterState, group: Group, source: Node) -> list[Node]:
-    """Return the nodes that can keep copies, the best first: where the services could continue."""
-    placements = [w.service.spec.task_template.placement for w in group.wishes.values()]
+    """Return the nodes that may keep copies, the best first.
 
-    def rank(node: Node) -> tuple[bool, bool, bool, int, str]:
-        fits = all(node_fits((one or Placement()).constraints, node) for one in placements)
+    Constraints keep data off a node as they do tasks, except those that name the one node.
+    """
+    placements = [w.service.spec.task_template.placement for w in group.wishes.values()]
+    constraints = [
+        text
+        for placement in placements
+        for text in (placement or Placement()).constraints
+        if not (parse(text).is_equal and parse(text).key.lower() in ("node.hostname", "node.id"))
+    ]
+
+    def rank(node: Node) -> tuple[bool, bool, int, str]:
         has_one = any(current_copies(state, node, name) for name in group.names)
         kept_bytes = sum(copy.size_bytes for copy in node.copies)
-        return not fits, bool(node.full_disks), not has_one, kept_bytes, node.id
+        return bool(node.full_disks), not has_one, kept_bytes, node.id
 
     others = (node for node in state.nodes if node.id != source.id and node.accepts_tasks)
-    return sorted((node for node in others if node.supports(COPIES_FEATURE)), key=rank)
+    able = (n for n in others if n.supports(COPIES_FEATURE) and node_fits(constraints, n))
+    return sorted(able, key=rank)
 
 
 def lack_of_nodes(state: ClusterState, group: Group, found: int) -> str:
     """Return why there are only so many nodes for the copies."""
     old = sorted(n.shown_name for n in state.nodes if not n.supports(COPIES_FEATURE))
-    way_out = f"upgrade stackd on {', '.join(old[:5])}" if old else "add a node, or ask for fewer"
-    return f"copies: {group.copies} needs as many other active nodes, and has {found}: {way_out}"
+    way_out = f"upgrade stackd on {', '.join(old[:5])}" if old else "add one, or ask for fewer"
+    return (
+        f"copies: {group.copies} needs as many other active nodes that meet the service's"
+        f" constraints, and has {found}: {way_out}"
+    )
 
 
 def current_copies(state: ClusterState, node: Node, name: str) -> list[VolumeCopy]:

@@ -14,7 +14,10 @@ import signal
 import socket
 import sys
 import time
+from collections.abc import Callable
 
+_CGROUPS = "/sys/fs/cgroup"
+_STUCK_S = 0.25
 _RETRY_S = 1.0
 _CALL_TIMEOUT_S = 10.0
 _ENGINE_AWAY_S = 600.0
@@ -23,6 +26,7 @@ _ENGINE_AWAY_S = 600.0
 def main(engine: str, limit_s: float, containers: list[str]) -> None:
     """Pause the containers for at most `limit_s`."""
     signal.signal(signal.SIGTERM, signal.SIG_IGN)  # stackd gets it too, and ends the input
+    freezers = {container: _freezer(engine, container) for container in containers}
     begin_s = time.monotonic()
 
     def left_s() -> float:
@@ -34,6 +38,8 @@ def main(engine: str, limit_s: float, containers: list[str]) -> None:
             pausing = _send(engine, f"POST /containers/{container}/pause")
             _response(pausing, left_s())  # it refuses if the container has ended meanwhile
             pausing = None
+            if freezer := freezers[container]:
+                _let_commands_start(engine, container, freezer, left_s)
         _say("paused")
         select.select([sys.stdin], [], [], left_s())
     except OSError as error:
@@ -45,6 +51,55 @@ def main(engine: str, limit_s: float, containers: list[str]) -> None:
             _response(pausing, _ENGINE_AWAY_S)
         _resume(engine, containers)
     _say(str(time.monotonic() - begin_s))
+
+
+def _freezer(engine: str, container: str) -> str:
+    """Return the file by which the kernel freezes a container, "" if it is not found."""
+    with contextlib.suppress(OSError):
+        inspected = _response(_send(engine, f"GET /containers/{container}/json"))
+        pid = inspected.partition(b'"Pid":')[2].partition(b",")[0].decode()
+        for line in _read(f"/proc/{pid}/cgroup").splitlines():
+            _, kinds, path = line.split(":", 2)
+            above, found, rest = path.partition(container)
+            own = above + found + rest.partition("/")[0]
+            names = {"freezer": f"/freezer{own}/freezer.state", "": f"{own}/cgroup.freeze"}
+            if found and kinds in names and os.access(_CGROUPS + names[kinds], os.W_OK):
+                return _CGROUPS + names[kinds]
+    return ""
+
+
+def _let_commands_start(
+    engine: str, container: str, freezer: str, left_s: Callable[[], float]
+) -> None:
+    """Thaw a paused container for a moment if a command, such as a health check, was starting.
+
+    Until that has started, Docker 20.10 neither inspects the container nor lets it continue.
+    """
+    inspecting = _send(engine, f"GET /containers/{container}/json")
+    if select.select([inspecting], [], [], _STUCK_S)[0]:
+        return
+    is_v1 = freezer.endswith(".state")
+    state = freezer if is_v1 else freezer.removesuffix("freeze") + "events"
+    _write(freezer, "THAWED" if is_v1 else "0")
+    try:
+        _response(inspecting, left_s())
+    finally:  # the engine lets only a frozen container continue
+        _write(freezer, "FROZEN" if is_v1 else "1")
+    while ("FROZEN" if is_v1 else "frozen 1") not in _read(state):
+        if left_s() < _STUCK_S:
+            raise TimeoutError("the container does not freeze")
+        time.sleep(_STUCK_S / 50)
+        _write(freezer, "FROZEN" if is_v1 else "1")
+
+
+def _read(path: str) -> str:
+    with open(path) as file:  # noqa: PTH123 - pathlib would delay the start
+        return file.read()
+
+
+def _write(path: str, text: str) -> None:
+    with open(path, "w") as file:  # noqa: PTH123
+        file.write(text)
 
 
 def _resume(engine: str, containers: list[str]) -> None:

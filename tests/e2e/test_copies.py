@@ -44,7 +44,9 @@ def test_copies_begin_with_a_deployment_survive_kills_and_stay_until_they_are_re
     trial.source, trial.target = trial.target, trial.source
     trial.wait_for_a_copy()
     trial.check()
-    assert "no direct link" not in (trial.lab.host(MANAGER).folder / "stackd.log").read_text()
+    lines = (trial.lab.host(MANAGER).folder / "stackd.log").read_text().splitlines()
+    # a health check that starts with the pause would keep Docker 20.10 from ending it
+    assert not [one for one in lines if "kept_" in one and "has reached its limit" in one]
 
     trial.deploy()
     volumes = trial.docker_dir(trial.source) / "volumes"

@@ -130,7 +130,8 @@ class CopyTrial:
         elif what == "crash":
             self.lab.crash(host)
             yield
-            self.lab.boot(host)
+            self.lab.poweron(host)
+            self.lab.link(host, "up")
         else:
             self.lab.fill_disk(host, 1_000_000)
             yield

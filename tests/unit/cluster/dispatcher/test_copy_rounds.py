@@ -97,10 +97,10 @@ class Lab:
     async def order_line(self, node_id: NodeId) -> None:
         self.nodes[node_id].lines.receive((LineOrder(id=self.new_id(), addr=self.addr),))
 
-    def ask(self, **policy: Any) -> None:
+    def ask(self, *constraints: str, **policy: Any) -> None:
         options = VolumeOptions(labels=CopyPolicy(**policy).labels())
         mounts = tuple(Mount(source=n, target=f"/{n}", volume_options=options) for n in NAMES)
-        service = make_service("db")
+        service = make_service("db", constraints=constraints)
         container = ContainerSpec(image="db", mounts=mounts)
         template = replace(service.spec.task_template, container_spec=container)
         self.store.put(replace(service, spec=replace(service.spec, task_template=template)))
@@ -296,7 +296,7 @@ async def test_another_node_takes_over_and_the_surplus_goes(lab: Lab) -> None:
     assert await lab.round() == ""
     short = next(copy_findings(lab.store.view(), Timestamp(now + 600 * SECOND_NS)))
     assert "has 2 of 3 copies" in short.text
-    assert "copies: 3 needs as many other active nodes, and has 2" in short.remedy
+    assert "and has 2: add one, or ask for fewer" in short.remedy
     assert not copy_plans.is_due(lab.store.view(), lab.group, SystemClock().now())
 
 
@@ -386,3 +386,15 @@ async def test_no_first_copy_is_made_while_the_service_starts(lab: Lab) -> None:
     for state, is_due in ((TaskState.STARTING, False), (TaskState.RUNNING, True)):
         lab.store.put(make_task("t", service, node="a", state=state))
         assert copy_plans.is_due(lab.store.view(), lab.group, SystemClock().now()) == is_due
+
+
+async def test_constraints_keep_copies_off_a_node_unless_they_name_the_one(lab: Lab) -> None:
+    def targets() -> list[str]:
+        state = lab.store.view()
+        return [one.id for one in copy_plans.targets(state, lab.group, state.node(NodeId("a")))]
+
+    lab.ask("node.hostname==a", "node.hostname!=b", copies=1)
+    assert targets() == ["c"]
+    lab.ask("node.labels.trusted==yes", copies=1)
+    assert "other active nodes that meet the service's constraints, and has 0" in await lab.round()
+    assert lab.a.actions == []

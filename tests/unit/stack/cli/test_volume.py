@@ -48,6 +48,7 @@ class Volumes:
         ]
         self.archive = archive(b"tar" * 1024)
         self.error = ""
+        self.copies: list[dict[str, Any]] = []
         self.requests: list[str] = []
         self._others = cli.engine.answer
         cli.engine.answer = self.answer  # type: ignore[method-assign]
@@ -57,7 +58,7 @@ class Volumes:
         if not found:
             return self._others(method, path, query, body)
         if rest == "s":
-            return {"Volumes": self.listed, "Unreported": ["h9"]}
+            return {"Volumes": self.listed, "Copies": self.copies, "Unreported": ["h9"]}
         if rest.endswith("/archive"):
             return self.archive
         if rest.startswith("-jobs"):
@@ -81,6 +82,23 @@ def test_volumes_are_listed_by_node(cli: Cli, volumes: Volumes) -> None:
         ["new", "h1", "begins empty", "api"],
     ]
     assert cli.err == "warning: node h9 does not report volumes\n"
+
+
+def test_copies_are_listed_with_their_volume_or_alone(cli: Cli, volumes: Volumes) -> None:
+    copy = {"Node": "h3", "NodeID": "id-h3", "NodeState": "ready", "Size": 2_000_000}
+    copy |= {"TakenAt": "2020-01-01T00:00:00Z", "IsDump": False, "IsDamaged": False}
+    trouble = {"Trouble": "has only copies that are too old", "Error": "no room"}
+    volumes.copies = [
+        {"Name": "data", "Kept": [{**copy, "IsRenewed": True}], **trouble},
+        {"Name": "gone", "Kept": [{**copy, "IsRenewed": False}]},
+    ]
+    lines = cli("volume", "ls").splitlines()
+    assert re.fullmatch(r"data +local +h2 +data +db +h3: \d+ weeks ago, 2 MB", lines[1])
+    assert re.fullmatch(r"gone +only copies +h3: \d+ weeks ago, 2 MB, old", lines[-1])
+    assert "warning: volume data has only copies that are too old: no room\n" in cli.err
+    assert "gone" not in cli("volume", "ls", "-q")
+    cli("volume", "rm", "--old-copies", "data", code=1)
+    assert "volume data has no old copies" in cli.err
 
 
 def test_only_old_copies_are_pruned_without_all(cli: Cli, volumes: Volumes) -> None:
