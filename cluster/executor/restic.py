@@ -39,7 +39,7 @@ _UNREADABLE: Final = 3  # an exit status
 _MOST_OUTPUT_BYTES: Final = 1 << 30
 _MOST_MESSAGE_BYTES: Final = 1 << 20
 _RETRY: Final = re.compile(r"^(.*) returned error, retrying after \S+ (.*)", re.MULTILINE)
-_MISSING: Final = re.compile(r"config.*(no such file|not exist)")
+_MISSING: Final = re.compile(r"config.{0,400}(no such file|not exist)")
 _OF_HOST: Final = (
     "etc/resolv.conf", "etc/hosts", "etc/nsswitch.conf", "etc/ssl", "etc/pki",
     "etc/ca-certificates", "dev/urandom",

@@ -37,19 +37,12 @@ PAUSED: Final = (
 _RULES: Final = (*DEFAULT_KEEP, "yearly")
 _HOST: Final = r"(\w[\w.-]*|\[[0-9a-f:]+\])"
 _PATH: Final = r"[\w.+=-]+(/[\w.+=-]+)*"
-_KINDS: Final = (  # the form, the credentials that it needs, and further ones
-    (rf"/{_PATH}", (), ()),
-    (
-        rf"s3:(https?://)?{_HOST}(:\d+)?/{_PATH}",
-        ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"),
-        ("AWS_DEFAULT_REGION", "CA_CERT"),
-    ),
-    (
-        rf"sftp:(\w[\w.-]*@{_HOST}:|//\w[\w.-]*@{_HOST}(:\d+)?/)/?{_PATH}",
-        ("SSH_KEY", "SSH_KNOWN_HOSTS"),
-        (),
-    ),
-)
+_USER: Final = r"\w[\w.-]*@"
+_FOLDER: Final = re.compile(rf"/{_PATH}", re.ASCII)
+_S3: Final = re.compile(rf"s3:(https?://)?{_HOST}(:\d+)?/{_PATH}", re.ASCII)
+_SFTP: Final = re.compile(rf"sftp:({_USER}{_HOST}:|//{_USER}{_HOST}(:\d+)?/)/?{_PATH}", re.ASCII)
+_OF_S3: Final = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
+_OF_SFTP: Final = ("SSH_KEY", "SSH_KNOWN_HOSTS")
 _MOST_CHARACTERS: Final = 65_536
 
 
@@ -60,8 +53,7 @@ def check_destination(destination: Destination, keep: Mapping[str, int]) -> None
         InvalidArgument: something is missing or invalid.
     """
     url, password, given = destination.url, destination.password, destination.credentials
-    kind = next((one for one in _KINDS if re.fullmatch(one[0], url[:500], re.ASCII)), None)
-    if kind is None or len(url) > 500:
+    if len(url) > 500 or not (_FOLDER.fullmatch(url) or _S3.fullmatch(url) or _SFTP.fullmatch(url)):
         raise InvalidArgument(
             "invalid destination: expected s3:https://HOST/BUCKET[/FOLDER], sftp:USER@HOST:/FOLDER,"
             " sftp://USER@HOST:PORT//FOLDER or /FOLDER, without a password in it"
@@ -70,8 +62,10 @@ def check_destination(destination: Destination, keep: Mapping[str, int]) -> None
         raise InvalidArgument(
             f"the password needs at least {SHORTEST_PASSWORD} characters, and no space at its ends"
         )
-    if set(given) - {*kind[1], *kind[2]} or not all(map(given.get, (*kind[1], *given))):
-        raise InvalidArgument(f"{url} takes these credentials: {', '.join(kind[1]) or 'none'}")
+    needed = {"s3": _OF_S3, "sftp": _OF_SFTP}.get(url.partition(":")[0], ())
+    further = ("AWS_DEFAULT_REGION", "CA_CERT") if needed == _OF_S3 else ()
+    if set(given) - {*needed, *further} or not all(map(given.get, (*needed, *given))):
+        raise InvalidArgument(f"{url} takes these credentials: {', '.join(needed) or 'none'}")
     if sum(map(len, (password, *given.values()))) > _MOST_CHARACTERS:
         raise InvalidArgument(f"the credentials have more than {_MOST_CHARACTERS} characters")
     if not all(rule in _RULES and 0 < count <= 10_000 for rule, count in keep.items()):
