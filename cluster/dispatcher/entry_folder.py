@@ -24,9 +24,10 @@ from cluster.store.entry import SECRET_PREFIX, claimed_routes, stored_folders
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 
-_KEPT: Final = re.compile(r"(?:acme/(?!.*/challenge_tokens/)|certificates/|pki/)[\w@+:./-]{1,600}")
+_KEPT: Final = re.compile(r"(?:acme|certificates|pki)/[\w@+./-]{1,600}")
 _MAX_FOLDER_BYTES: Final = 64 * 1024
 _MAX_FOLDERS: Final = 3000
+_MAX_LINES: Final = 200_000
 
 
 def route_files(state: ClusterState) -> frozenset[str]:
@@ -54,27 +55,23 @@ def unpacking(files: Mapping[str, bytes], folder: str) -> str:
 
 
 def reported_folders(text: bytes) -> dict[str, bytes]:
-    """Return the data of secrets by their names, for a tar archive of the storage in Base64.
+    """Return the data of secrets by their names, for the storage's lines as ``PATH:LINE``.
 
     Raises:
-        InvalidArgument: it is damaged or too large.
+        InvalidArgument: it is too large.
     """
+    lines: dict[str, list[bytes]] = {}
+    for line in text.split(b"\n", _MAX_LINES):
+        path, _, content = line.partition(b":")
+        lines.setdefault(path.decode(errors="replace"), []).append(content + b"\n")
     folders: dict[str, dict[str, bytes]] = {}
-    try:
-        with tarfile.open(fileobj=io.BytesIO(base64.b64decode(text)), mode="r:") as archive:
-            for one in archive:
-                is_plain = one.type == tarfile.REGTYPE and not one.issparse()
-                if is_plain and _KEPT.fullmatch(one.name) and "/.." not in one.name:
-                    digest = hashlib.sha256(one.name.rpartition("/")[0].encode()).hexdigest()
-                    file = archive.extractfile(one)
-                    assert file is not None
-                    folders.setdefault(SECRET_PREFIX + digest[:20], {})[one.name] = file.read()
-    except (tarfile.TarError, ValueError, RecursionError) as error:
-        raise InvalidArgument(
-            f"the entry's storage is unreadable: {type(error).__name__}"
-        ) from None
+    for name in filter(_KEPT.fullmatch, lines):
+        if "/.." not in name and "/challenge_tokens/" not in name:
+            digest = hashlib.sha256(name.rpartition("/")[0].encode()).hexdigest()
+            folders.setdefault(SECRET_PREFIX + digest[:20], {})[name] = b"".join(lines[name])
     found = {name: msgspec.msgpack.encode(one, order="sorted") for name, one in folders.items()}
-    if len(found) > _MAX_FOLDERS or any(len(data) > _MAX_FOLDER_BYTES for data in found.values()):
+    is_large = len(found) > _MAX_FOLDERS or text.count(b"\n") > _MAX_LINES
+    if is_large or any(len(data) > _MAX_FOLDER_BYTES for data in found.values()):
         raise InvalidArgument("the entry's storage has more than certificates")
     return found
 

@@ -40,13 +40,15 @@ VISIT_S: Final = 900.0
 """Caddy obtains and renews on a visit. Let's Encrypt allows five failures an hour for a name."""
 
 _TIMEOUT_S: Final = 30.0
-_MAX_OUTPUT_BYTES: Final = 24 * 1024 * 1024
-_END: Final = b"#\n"
-_BEGIN: Final = f"""cd {FOLDER}; [ -e routes ] || rm -rf storage; mkdir -p storage; seen=
-pack() {{ (cd storage; mkdir -p acme certificates pki; tar -c acme certificates pki) | base64; }}"""
-# A report counts when the folder has been still, so that no key is stored without its certificate.
-_REPORT: Final = """now=$(pack)
-if [ "$now" != "$seen" ] && sleep 0.2 && [ "$now" = "$(pack)" ]; then seen=$now; echo "$now"; fi"""
+_MAX_OUTPUT_BYTES: Final = 32 * 1024 * 1024
+_END: Final = b"\n#\n"
+_BEGIN: Final = f"""cd {FOLDER}; [ -e routes ] || rm -rf storage; seen=
+kept="acme certificates pki"; digest() {{ (cd storage; mkdir -p $kept; tar -c $kept) | md5sum; }}
+mkdir -p storage"""
+# A report counts if the folder was still, so that no key is stored without its certificate.
+_REPORT: Final = """now=$(digest)
+if [ "$now" != "$seen" ]; then sleep 0.2; lines=$(cd storage; grep -rH '' $kept || [ $? = 1 ])
+if [ "$now" = "$(digest)" ]; then seen=$now; printf '%s\\n' "$lines"; fi; fi"""
 # Requests that have followed the link a moment ago still find the folder before this one.
 _SWITCH: Final = """ln -sfn "$new" link; old=$(readlink routes || :); mv -T link routes
 for one in routes.*; do [ "$one" = "$new" ] || [ "$one" = "$old" ] || rm -rf "$one"; done"""
@@ -162,7 +164,7 @@ class _Shell:
 
     async def run(self, commands: str) -> bytes:
         """Run commands and return their output; the braces keep it from running a part of them."""
-        script, output, rest = f"{{ {commands}\necho '#'; }}\n".encode(), bytearray(), b""
+        script, output, rest = f"{{ {commands}\necho; echo '#'; }}\n".encode(), bytearray(), b""
         async with asyncio.timeout(_TIMEOUT_S):
             await self._request.send(script)
             async for chunk in self._chunks:
@@ -172,4 +174,4 @@ class _Shell:
                     return bytes(output.removesuffix(_END))
                 if len(output) + len(rest) > _MAX_OUTPUT_BYTES:
                     raise Unavailable("its storage is too large")
-        raise Unavailable("its shell has ended: the image needs sh, tar, base64 and wget")
+        raise Unavailable("its shell has ended: the image needs the programs of busybox")

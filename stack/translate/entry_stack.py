@@ -26,6 +26,7 @@ IMAGE: Final = "caddy:2.11"
 LETS_ENCRYPT: Final = "https://acme-v02.api.letsencrypt.org/directory"
 LOCAL_CA: Final = "local"
 
+_ADDRESSES: Final = ("0.0.0.0", "[::]")  # noqa: S104
 _HOST: Final = "{http.regexp.name.1}"
 _DOMAIN: Final = "{http.request.uri.query.domain}"
 _START: Final = (
@@ -56,7 +57,8 @@ def entry_project(options: EntryOptions, cluster_id: str) -> Json:
     caddy = {
         "image": options.image,
         "entrypoint": ["sh", "-c", _START],
-        "ports": ["80:80", "443:443"],
+        # With an IPv6 address of its own it sees those of clients.
+        "ports": [f"{at}:{port}:{port}" for port in (80, 443) for at in _ADDRESSES],
         "read_only": True,
         "tmpfs": [FOLDER],
         "environment": {"XDG_DATA_HOME": FOLDER, "XDG_CONFIG_HOME": FOLDER},

@@ -86,6 +86,10 @@ def test_names_are_served_and_keep_their_certificates_when_the_entrys_node_is_lo
     assert through(2, *decrypted, "http://app.test/") == ""
     assert through(2, *decrypted, "https://app.test/") == f"web / {cluster.address(2)}"
 
+    six = [lab.host(n).address6 for n in (1, 2)]
+    over_ipv6 = ("curl", "-sk", "--connect-to", f"::[{six[0]}]:", "https://app.test/")
+    assert lab.enter(2, *over_ipv6).stdout == f"web / {six[1]}"
+
     code, said = typed(cluster, tmp_path, "stack entry")
     assert code == 1
     assert "deaf.test gets no answer from shop_api on port 81" in said

@@ -24,7 +24,7 @@ from tests.support.small_image import busybox_archive
 from tests.support.tools import tool
 
 IMAGE = "stackyard/caddy:1"
-_PROGRAMS = ("base64", "ln", "mkdir", "mv", "readlink", "rm", "tar", "wget")
+_PROGRAMS = ("base64", "grep", "ln", "mkdir", "mv", "readlink", "rm", "tar", "wget")
 _PORT = 9443
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.dispatcher.entry_folder import reported_folders, store_folders, unpacking
+from cluster.dispatcher.entry_folder import reported_folders, store_folders
 from cluster.errors import InvalidArgument
 from cluster.store.entry import files_in, stored_folders
 from cluster.store.transaction import Transaction
@@ -12,12 +12,20 @@ from tests.support.builders import counting_ids, make_state, seconds
 
 
 def report(files: dict[str, bytes]) -> dict[str, bytes]:
-    return reported_folders("".join(unpacking(files, "x").splitlines()[1:-1]).encode())
+    lines = (
+        b"%s:%s" % (path.encode(), line)
+        for path, data in files.items()
+        for line in data.splitlines(keepends=True)
+    )
+    return reported_folders(b"".join(lines))
 
 
 def test_only_certificates_and_accounts_are_kept_each_as_one_secret() -> None:
-    certificate = {"certificates/ca/a.test/a.crt": b"1", "certificates/ca/a.test/a.key": b"2"}
-    account = {"acme/ca/users/me@a.test/me.key": b"3"}
+    certificate = {
+        "certificates/ca/a.test/a.crt": b"1\n\n1:1\n",
+        "certificates/ca/a.test/a.key": b"2\n",
+    }
+    account = {"acme/ca/users/me@a.test/me.key": b"3\n"}
     others = (
         "locks/a",
         "acme/ca/challenge_tokens/a",
@@ -25,13 +33,13 @@ def test_only_certificates_and_accounts_are_kept_each_as_one_secret() -> None:
         "/pki/a",
         "pki/$(a)",
     )
-    found = report({**certificate, **account, **dict.fromkeys(others, b"4")})
+    found = report({**certificate, **account, **dict.fromkeys(others, b"4\n")})
     assert [files_in(data) for data in found.values()] == [certificate, account]
 
 
-def test_a_damaged_or_huge_report_is_refused() -> None:
-    with pytest.raises(InvalidArgument, match="unreadable"):
-        reported_folders(b"bm8gdGFy")
+def test_a_huge_report_is_refused() -> None:
+    with pytest.raises(InvalidArgument, match="more than certificates"):
+        reported_folders(b"\n" * 300_000)
     with pytest.raises(InvalidArgument, match="more than certificates"):
         report({"pki/a/b": bytes(100_000)})
 
