@@ -61,7 +61,8 @@ def _state_of(source: str | Path) -> str:
     digest = hashlib.sha256()
     if (tree := Path(source)).is_dir():
         digest.update(source_version(tree).encode())
-        files += [tree / "requirements.lock", *tree.glob("stack/**/*"), *tree.glob("cluster/**/*")]
+        files += [tree / "requirements.lock", tree / "pyproject.toml"]
+        files += [*tree.glob("stack/**/*"), *tree.glob("cluster/**/*")]
     for path in sorted(files):
         if path.is_file() and path.suffix != ".pyc":
             digest.update(bytes(path) + path.read_bytes())
