@@ -120,7 +120,8 @@ class RecoveryTrial:
             wait_for("writes", partial(client.has_written_since, off_at + 1), limit_s=LIMIT_S)
             back_s = next(at for _, at in client.acknowledged if at > off_at + 1) - lost_at
             acknowledged = [one for one in client.acknowledged if one[0] not in self._lost[volume]]
-            listed = client.ask("list", limit_s=LIMIT_S)
+            # it asks the hosts in turn, and one is off
+            listed = wait_for("the list", partial(client.ask, "list", LIMIT_S), limit_s=LIMIT_S)
             assert not listed.startswith("damaged"), f"{volume}: {listed}"
             assert len(client.identities) == 1, f"{volume} has begun empty"
             assert not client.damage, f"{volume}: {client.damage}"
