@@ -81,10 +81,10 @@ class TaskController(Protocol):
         """
         ...
 
-    async def restore(self) -> HookResult:
+    async def restore(self, on_begin: Callable[[], None]) -> HookResult:
         """Fill the volumes that were recovered from dumps, once the container is healthy.
 
-        Raises as `run_hook` does.
+        `on_begin` is called if there are any. Raises as `run_hook` does.
         """
         ...
 

@@ -80,9 +80,8 @@ class TaskHooks:
         """
         hooks = extensions_of(task.spec).post_start
         if _may_restore(task):
-            report(done, f"{_RESTORE}{IS_RUNNING}")
             try:
-                result = await self._controller.restore()
+                result = await self._controller.restore(lambda: report(done, _RESTORE + IS_RUNNING))
             except Unavailable:
                 raise
             except ClusterError as error:

@@ -268,9 +268,10 @@ class ContainerController:
         await self._monitor.refresh(self._task.id, container_id)
         return code, shown_lines(output) if code else ""
 
-    async def restore(self) -> HookResult:
+    async def restore(self, on_begin: Callable[[], None]) -> HookResult:
         if not await has_dump(self._engine, self._task):
             return 0, ""
+        on_begin()
         while self._runs() and self.container is not None and self.container.health == "starting":
             self._changed.clear()
             await self._changed.wait()

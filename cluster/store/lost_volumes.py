@@ -6,19 +6,22 @@ Only the newest copy is taken unless a user names a node.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+import functools
+from collections.abc import Iterator, Mapping, Sequence
 from shlex import quote
 from typing import Final, NamedTuple
 
 from cluster.errors import FailedPrecondition, NotFound
 from cluster.model.node import Node
+from cluster.model.service import Service
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume_mounts import volumes_of
 from cluster.model.volume_recovery import FEATURE
-from cluster.store.copy_groups import CopySet, copy_sets, groups_of, policy_of, wishes_of
+from cluster.store.copy_groups import CopySet, Group, copy_sets, groups_of, policy_of
 from cluster.store.state import ClusterState
+from cluster.store.table import Table
 from cluster.store.volume_homes import check_free, homes_of
 from stack.engine_api.copy_policy import CopyPolicy
 
@@ -47,9 +50,11 @@ def limits_of(task: Task) -> dict[str, int]:
 
 def lost_with(state: ClusterState, name: str) -> tuple[str, ...]:
     """Return the volumes that are recovered together: those of a group that were on one node."""
-    group = next((one.names for one in groups_of(state) if name in one.names), (name,))
-    nodes = {one: home.node_id for one, home in homes_of(state).items()}
-    return tuple(one for one in group if nodes.get(one) == nodes.get(name))
+    group, homes = _groups(state.services).get(name), homes_of(state)
+    nodes = {
+        n: homes[n].node_id if n in homes else None for n in (group.names if group else [name])
+    }
+    return tuple(one for one in nodes if nodes[one] == nodes[name])
 
 
 def check_lost(state: ClusterState, name: str, names: Sequence[str], target: Node) -> None:
@@ -119,7 +124,8 @@ def stops_after_s(state: ClusterState, name: str) -> int:
     Raises:
         FailedPrecondition: its policy asks for that, but it is not safe.
     """
-    wishes, home = wishes_of(state), homes_of(state).get(name)
+    group, home = _groups(state.services).get(name), homes_of(state).get(name)
+    wishes = group.wishes if group is not None else {}
     node = state.node(home.node_id) if home is not None else None
     if node is None or name not in wishes or not wishes[name].policy.recover_after_s:
         return 0
@@ -189,6 +195,12 @@ def age_of(moment: Timestamp, now: Timestamp) -> Offer:
     number = age_s // unit_s
     text = f"{number} {unit}{'s' * (number > 1)}" if number else "less than a minute"
     return Offer(text, Timestamp(moment + (number + 1) * unit_s * SECOND_NS))
+
+
+@functools.lru_cache(maxsize=1)
+def _groups(services: Table[Service]) -> Mapping[str, Group]:
+    """Return the group of each volume; every task that waits asks for one."""
+    return {name: one for one in groups_of(ClusterState(services=services)) for name in one.names}
 
 
 def _obstacle(state: ClusterState, copies: CopySet) -> str:

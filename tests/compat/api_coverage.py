@@ -202,6 +202,9 @@ _REVISIONS = "e2e/test_stacks.py::test_each_deployment_is_a_revision_that_can_be
 _LEASES = "e2e/test_stacks.py::test_an_operator_can_break_the_lock_of_a_deployment"
 _ELSEWHERE = "e2e/test_elsewhere.py::test_a_destroyed_cluster_comes_back_on_other_hosts"
 _VOLUME_DATA = "e2e/test_volumes.py::test_a_database_keeps_its_rows_while_its_volume_moves"
+_RECOVERY = (
+    "e2e/test_recovery.py::test_a_database_and_files_have_all_writes_from_before_their_copies"
+)
 _VOLUMES = "unit/cluster/api/test_volumes.py::test_volumes_are_listed_filtered_and_forgotten"
 _TOKENS = "unit/cluster/api/test_token_access.py::test_an_invalid_or_removed_token_gets_status_401"
 _ACTIONS = (
@@ -276,9 +279,9 @@ OWN_OPERATIONS: dict[str, str] = {
     ),
     "POST /stackyard/volumes/{name}/use": _VOLUMES,
     "POST /stackyard/volumes/{name}/move": _VOLUME_DATA,
-    "GET /stackyard/volumes/{name}/recovery": _VOLUME_DATA,
+    "GET /stackyard/volumes/{name}/recovery": _RECOVERY,
     "POST /stackyard/volumes/{name}/prove": "e2e/test_proofs.py::test_a_database_is_proven_on_a_clone_and_a_damaged_file_turns_it_red",
-    "POST /stackyard/volumes/{name}/recover": _VOLUME_DATA,
+    "POST /stackyard/volumes/{name}/recover": _RECOVERY,
     "GET /stackyard/volumes/{name}/archive": _VOLUME_DATA,
     "POST /stackyard/volumes/{name}/load": _VOLUME_DATA,
     "GET /stackyard/volume-jobs/{id}": _VOLUME_DATA,

@@ -168,7 +168,7 @@ class FakeController:
             return await asyncio.shield(self._executor.hooks[hook.command[0]])
         return 0, ""
 
-    async def restore(self) -> tuple[int, str]:
+    async def restore(self, on_begin: Callable[[], None]) -> tuple[int, str]:
         return 0, ""
 
     async def check_output(self) -> str:

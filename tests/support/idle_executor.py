@@ -95,7 +95,7 @@ class IdleController:
         del hook
         return 0, ""
 
-    async def restore(self) -> tuple[int, str]:
+    async def restore(self, on_begin: Callable[[], None]) -> tuple[int, str]:
         return 0, ""
 
     async def check_output(self) -> str:
