@@ -149,7 +149,7 @@ def _of_volume(node: Node, severity: Severity, text: str, remedy: str) -> Findin
 def _not_running(state: ClusterState, facts: ServiceFacts) -> Iterator[Finding]:
     starting = {task.place for task in facts.tasks if _is_starting(task)}
     with_error = [t for t in facts.tasks if t.is_present and t.error and t.place not in starting]
-    culprits = facts.hopeless or facts.failed or facts.unplaced or with_error
+    culprits = facts.recoverable or facts.hopeless or facts.failed or facts.unplaced or with_error
     if not culprits:  # it is starting
         return
     text = f"{facts.filled} of {facts.wanted or 0} tasks run{_reason(culprits)}"

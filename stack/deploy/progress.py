@@ -110,7 +110,8 @@ class Progress(NamedTuple):
     def members(self) -> dict[str, Any]:
         """The members of the event, with a reason while the service is not done."""
         facts = self.facts
-        errors = [task.error for task in facts.hopeless or facts.failed if task.error]
+        culprits = facts.recoverable or facts.hopeless or facts.failed
+        errors = [task.error for task in culprits if task.error]
         reasons = (self.remark,) if facts.is_done else errors or self.waiting or _ends(facts)
         return {
             "name": self.name,

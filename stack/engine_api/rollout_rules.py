@@ -217,6 +217,11 @@ class ServiceFacts(NamedTuple):
         ]
 
     @property
+    def recoverable(self) -> list[TaskFacts]:
+        """The tasks that wait for a lost volume with a copy; earlier failures matter less."""
+        return [task for task in self.unplaced if "`stack volume recover " in task.error]
+
+    @property
     def is_unplaced(self) -> bool:
         """Whether a task finds no node, or no node is there for a global service."""
         return bool(self.unplaced) or (self.wanted is None and not self.waits)

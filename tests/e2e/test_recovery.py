@@ -100,7 +100,7 @@ def test_a_node_out_of_reach_stops_only_what_asks_for_it_and_its_volumes_are_set
     cluster.wait_for_node(LOST, "down")
     run("pair", "echo later >> /left/log", LOST)
     wait_for("the offer", lambda: "`stack volume recover far_left` takes it" in reason("pair"))
-    assert f"old, on h{SPARE}" in reason("pair")
+    assert f"old, on h{SPARE}" in cluster.stack("status", "far", code=None).stdout
 
     said = cluster.stack("volume", "recover", "far_left").stdout
     assert f"If h{LOST} is only out of reach, the service may still run" in said

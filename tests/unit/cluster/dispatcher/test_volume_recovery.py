@@ -11,6 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.dispatcher import volume_recovery
+from cluster.dispatcher.service_findings import service_findings
 from cluster.dispatcher.volume_copies import VolumeCopies
 from cluster.dispatcher.volume_recovery import VolumeRecovery
 from cluster.errors import FailedPrecondition, NotFound, Unavailable
@@ -144,6 +145,17 @@ def test_a_waiting_task_names_the_newest_copy_and_its_age_stays_right() -> None:
     assert world.schedule().wake_at == world.clock.now() + 50 * SECOND_NS
     world.clock.advance(3 * 3600)
     assert "is 3 hours old" in world.reason
+
+
+def test_the_doctor_names_the_copy_rather_than_an_earlier_failure() -> None:
+    world = World()
+    now, old = world.clock.now(), world.old_task
+    failed = replace(old.status, state=TaskState.FAILED, error="exit 1", timestamp=now)
+    ended = replace(old, status=failed, desired_state=TaskState.SHUTDOWN)
+    world.store.put(ended)
+    assert "exit 1" in next(service_findings(world.store.view(), now)).text
+    world.store.put(*world.schedule().update)
+    assert "the newest copy is" in next(service_findings(world.store.view(), now)).text
 
 
 async def test_volumes_of_a_service_are_recovered_together_and_the_old_task_ends() -> None:
