@@ -7,6 +7,7 @@ import base64
 import hashlib
 import json
 import os
+import select
 import signal
 import ssl
 import sys
@@ -58,6 +59,8 @@ def serve() -> None:
     with Server(("", 8080), Echo) as server:
         signal.signal(signal.SIGTERM, lambda *_: threading.Thread(target=server.shutdown).start())
         server.serve_forever()
+        while select.select([server], [], [], 0)[0]:  # opened, but not accepted yet
+            server.handle_request()
 
 
 async def load(root: str, posted: str, chat: str, clients: int, sockets: int) -> None:

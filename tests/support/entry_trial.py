@@ -36,7 +36,7 @@ def echo(who: str, http: object, **deploy: Any) -> dict[str, Any]:
         "expose": [8080],
         "healthcheck": {
             "test": "wget -qO- http://127.0.0.1:8080/",
-            "interval": "1s",
+            "interval": "2s",
             "retries": 60,
         },
         "stop_grace_period": "3s",
@@ -71,11 +71,17 @@ def run_trial(
     with _load(cluster, authority.root, sockets) as counts:
         wait_for("the WebSockets", lambda: counts()["sockets"] == sockets)
 
+        lost: dict[str, int] = {}
+
         def step(what: str, *arguments: str) -> None:
             if arguments:
                 cluster.stack(*arguments)
             say(f"{what}: {dict(counts())}")
-            if any(key.startswith("lost") for key in counts()):
+            if (now := {key: n for key, n in counts().items() if "lost" in key}) != lost:
+                lost.update(now)
+                for host in cluster.lab.hosts():
+                    early = host.log("stackd").read_text().count("stopping a task before")
+                    say(f"{host.name} stopped {early} tasks before they were drained")
                 say(cluster.stack("logs", "--tail", "3", SERVICE).stderr)
 
         def drain(host: int) -> None:
