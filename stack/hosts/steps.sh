@@ -75,7 +75,7 @@ open_firewall() {
         device=$(ip -o address show to "$own" | awk '{ print $2; exit }')
         zone=$(firewall-cmd --get-zone-of-interface "$device" 2>/dev/null) || zone=$(firewall-cmd --get-default-zone)
         kind=firewalld rules=$(firewall-cmd --zone "$zone" --list-rich-rules)
-        [ -e "/etc/firewalld/zones/$zone.xml" ] ||
+        [ -e "/etc/firewalld/zones/$zone.xml" ] || [ -e "$RECORD/zone-$zone" ] ||
             note "zone-$zone" "$(firewall-cmd --permanent --zone "$zone" --list-all)"
     else
         return 0
@@ -92,7 +92,8 @@ open_firewall() {
 
 # Removes the rules that open_firewall has made for some addresses, or for all.
 close_firewall() {
-    [ -e $RECORD/firewall ] || return 0
+    [ -d $RECORD ] || return 0
+    touch $RECORD/firewall
     sort -u $RECORD/firewall | while read -r peer port kind zone; do
         case " ${*:-$peer} " in *" $peer "*) ;; *) continue ;; esac
         change_rule remove "$peer" "$port" "$kind" "$zone" </dev/null
@@ -272,6 +273,12 @@ stop_engine() {
     docker network prune -f >/dev/null 2>&1 || true
     systemctl stop docker.socket docker.service containerd.service || ! systemctl -q is-active docker
     cat $RECORD/engine >$FORWARDING
+    if has firewall-cmd && firewall-cmd -q --state; then
+        firewall-cmd -q --zone docker --remove-interface docker0 || true
+        firewall-cmd -q --permanent --delete-policy docker-forwarding || true
+        firewall-cmd -q --permanent --delete-zone docker || true
+        rm -f /etc/firewalld/zones/docker.xml.old /etc/firewalld/policies/docker-forwarding.xml.old
+    fi
     ip link delete docker0 2>/dev/null || true
     for tables in iptables ip6tables; do
         rules=$($tables-save 2>/dev/null | grep -vE 'DOCKER|docker0') || continue
