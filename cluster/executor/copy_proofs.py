@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
 from typing import BinaryIO, Final
@@ -146,10 +147,14 @@ class CopyProofs:
         assert task.spec.container_spec is not None
         fill = TemplateContext(task, await self._node.describe()).fill
         made = (await self._engine.inspect(task.container_name))["Mounts"]
-        roots = {Path(one["Destination"]): Path(one["Source"]) for one in made if one.get("Name")}
+        roots = {
+            one["Destination"].strip("/"): Path(one["Source"]) for one in made if one.get("Name")
+        }
         for mount in task.spec.container_spec.mounts:
             if mount.type == "volume" and (files := sources.get(fill(mount.source, "source"))):
-                root = roots[Path(fill(mount.target, "target"))]
+                root = roots.get(os.path.normpath(fill(mount.target, "target")).strip("/"))
+                if root is None:
+                    raise FailedPrecondition(f"the engine has made no volume at {mount.target}")
                 await in_thread(_empty, root)  # of the image's files
                 subpath = mount.volume_options.subpath if mount.volume_options else ""
                 await clone_tree(_within(files, subpath), root)
@@ -242,7 +247,7 @@ async def _newest(folders: CopyFolders, generations: Mapping[str, int]) -> dict[
 
 def _within(files: Path, name: str) -> Path:
     """Return a path in a copy; its links were made by a container, and may lead anywhere."""
-    path = (files / name).resolve()
+    path = Path(os.path.realpath(files / name.replace("\0", "")))  # `resolve` raises in a loop
     if not path.is_relative_to(files.resolve()) or not path.exists():
         raise FailedPrecondition(f"the copy does not have {name}")
     return path

@@ -20,7 +20,7 @@ def schedule_json(service: Service) -> dict[str, Any] | None:
         return None
     if table is None:
         problem = label_problem(service.spec)
-        note = f"not followed: {problem}" if problem else "left to swarm-cronjob"
+        note = f"not followed by the cluster: {problem}" if problem else "left to swarm-cronjob"
         return {"Expression": schedule.text, "Note": note}
     return {
         "Expression": schedule.text,
