@@ -26,7 +26,7 @@ from cluster.dispatcher.node_pipes import COPY_TIMEOUT_S
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.dispatcher.volume_control import VolumeControl
 from cluster.dispatcher.volume_copies import Report, Step
-from cluster.dispatcher.volume_plans import why_not_on
+from cluster.dispatcher.volume_plans import companions, why_not_on
 from cluster.dispatcher.volume_recovery import leave_behind
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unauthenticated
 from cluster.executor.restic import Restic
@@ -353,7 +353,7 @@ def _begin_restore(tx: Transaction, names: Sequence[str]) -> Node:
 def _node_for(state: ClusterState, names: Sequence[str]) -> Node:
     """Return the node with the fewest volumes among those where the services may run.
 
-    One that was tried before comes last, as it may lack room.
+    One that has their other volumes comes first, and one that was tried last: it may lack room.
     """
     homes, ready = homes_of(state), [n for n in state.nodes if n.status.state == "ready"]
     tried = {node_id for name in names if name in homes for node_id in homes[name].copies}
@@ -368,4 +368,7 @@ def _node_for(state: ClusterState, names: Sequence[str]) -> Node:
     if not fitting:
         why = "; ".join(f"{n.shown_name}: {reasons[n.id]}" for n in ready if n.id in reasons)
         raise FailedPrecondition(f"no node can run its services: add one ({why[:300]})")
-    return min(fitting, key=lambda node: (node.id in tried, len(node.volumes or ()), node.id))
+    beside = {homes[name].node_id for name in companions(state, names[0]) if name in homes}
+    return min(
+        fitting, key=lambda n: (n.id not in beside, n.id in tried, len(n.volumes or ()), n.id)
+    )

@@ -16,7 +16,7 @@ from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import COPIES_FEATURE, FrozenVolume, VolumeCopy, VolumeHome
 from cluster.model.volume_mounts import volumes_of
-from cluster.store.copy_groups import Group, is_current
+from cluster.store.copy_groups import Group, is_current, is_starting
 from cluster.store.copy_health import good_sets
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
@@ -33,7 +33,7 @@ def is_due(state: ClusterState, group: Group, now: Timestamp) -> bool:
     if source is None or source.status.state != "ready" or any(home.hold for home in homes):
         return False
     ages = [now - one.taken_at for one in good_sets(state, group)]
-    if _is_starting(state, group, source) and (not ages or ages[0] < 2 * group.every_ns):
+    if is_starting(state, group, source.id) and (not ages or ages[0] < 2 * group.every_ns):
         return False  # a database that is half set up makes no good copy
     if any(home.copy_error for home in homes):
         return True
@@ -162,11 +162,3 @@ def note_error(tx: Transaction, group: Group, error: str) -> None:
     for name in group.names:
         if (home := homes_of(tx.state).get(name)) and home.copy_error != error:
             set_home(tx, name, replace(home, copy_error=error))
-
-
-def _is_starting(state: ClusterState, group: Group, source: Node) -> bool:
-    return any(
-        task.is_wanted and task.status.state < TaskState.RUNNING and task.node_id == source.id
-        for wish in group.wishes.values()
-        for task in state.tasks_of_service(wish.service.id)
-    )

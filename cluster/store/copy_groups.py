@@ -13,8 +13,10 @@ from typing import Final, NamedTuple
 import msgspec
 
 from cluster.model.container import Mount
+from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.service import Service, ServiceSpec
+from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import VolumeCopy, VolumeHome
 from cluster.model.volume_mounts import is_bound, mounted_volumes, volumes_of_slot
@@ -146,6 +148,15 @@ def copy_sets(state: ClusterState, names: Sequence[str], *, former: bool = False
                 found.append(CopySet(node, moment, tuple(shown[name] for name in names)))
                 break
     return sorted(found, key=lambda one: (-one.taken_at, one.node.id))
+
+
+def is_starting(state: ClusterState, group: Group, node_id: NodeId) -> bool:
+    """Whether a task of a group's services is about to run on a node."""
+    return any(
+        task.is_wanted and task.status.state < TaskState.RUNNING and task.node_id == node_id
+        for wish in group.wishes.values()
+        for task in state.tasks_of_service(wish.service.id)
+    )
 
 
 def copied_names(state: ClusterState) -> set[str]:

@@ -18,7 +18,7 @@ from cluster.model.ids import NodeId
 from cluster.model.spec_struct import Labels
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import VolumeHome
-from cluster.store.copy_groups import Group, groups_of, wishes_of
+from cluster.store.copy_groups import Group, groups_of, is_starting, wishes_of
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from cluster.store.volume_homes import homes_of, set_home
@@ -165,11 +165,15 @@ def due_groups(state: ClusterState, now: Timestamp) -> Iterator[Group]:
     if setting is None or setting.is_paused:
         return
     for group in groups_with(state, ()):
+        places = [homes.get(name) for name in group.names]
+        nodes = [home.node_id for home in places if home and home.node_id and not home.hold]
+        if len(nodes) < len(places):
+            continue
         saved = [setting.saved.get(name, Saved()) for name in group.names]
-        is_due = any(one.error or not 0 <= now - one.at < group.every_ns for one in saved)
-        if is_due and all(
-            n in homes and homes[n].node_id and not homes[n].hold for n in group.names
-        ):
+        is_overdue = all(0 < one.at < now - 2 * group.every_ns for one in saved)
+        if not is_overdue and is_starting(state, group, nodes[0]):
+            continue  # a database that is half set up makes no good copy
+        if any(one.error or not 0 <= now - one.at < group.every_ns for one in saved):
             yield group
 
 
@@ -201,7 +205,8 @@ def choose(found: Mapping[str, Sequence[Generation]], wanted: str) -> dict[str, 
     """
     first = next(iter(found))
     if lacking := [name or "the cluster" for name in found if not found[name]]:
-        raise NotFound(f"the destination has no generation of {lacking[0]}")
+        hint = ": `stack volume use` begins with an empty one" * (first != CLUSTER)
+        raise NotFound(f"the destination has no generation of {lacking[0]}{hint}")
     fitting = [one for one in found[first] if one.id.startswith(wanted)]
     if wanted and len(fitting) != 1:
         raise NotFound(f"{first or 'the cluster'} has {len(fitting)} generations {wanted[:64]!r}")

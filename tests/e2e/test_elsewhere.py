@@ -46,7 +46,7 @@ volumes:
   pages:
     x-stack:
       elsewhere: true
-      dump: [sh, -c, 'cat /data/file || true']
+      dump: [sh, -c, 'cat /data/file || echo nothing']
       restore: [sh, -c, 'cat > /data/file']
 secrets:
   word: {environment: WORD}

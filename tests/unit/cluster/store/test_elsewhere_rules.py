@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
 from cluster.model.container import ContainerSpec, Mount, VolumeOptions
 from cluster.model.elsewhere import Destination, Elsewhere, Generation, Saved
+from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.model.volume import NodeVolume, VolumeHome
 from cluster.store import elsewhere as rules
@@ -15,7 +16,14 @@ from cluster.store.elsewhere_health import standings
 from cluster.store.transaction import Transaction
 from cluster.store.volume_homes import homes_of, report_volumes, use_volume
 from stack.engine_api.copy_policy import CopyPolicy
-from tests.support.builders import make_cluster, make_node, make_service, make_state, seconds
+from tests.support.builders import (
+    make_cluster,
+    make_node,
+    make_service,
+    make_state,
+    make_task,
+    seconds,
+)
 
 PASSWORD = "a password of some length"
 S3 = {"AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "hush"}
@@ -136,3 +144,13 @@ def test_a_failure_is_said_at_once_and_an_old_copy_after_two_more_were_due(
     [found] = (one for one in standings(tx.state, tx.now) if one.name == "data")
     assert trouble in found.trouble
     assert bool(found.trouble) == bool(trouble)
+
+
+@pytest.mark.parametrize(("saved_s", "is_due"), [(0, False), (900, False), (100, True)])
+def test_a_service_that_starts_is_not_paused_unless_its_copy_is_overdue(
+    saved_s: int, *, is_due: bool
+) -> None:
+    tx = cluster_with_volume(1000, Saved(at=seconds(saved_s)))
+    [service] = tx.state.services
+    tx.create(make_task("t1", service, node="n1", state=TaskState.STARTING))
+    assert bool(list(rules.due_groups(tx.state, tx.now))) == is_due
