@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import posixpath
 from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
 from typing import BinaryIO, Final
@@ -152,7 +153,7 @@ class CopyProofs:
         }
         for mount in task.spec.container_spec.mounts:
             if mount.type == "volume" and (files := sources.get(fill(mount.source, "source"))):
-                root = roots.get(os.path.normpath(fill(mount.target, "target")).strip("/"))
+                root = roots.get(posixpath.normpath(fill(mount.target, "target")).strip("/"))
                 if root is None:
                     raise FailedPrecondition(f"the engine has made no volume at {mount.target}")
                 await in_thread(_empty, root)  # of the image's files

@@ -10,6 +10,7 @@ from stack.cli.parser import lazy_click as click
 from stack.cli.stack_argument import stack_argument
 from stack.deploy.schedule_status import is_scheduled
 from stack.engine.client import EngineClient
+from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.errors import StackError
 from stack.translate.object_names import stack_label
 
@@ -37,7 +38,10 @@ def services(client: EngineClient, stack: str, *, wanted: Wanted, listing: Listi
 def ps(client: EngineClient, stack: str, *, wanted: Wanted, listing: Listing) -> None:
     """List the tasks of a stack, including those that have ended, with full error messages."""
     tasks = client.tasks(within(of_tasks(client, wanted), "label", stack_label(stack)))
-    found = client.services({"label": stack_label(stack)})
+    every = client.services() if listing.form == "table" or not tasks else ()
+    found = [
+        one for one in every if (one["Spec"].get("Labels") or {}).get(NAMESPACE_LABEL) == stack
+    ]
     if not tasks and not any(map(is_scheduled, found)):
         raise StackError(f"nothing found in stack: {stack}")
     show_tasks(client, tasks, listing)
