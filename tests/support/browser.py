@@ -151,8 +151,9 @@ def opened(
 def _environment(folder: Path) -> dict[str, str]:
     """Where the browser finds its libraries and fonts, as they are not installed."""
     fonts = folder / "fonts.conf"
-    if not fonts.exists():
-        fonts.write_text(_FONTS.format(folder=folder))
+    settings = _FONTS.format(folder=folder.resolve())
+    if not fonts.exists() or fonts.read_text() != settings:  # the clone may have moved
+        fonts.write_text(settings)
     libraries = folder / f"usr/lib/{platform.machine()}-linux-gnu"
     return {
         "LD_LIBRARY_PATH": f"{libraries}:{libraries}/pulseaudio",
