@@ -22,6 +22,8 @@ from tests.support.probe_service import load, probe
 from tests.support.small_image import SMALL, busybox_archive
 from tests.support.ssh_hosts import SshHosts
 
+pytestmark = pytest.mark.timeout(900)  # the first one sets up four hosts
+
 STACK = str(Path(sys.executable).with_name("stack"))
 MANAGERS, HOSTS = (1, 2, 3), (1, 2, 3, 4)
 PASSPHRASE = {"STACK_BACKUP_PASSPHRASE": "long enough"}
@@ -82,9 +84,11 @@ class Site:
         hosts.path_in(1, "/root/shop.yml").write_text(SHOP)
         self.wait_until_well()
         hosts.run(1, "stack deploy -c /root/shop.yml --resolve-image never shop")
-        for host in HOSTS:
-            ask = f"echo x | busybox nc -w 3 {hosts.lab.host(host).address} 8080"
-            wait_for("the port", lambda ask=ask: hosts.run(1, ask, check=False) == "hello\nx\n")
+        asks = [f"echo x | busybox nc -w 3 {hosts.lab.host(n).address} 8080" for n in HOSTS]
+        wait_for(
+            "the port on all hosts",
+            lambda: all(hosts.run(1, ask, check=False) == "hello\nx\n" for ask in asks),
+        )
 
     def _install(self, host: int) -> None:
         self.hosts.install(host, "docker.io", "nftables", "rsync")
