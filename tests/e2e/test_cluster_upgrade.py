@@ -145,7 +145,7 @@ class Site:
         with load(self.hosts.argv_on_laptop(*probe("load", 8080, *addresses))) as requests:
             yield
         print(f"{requests.good} requests, {requests.bad} lost")
-        assert (requests.bad, requests.errors) == (0, [])
+        assert not requests.bad, "\n".join(requests.errors)
         assert requests.good > 10
         assert state() == before
 
