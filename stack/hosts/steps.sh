@@ -5,6 +5,7 @@ RECORD=/var/lib/stackyard-setup
 SUDOERS=/etc/sudoers.d/zz-stackyard # of several rules the last one counts
 SOCKET=/run/stackyard/stackd.sock
 FORWARDING=/proc/sys/net/ipv4/ip_forward
+REDIRECTS=/proc/sys/net/ipv4/conf/all/accept_redirects # the kernel sets it with the former
 export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
 
 # Prints what the node says of its cluster, as JSON; nothing without stackd.
@@ -171,6 +172,7 @@ install_packages() {
     for name; do [ -z "$(apt-cache madison "$name")" ] || wanted="$wanted $name"; done
     if ! has dockerd && [ ! -e $RECORD/engine ] && [ -z "$(ls -A /var/lib/docker 2>/dev/null)" ]; then
         note engine "$(cat $FORWARDING)"
+        note redirects "$(cat $REDIRECTS)"
         note tables "$(nft list tables 2>/dev/null; iptables-save 2>/dev/null | sed -n 's/^\*/table ip /p')"
         getent group docker >/dev/null || note group docker
     fi
@@ -273,6 +275,7 @@ stop_engine() {
     docker network prune -f >/dev/null 2>&1 || true
     systemctl stop docker.socket docker.service containerd.service || ! systemctl -q is-active docker
     cat $RECORD/engine >$FORWARDING
+    [ ! -e $RECORD/redirects ] || cat $RECORD/redirects >$REDIRECTS
     if has firewall-cmd && firewall-cmd -q --state; then
         firewall-cmd -q --zone docker --remove-interface docker0 || true
         firewall-cmd -q --permanent --delete-policy docker-forwarding || true
