@@ -8,11 +8,12 @@ const LATELY_MS = 60 * 60 * 1000;
 // → [{id, kind: "bad" | "warn" | "busy", title, href, what, why, where, at, times, service?, task?}]
 //   what: in a few words; why: the error in full; where: the node's name; times: how often it failed;
 //   task: the one with the error
-export function findProblems({ nodes, services, tasks, copies = [] }, now = serverTime()) {
+export function findProblems({ nodes, services, tasks, volumes = [] }, now = serverTime()) {
   const byService = Map.groupBy(tasks, (task) => task.serviceId);
   const found = [
     ...nodes.map(nodeProblem),
-    ...copies.map((one) => copyProblem(one.Trouble || !one.Elsewhere ? one : { ...one, ...one.Elsewhere, Kept: [one.Elsewhere] })),
+    ...volumes.map(proofProblem),
+    ...(volumes.copies ?? []).map((one) => copyProblem(one.Trouble || !one.Elsewhere ? one : { ...one, ...one.Elsewhere, Kept: [one.Elsewhere] })),
     ...services.map((service) => serviceProblem(service, byService.get(service.id) ?? [], nodes, now)),
   ].filter(Boolean);
   const weight = { bad: 0, warn: 1, busy: 2 };
@@ -38,6 +39,10 @@ function nodeProblem(node) {
 function copyProblem({ Name, Trouble, Error, Kept }) {
   const at = Date.parse(Kept[0]?.TakenAt) || 0;
   return Trouble && { id: `copies ${Name}`, kind: "warn", title: Name, href: "#/volumes", what: Trouble, why: Error, where: Kept[0]?.Node ?? "", at, times: 1 };
+}
+
+function proofProblem({ id, Name, Proof }) {
+  return Proof?.Error && { id: `proof ${id}`, kind: "bad", title: Name, href: "#/volumes", what: "the proof of its copies failed", why: Proof.Error, where: "", at: Date.parse(Proof.At), times: 1 };
 }
 
 function serviceProblem(service, tasks, nodes, now) {

@@ -96,8 +96,8 @@ function Vital({ title, value, of, note, part, whole, isLacking }) {
 
 function Problems({ nodes, services, tasks }) {
   const [isWhole, setWhole] = useState(false);
-  const copies = useLive("volumes").volumes?.copies;
-  const problems = useMemo(() => findProblems({ nodes, services, tasks, copies }), [nodes, services, tasks, copies]);
+  const volumes = useLive("volumes").volumes ?? undefined;
+  const problems = useMemo(() => findProblems({ nodes, services, tasks, volumes }), [nodes, services, tasks, volumes]);
   if (!problems.length) {
     return html`<p class="muted"><${StateDot} state="running" label="Nothing needs attention" /></p>`;
   }

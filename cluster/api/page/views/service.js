@@ -80,7 +80,7 @@ function Facts({ service, tasks, nodes }) {
       <div><dt>Image</dt><dd><${Image} name=${service.image} /> <${Digest} name=${service.image} /></dd></div>
       ${service.ports.length > 0 && html`<div><dt>Ports</dt><dd><${Ports} service=${service} tasks=${tasks} nodes=${nodes} /></dd></div>`}
       <div>
-        <dt>Last roll-out</dt>
+        <dt>${service.schedule?.Runs ? "Last change or run" : "Last roll-out"}</dt>
         <dd>
           ${
             rollout

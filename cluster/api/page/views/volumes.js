@@ -45,13 +45,14 @@ export default function Volumes() {
         caption="Volumes"
         columns=${COLUMNS}
         rows=${shown}
+        more=${(one) => one.Proof?.Error && html`<span class="error-text">${one.Proof.Error}</span>`}
         empty=${rows.length
           ? html`<${Empty} title="No volume fits">Filter by volume, node or service.</${Empty}>`
           : html`<${Empty} title="No named volumes">Services get them from <code>volumes:</code> in their compose file.</${Empty}>`}
       />
     </${Card}>
     ${kept.length > 0 &&
-    html`<${Card} title="Copies"><${Table} caption="Copies" columns=${COPY_COLUMNS} rows=${kept} /></${Card}>`}
+    html`<${Card} title="Copies"><${Table} caption="Copies" columns=${COPY_COLUMNS} rows=${kept} more=${troubleOf} /></${Card}>`}
     ${copies > 0 &&
     html`<p class="note">${count(copies, "old copy", "old copies")} stayed when volumes were moved. <code>stack volume prune</code> removes old copies.</p>`}
   </${Page}>`;
@@ -85,14 +86,16 @@ const COPY_COLUMNS = [
   COLUMNS[0],
   { title: "Kept on", cell: (one) => (one.isElsewhere ? "elsewhere" : one.Node && COLUMNS[1].cell(one)), value: (one) => one.Node ?? "" },
   { title: "Taken", cell: (one) => html`<${Ago} time=${one.TakenAt && Date.parse(one.TakenAt)} />`, value: (one) => one.TakenAt ?? "" },
-  { title: "Size", align: "end", value: (one) => one.Size, format: bytes },
+  { title: "Size", minor: true, align: "end", value: (one) => one.Size, format: bytes },
   { title: "State", cell: (one) => html`<${CopyState} copy=${one} />`, value: (one) => one.Trouble ?? "" },
 ];
+
+const troubleOf = (copy) => copy.Trouble && html`<span class="error-text">It ${copy.Trouble}${copy.Error && `: ${copy.Error}`}</span>`;
 
 function CopyState({ copy }) {
   if (copy.IsDamaged) return html`<${Badge} kind="bad">damaged</${Badge}>`;
   if (copy.IsRenewed === false) return html`<${Badge} kind="warn" title="stack volume rm --old-copies removes it">not renewed</${Badge}>`;
-  if (copy.Trouble) return html`<${Badge} kind="warn">${copy.Trouble}</${Badge}> <span class="muted">${copy.Error}</span>`;
+  if (copy.Trouble) return html`<${Badge} kind="warn">behind</${Badge}>`;
   if (copy.isElsewhere && copy.TakenAt) return html`<${Badge} kind="ok">saved</${Badge}>`;
   return copy.Node ? html`<${Badge} kind="ok">${copy.IsDump ? "dump" : "files"}</${Badge}>` : html`<span class="muted">being made</span>`;
 }
@@ -102,7 +105,7 @@ const NodeNote = ({ volume }) =>
 
 function Proof({ proof }) {
   if (!proof) return "–";
-  if (proof.Error) return html`<${Badge} kind="bad">failed</${Badge}> <span class="error-text">${proof.Error}</span>`;
+  if (proof.Error) return html`<${Badge} kind="bad">failed</${Badge}>`;
   const label = { healthy: "healthy", started: "started only", checksums: "files only" }[proof.Reached];
   return html`<${Badge} kind=${proof.Reached === "healthy" ? "ok" : "warn"} title=${proof.Summary}>${label}</${Badge}> <${Ago} time=${Date.parse(proof.WorkedAt)} />`;
 }

@@ -211,6 +211,14 @@ test("problems come worst first, each with its reason", () => {
   assert.equal(taskName({ ...tasks[0], slot: 0 }, services, nodes), "crashing.host-n1");
 });
 
+test("a failed proof and a copy that is behind need attention", () => {
+  const proof = { At: "2026-01-02T03:00:00Z", Error: "a file is damaged" };
+  const volumes = makeList([{ id: "a", Name: "rows", Proof: proof }, { id: "b", Name: "fine", Proof: { ...proof, Error: "" } }]);
+  volumes.copies = [{ Name: "files", Kept: [], Elsewhere: { TakenAt: "", Trouble: "is not saved elsewhere", Error: "it is full" } }];
+  const found = findProblems({ nodes: makeList([]), services: makeList([]), tasks: makeList([]), volumes }, NOW);
+  assert.deepEqual(found.map(({ kind, title, why }) => [kind, title, why]), [["bad", "rows", "a file is damaged"], ["warn", "files", "it is full"]]);
+});
+
 test("what has completed, starts, or runs after a rollback is no alarm", () => {
   const said = (one, ...tasks) => {
     const { kind, what, task: shown } = conditionOf(one, tasks, NOW);
