@@ -82,10 +82,14 @@ def check_copies(tx: Transaction, spec: ServiceSpec) -> None:
 
 
 def wishes_of(state: ClusterState) -> dict[str, Wish]:
-    """Return the volumes with a policy by name; of several services the first by name counts."""
+    """Return the volumes with a policy by name.
+
+    Of several services the first by name counts, but a job only if there is no other: dumps need a
+    task that runs, and proofs one that serves the data.
+    """
     found: dict[str, Wish] = {}
     asking = (service for service in state.services if _has_label(service.spec))
-    for service in sorted(asking, key=lambda one: one.spec.name):
+    for service in sorted(asking, key=lambda one: (_is_job(one), one.spec.name)):
         for mount in _mounts(service.spec):
             policy = policy_of(mount)
             for name in _names(service, mount) if policy.is_wanted else ():
@@ -188,6 +192,10 @@ def with_copies(state: ClusterState, node: Node, reported: Sequence[VolumeCopy])
 
     copies = (one if is_sent(one) else replace(one, generation=0) for one in reported[:MOST_COPIES])
     return replace(node, copies=tuple(copies))
+
+
+def _is_job(service: Service) -> bool:
+    return service.spec.is_job or service.timetable is not None
 
 
 def _mounts(spec: ServiceSpec) -> Sequence[Mount]:

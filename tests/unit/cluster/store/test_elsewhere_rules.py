@@ -9,9 +9,11 @@ from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
 from cluster.model.container import ContainerSpec, Mount, VolumeOptions
 from cluster.model.elsewhere import Destination, Elsewhere, Generation, Saved
 from cluster.model.task_state import TaskState
+from cluster.model.timetable import Timetable
 from cluster.model.units import Timestamp
 from cluster.model.volume import NodeVolume, VolumeHome
 from cluster.store import elsewhere as rules
+from cluster.store.copy_groups import wishes_of
 from cluster.store.elsewhere_health import standings
 from cluster.store.transaction import Transaction
 from cluster.store.volume_homes import homes_of, report_volumes, use_volume
@@ -120,6 +122,14 @@ def test_a_restored_cluster_writes_nothing_until_it_begins_a_line(
     rules.resume(tx)
     assert rules.the_elsewhere(tx.state, writes=True).line == tx.now
     assert bool(list(rules.due_groups(tx.state, tx.now))) == (source is None)
+
+
+def test_a_scheduled_job_on_the_volume_of_a_server_is_neither_dumped_nor_proven() -> None:
+    tx = cluster_with_volume(9000, Saved())
+    [server], job = tx.state.services, make_service("a-cleanup")
+    spec = replace(job.spec, task_template=server.spec.task_template)
+    tx.create(replace(job, spec=spec, timetable=Timetable()))
+    assert wishes_of(tx.state)["data"].service.id == server.id
 
 
 def test_only_a_user_lets_a_volume_of_the_same_name_stand_for_an_awaited_one() -> None:
