@@ -38,7 +38,7 @@ from cluster.model.units import Timestamp
 from cluster.model.volume import VolumeStep
 from cluster.replication.backup_file import decrypt_backup, encrypt_backup
 from cluster.store import elsewhere as rules
-from cluster.store.copy_groups import Group, wishes_of
+from cluster.store.copy_groups import Group, copied_names, wishes_of
 from cluster.store.formats import use_format
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Transaction
@@ -237,7 +237,9 @@ class ElsewhereCopies:
             for name in group.names:
                 await self._admit_nodes(setting, name)
             lines = {}
-            async with self._volumes.rounds.frozen(group, is_shared=not group.copies) as frozen:
+            # copies on nodes must not wait for the destination; they take companions along
+            is_shared = copied_names(self._store.view()).isdisjoint(group.names)
+            async with self._volumes.rounds.frozen(group, is_shared=is_shared) as frozen:
                 for name, record in frozen.records.items():
                     size = 0 if record.is_empty else max(1, record.size_bytes)
                     if not (size or is_ordered) and setting.saved.get(name, Saved()).size_bytes:

@@ -12,6 +12,7 @@ import signal
 import socket
 import subprocess
 from collections.abc import Sequence
+from pathlib import Path
 from typing import IO, Any, Final
 
 from cluster.executor.volume_files import in_thread
@@ -43,6 +44,15 @@ class ChildProcess:
     def has_ended(self) -> bool:
         """Whether the program has ended."""
         return self._process.poll() is not None
+
+    def moved_bytes(self) -> int | None:
+        """Return how much the program has read and written, None if the kernel does not tell."""
+        try:
+            words = Path(f"/proc/{self._process.pid}/io").read_text().split()
+        except OSError:
+            return None
+        counts = dict(zip(words[::2], map(int, words[1::2]), strict=True))
+        return counts["rchar:"] + counts["wchar:"] + counts["read_bytes:"]
 
     async def read(self) -> bytes:
         """Return the next output, b"" at its end."""

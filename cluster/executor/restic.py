@@ -32,9 +32,14 @@ from cluster.task_group import run_beside
 OPEN_TIMEOUT_S: Final = 30.0
 """For a destination that is silent; one that refuses is reported sooner."""
 
+STALL_S: Final = 300.0
+"""For one that falls silent during a run. restic 0.14 would wait for ever."""
+
+_STALL_BYTES: Final = 64 * 1024  # a stalled run still renews its lock
 _RETRIES: Final = 4
 """Of one request, which takes some seconds. restic itself would go on for a quarter of an hour."""
 
+_WATCH_S: Final = 0.5
 _UNREADABLE: Final = 3  # an exit status
 _MOST_OUTPUT_BYTES: Final = 1 << 30
 _MOST_MESSAGE_BYTES: Final = 1 << 20
@@ -116,7 +121,9 @@ class Restic:
         listed = await self._run("snapshots", "--json", "--no-lock")
         try:
             found = map(_generation, msgspec.json.decode(listed, type=list[_Snapshot]))
-            return sorted(found, key=lambda one: (one.line, one.at))
+            # a node may have written any numbers, also such that no message holds
+            valid = (one for one in found if all(0 <= n < 1 << 63 for n in (one.line, one.at)))
+            return sorted(valid, key=lambda one: (one.line, one.at))
         except ValueError as error:
             raise self._error(f"its list of generations is invalid: {error}") from None
 
@@ -193,7 +200,8 @@ class Restic:
                     )
                     stack.callback(process.close)
                     try:
-                        output = await run_beside(self._output(process), self._watch(errors))
+                        watch = self._watch(process, errors)
+                        output = await run_beside(self._output(process), watch)
                     finally:
                         process.kill()
                         status = await process.wait()
@@ -247,10 +255,16 @@ class Restic:
         await process.wait()
         return bytes(output)
 
-    async def _watch(self, errors: IO[bytes]) -> None:
-        """Fail when restic keeps repeating a request, as for a full destination."""
+    async def _watch(self, process: ChildProcess, errors: IO[bytes]) -> None:
+        """Fail when restic stands still, or keeps repeating a request as for a full destination."""
+        moved_before, still_s = 0, 0.0
         while True:
-            await asyncio.sleep(0.5)
+            await asyncio.sleep(_WATCH_S)
+            still_s += _WATCH_S
+            if (moved := process.moved_bytes()) is None or moved - moved_before > _STALL_BYTES:
+                moved_before, still_s = moved or 0, 0.0
+            elif still_s >= STALL_S:
+                raise self._error(f"it has stopped responding: no progress for {STALL_S:.0f} s")
             retries = _RETRY.findall(_text(errors))
             for request, count in Counter(request for request, _ in retries).most_common(1):
                 if count >= _RETRIES:

@@ -23,6 +23,11 @@ tests:
       - {series: 'stackyard_service_replicas_running{service="shop_web", stack="shop", instance="h1"}', values: 1x5 2x55}
       - {series: 'stackyard_service_update_info{service="shop_web", stack="shop", state="completed", instance="h1"}', values: 1x60}
       - {series: 'stackyard_certificate_expiry_timestamp_seconds{certificate="node", instance="h1"}', values: 7776000x60}
+      - {series: 'stackyard_elsewhere_failing{volume="shop_data", instance="h1"}', values: 0x60}
+      - {series: 'stackyard_elsewhere_failing{volume="shop_data", instance="h2"}', values: 1x60}
+      - {series: 'stackyard_elsewhere_timestamp_seconds{volume="shop_data", instance="h1"}', values: 0+60x60}
+      - {series: 'stackyard_elsewhere_timestamp_seconds{volume="shop_data", instance="h2"}', values: 0x60}
+      - {series: 'stackyard_elsewhere_max_age_seconds{volume="shop_data", instance="h1"}', values: 180x60}
       - {series: 'container_fs_usage_bytes{id="/", instance="h1"}', values: 50x60}
       - {series: 'container_fs_limit_bytes{id="/", instance="h1"}', values: 100x60}
     promql_expr_test:

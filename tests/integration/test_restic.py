@@ -1,9 +1,11 @@
-"""The real restic, with a folder and with another host; S3 is in tests/e2e/test_elsewhere.py."""
+"""The real restic, with a folder, with another host and with a bucket."""
 
 from __future__ import annotations
 
 import asyncio
 import os
+import signal
+import socket
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -17,6 +19,8 @@ from cluster.executor.volume_files import digest
 from cluster.model.elsewhere import Destination, Generation
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.task_group import TaskGroup
+from tests.support.certificates import TestAuthority
+from tests.support.cluster import wait_for
 from tests.support.free_port import free_port
 from tests.support.ssh_server import ssh_server
 from tests.support.tools import tool
@@ -50,6 +54,32 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=1m", "tmpfs", disk], check=True)
     yield disk
     subprocess.run(["umount", "--lazy", disk], check=True)
+
+
+@pytest.fixture
+def bucket(tmp_path: Path) -> Iterator[tuple[Destination, subprocess.Popen[bytes]]]:
+    """A bucket behind HTTPS with a private authority, and its server."""
+    tls, port = TestAuthority().fill(tmp_path / "tls", address="127.0.0.1"), free_port()
+    (tmp_path / "s3/bucket").mkdir(parents=True)
+    command = [
+        f"{tool('rclone')}/bin/rclone", "serve", "s3", f"--addr=127.0.0.1:{port}",
+        "--auth-key=the-id,the-key", f"--cert={tls}/cert.pem", f"--key={tls}/key.pem",
+        "--config=/dev/null", f"{tmp_path}/s3",
+    ]  # fmt: skip
+    given = {"AWS_ACCESS_KEY_ID": "the-id", "AWS_SECRET_ACCESS_KEY": "the-key"}
+    given["CA_CERT"] = (tls / "ca.pem").read_text()
+
+    def listens() -> bool:
+        with socket.socket() as probe:
+            return not probe.connect_ex(("127.0.0.1", port))
+
+    with subprocess.Popen(command, stderr=subprocess.DEVNULL) as server:
+        try:
+            wait_for("the bucket", listens)
+            url = f"s3:https://127.0.0.1:{port}/bucket"
+            yield Destination(url=url, password=PASSWORD, credentials=given), server
+        finally:
+            server.kill()
 
 
 def generation(second: int, line: int = 1) -> Generation:
@@ -105,6 +135,39 @@ async def test_a_killed_run_blocks_nothing_and_only_the_own_line_is_forgotten(
     await restic.forget(Timestamp(2), {"last": 1}, prunes=True)
     left = [replace(one, id="") for one in await restic.generations()]
     assert left == [generation(9, line=1), generation(3, line=2)]
+
+
+async def test_a_bucket_that_falls_silent_during_an_upload_is_given_up(
+    bucket: tuple[Destination, subprocess.Popen[bytes]],
+    data: Path,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    (there, server), state = bucket, tmp_path / "state"
+    stranger = (TestAuthority("another").fill(tmp_path / "other") / "ca.pem").read_text()
+    given = {**there.credentials, "CA_CERT": stranger}
+    with pytest.raises(FailedPrecondition, match="unknown authority"):
+        await Restic(replace(there, credentials=given), state).open()
+    restic = Restic(there, state)
+    await restic.create()
+
+    async def fall_silent() -> None:
+        while not list(tmp_path.glob(f"s3/bucket/locks/{'?' * 64}")):
+            await asyncio.sleep(0.01)
+        server.send_signal(signal.SIGSTOP)
+        monkeypatch.setattr("cluster.executor.restic.STALL_S", 2.0)
+
+    (data / "larger").write_bytes(os.urandom(40_000_000))
+    async with TaskGroup() as group:
+        group.create_task(fall_silent())
+        with pytest.raises(FailedPrecondition, match="has stopped responding"):
+            await restic.save(data, generation(0))
+    server.send_signal(signal.SIGCONT)
+    monkeypatch.setattr("cluster.executor.restic.STALL_S", 300.0)
+    (data / "larger").unlink()
+    await restic.save(data, generation(1))
+    await restic.save(data, generation(2, line=1 << 70))  # as a node that lies might
+    assert [replace(one, id="") for one in await restic.generations()] == [generation(1)]
 
 
 async def test_each_fault_of_a_destination_is_named(

@@ -81,7 +81,7 @@ groups:
           summary: "Volume {{ $labels.volume }} has no recent copy: see stack cluster doctor"
 
       - alert: NoCopyElsewhere
-        expr: max by (volume) (stackyard_elsewhere_failing) == 1 or time() - max by (volume) (stackyard_elsewhere_timestamp_seconds) > max by (volume) (stackyard_elsewhere_max_age_seconds)
+        expr: max by (volume) (stackyard_elsewhere_failing and on (instance) stackyard_raft_has_leader == 1) == 1 or time() - max by (volume) (stackyard_elsewhere_timestamp_seconds) > max by (volume) (stackyard_elsewhere_max_age_seconds)
         for: 5m
         labels: {severity: warning}
         annotations:
