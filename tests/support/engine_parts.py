@@ -36,6 +36,17 @@ class Part:
 
 PARTS = (
     Part("rest", "20.10"),
+    Part("hosts", "20.10", ("tests/e2e/test_cluster_upgrade.py", "tests/e2e/test_node_add.py")),
+    Part(
+        "copies",
+        "20.10",
+        (
+            "tests/e2e/test_copies.py",
+            "tests/e2e/test_elsewhere.py",
+            "tests/e2e/test_proofs.py",
+            "tests/e2e/test_recovery.py",
+        ),
+    ),
     Part(
         "both-engines",
         "28,20.10",
@@ -87,6 +98,15 @@ PARTS = (
         ),
     ),
     Part("one-engine", "28", ("tests/compat", *ONE_ENGINE)),
+    Part(
+        "entry",
+        "20.10",
+        (
+            "tests/e2e/test_entry.py",
+            "tests/e2e/test_label_proxies.py",
+            "tests/e2e/test_schedules.py",
+        ),
+    ),
     Part("data-plane", "28", ("tests/integration/network",)),
     Part("engines", "28,20.10", ("tests/e2e/test_engines.py",)),
 )
