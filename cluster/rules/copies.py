@@ -8,6 +8,7 @@ import msgspec
 
 from cluster.model.container import Mount
 from cluster.model.service import ServiceSpec
+from cluster.model.timetable import schedule_of
 from cluster.model.volume import is_own
 from cluster.rules.containers import CONTAINER
 from cluster.rules.problem import Problem
@@ -40,6 +41,8 @@ def _of_mount(spec: ServiceSpec, mount: Mount) -> Iterator[str]:
     tasks = spec.total_completions if spec.is_job else spec.replicas
     if not mount.source or ".Node." in mount.source or ".Task.ID" in mount.source:
         yield "only a volume with a lasting name gets copies: give it one"
+    elif ".Task.Slot" in mount.source and (spec.is_job or schedule_of(spec.labels)):
+        yield "the tasks of a job have no lasting slot: run one task, and give the volume a name"
     elif labels.get(VOLUME_LABEL) == SCRATCH:
         yield "a scratch volume has no data to keep: leave out scratch or copies"
     elif driver is not None and not is_own(driver.name, driver.options):

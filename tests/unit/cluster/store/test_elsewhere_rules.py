@@ -12,6 +12,7 @@ from cluster.model.task_state import TaskState
 from cluster.model.timetable import Timetable
 from cluster.model.units import Timestamp
 from cluster.model.volume import NodeVolume, VolumeHome
+from cluster.rules.copies import copy_problems
 from cluster.store import elsewhere as rules
 from cluster.store.copy_groups import wishes_of
 from cluster.store.elsewhere_health import standings
@@ -130,6 +131,17 @@ def test_a_scheduled_job_on_the_volume_of_a_server_is_neither_dumped_nor_proven(
     spec = replace(job.spec, task_template=server.spec.task_template)
     tx.create(replace(job, spec=spec, timetable=Timetable()))
     assert wishes_of(tx.state)["data"].service.id == server.id
+
+
+def test_a_volume_of_a_slot_is_refused_for_a_job_whose_first_slot_no_copy_would_find() -> None:
+    options = VolumeOptions(labels=CopyPolicy(elsewhere=True).labels())
+    mount = Mount(type="volume", source="data{{.Task.Slot}}", target="/d", volume_options=options)
+    spec = make_service("db").spec
+    container = ContainerSpec(image="db", mounts=(mount,))
+    spec = replace(spec, task_template=replace(spec.task_template, container_spec=container))
+    assert not list(copy_problems(spec))
+    [problem] = copy_problems(replace(spec, labels={"swarm.cronjob.enable": "true"}))
+    assert "no lasting slot" in problem.text
 
 
 def test_only_a_user_lets_a_volume_of_the_same_name_stand_for_an_awaited_one() -> None:
