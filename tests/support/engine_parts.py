@@ -27,16 +27,23 @@ class Part:
         name: of its log and its folder of hosts.
         engine: what STACKYARD_LAB_ENGINE gives to its hosts.
         places: folders and files; none for everything that no other part has.
+        is_in_order: its tests build on each other, so a file runs again as a whole.
     """
 
     name: str
     engine: str
     places: tuple[str, ...] = ()
+    is_in_order: bool = False
 
 
 PARTS = (
     Part("rest", "20.10"),
-    Part("hosts", "20.10", ("tests/e2e/test_cluster_upgrade.py", "tests/e2e/test_node_add.py")),
+    Part(
+        "hosts",
+        "20.10",
+        ("tests/e2e/test_cluster_upgrade.py", "tests/e2e/test_node_add.py"),
+        is_in_order=True,
+    ),
     Part(
         "copies",
         "20.10",

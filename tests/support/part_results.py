@@ -88,4 +88,7 @@ class PartResult:
         if self.broke_off:
             known = [*self.settled, *(name for name in given_up if name not in self.settled)]
             return [*files, *(f"--deselect={name}" for name in known)]
-        return [record.name for record in self.failed if record.name not in given_up]
+        names = [record.name for record in self.failed if record.name not in given_up]
+        if self.part.is_in_order:
+            return list(dict.fromkeys(name.partition("::")[0] for name in names))
+        return names

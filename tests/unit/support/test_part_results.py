@@ -113,3 +113,9 @@ def test_outcomes_of_pytest_are_read(tmp_path: Path) -> None:
     assert "this" in by_name["test_bad"].text
     assert by_name["test_unwanted"].text == "Skipped: no need"
     assert "at the end" in by_name["test_teardown"].text
+
+
+def test_tests_that_build_on_each_other_are_repeated_with_their_file() -> None:
+    red = result((1, {"x.py::a": "failed", "x.py::b": "failed", "y.py::c": "passed"}))
+    in_order = PartResult(Part("some", "28", is_in_order=True), red.runs)
+    assert in_order.to_run_again(FILES) == ["x.py"]
