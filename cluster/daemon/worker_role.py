@@ -171,7 +171,7 @@ class WorkerRole:
             self._executor.clean_images,
             self.usage.respond,
         )
-        self._volume_steps = VolumeSteps(self._engine, tasks_dir)
+        self._volume_steps = VolumeSteps(self._engine, tasks_dir, config.forbidden)
         self._volume_steps.actions |= self._executor.proofs.actions(self._volume_steps.folders)
         copies = self._volume_steps.folders
         self._volumes = VolumeReports(self.session, NodeVolumes(self._engine), copies.list)

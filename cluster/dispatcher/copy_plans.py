@@ -16,8 +16,10 @@ from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import COPIES_FEATURE, FrozenVolume, VolumeCopy, VolumeHome
 from cluster.model.volume_mounts import volumes_of
+from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from cluster.store.copy_groups import Group, is_current, is_starting
 from cluster.store.copy_health import good_sets
+from cluster.store.lost_volumes import policies_of
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from cluster.store.volume_homes import homes_of, set_home
@@ -96,20 +98,30 @@ def surplus(
 def dumping_task(state: ClusterState, group: Group, name: str, source: Node) -> str:
     """Return the task in whose container the dump of a volume is written.
 
+    A command runs only with the settings beside which it was accepted: a token may have replaced
+    settings that it has no right to, while their task still runs.
+
     Raises:
         Unavailable: none runs.
     """
-    service = group.wishes[name].service
+    policy, service = group.wishes[name]
+    is_outdated = OutdatedCheck(state, service)
     for task in state.tasks_of_service(service.id):
         is_here = task.node_id == source.id and task.status.state == TaskState.RUNNING
         if is_here and task.is_wanted and any(one.name == name for one in volumes_of(task)):
-            return task.id
-    raise Unavailable(f"the dump needs a task of service {service.spec.name}, and none runs")
+            own = dict(policies_of(task)).get(name)
+            if (own is not None and own.dump == policy.dump) or not is_outdated(task):
+                return task.id
+    raise Unavailable(
+        f"the dump needs a task of service {service.spec.name} with its present settings, and none"
+        " runs"
+    )
 
 
 def next_moment(state: ClusterState, group: Group, now: Timestamp) -> Timestamp:
     """Return the time for a round: later than all before, even if the clock was set back."""
-    times = [c.taken_at + 1 for n in state.nodes for c in n.copies if c.volume in group.wishes]
+    sent = (copy for node in state.nodes for copy in node.copies if copy.generation)
+    times = [copy.taken_at + 1 for copy in sent if copy.volume in group.wishes]
     return Timestamp(max([now, *(time for time in times if time < now + _YEAR_NS)]))
 
 

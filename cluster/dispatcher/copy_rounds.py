@@ -37,10 +37,12 @@ from cluster.store.transaction import ClusterStore
 from cluster.store.volume_homes import check_free, homes_of
 from cluster.task_group import TaskGroup
 from stack.engine_api.copy_policy import rate_of
+from stack.engine_api.well_known import NAMESPACE_LABEL
 
 LOOK_EVERY_S: Final = 1.0
 AT_ONCE: Final = 8
-"""Rounds in the whole cluster."""
+OF_ONE_STACK: Final = 4
+"""Rounds in the whole cluster, and of one stack: its dumps may take as long as they like."""
 
 SETTLE_S: Final = 5.0
 """After a round, nodes have so long to report its copies. Each failure doubles the wait."""
@@ -84,9 +86,11 @@ class CopyRounds:
         busy: set[str] = set()
         failures: defaultdict[tuple[str, ...], int] = defaultdict(int)
         waits_s: dict[tuple[str, ...], float] = {}
+        shares = defaultdict[str, asyncio.Semaphore](lambda: asyncio.Semaphore(OF_ONE_STACK))
 
         async def carry_out(group: Group) -> None:
-            async with self._slots:
+            stack = group.wishes[group.names[0]].service.spec.labels.get(NAMESPACE_LABEL, "")
+            async with shares[stack], self._slots:
                 error = await self._round(group)
             with contextlib.suppress(Unavailable, FailedPrecondition):  # the next round tries again
                 await self._store.update(lambda tx: plans.note_error(tx, group, error))

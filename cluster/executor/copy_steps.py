@@ -28,12 +28,12 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.engine.engine import Engine
-from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
+from cluster.errors import ClusterError, FailedPrecondition, NotFound, PermissionDenied, Unavailable
 from cluster.executor.checksums import Known, list_files, read_listing, write_listing
 from cluster.executor.copy_folders import CHECKSUMS, FILES, CopyFolders
 from cluster.executor.disks import measure, wait_full
 from cluster.executor.hooks import shown_lines
-from cluster.executor.volume_dumps import check_restored
+from cluster.executor.volume_dumps import check_dump, check_restored
 from cluster.executor.volume_files import disk_usage, in_thread, mark_of, remove_tree, room_at
 from cluster.executor.volume_mirror import MIRROR_PREFIX, Mirror, can_clone
 from cluster.executor.volume_programs import Send, check_rsync, take
@@ -58,12 +58,14 @@ class CopySteps:
         folders: CopyFolders,
         mirrors: dict[tuple[str, str], Mirror],
         root_of: Callable[[str], Awaitable[Path]],
+        forbidden: frozenset[str],
     ) -> None:
         """Share the `mirrors`, by copy and volume, with `volume_steps`."""
         self._engine = engine
         self._folders = folders
         self._mirrors = mirrors
         self._root_of = root_of
+        self._forbidden = forbidden
         self._lasting: dict[str, Mirror] = {}  # by volume, as are the next three
         self._known: dict[str, Known] = {}
         self._until_s: dict[str, float] = {}
@@ -124,6 +126,11 @@ class CopySteps:
             await clean_up(self._lasting.pop(name).remove)
 
     async def _dump(self, step: VolumeStep) -> int:
+        if "exec" in self._forbidden:  # unlike a hook, the command is no part of the task
+            raise PermissionDenied(
+                "this node forbids others to enter the containers of its tasks (stackd --forbid"
+                " exec): leave out dump and restore, so that the files are copied"
+            )
         files, loop = self._mirror(step).files, asyncio.get_running_loop()
         filters = {"label": [f"{TASK_ID_LABEL}={step.task_id}"], "volume": [step.volume]}
         found = await self._engine.list_containers({**filters, "status": ["running", "paused"]})
@@ -203,6 +210,8 @@ class CopySteps:
 
     async def _sums(self, step: VolumeStep) -> str:
         grown, known = await self._grown(step), dict[bytes, bytes]()
+        if _record(step).is_dump:
+            await in_thread(check_dump, grown / FILES)
         for one in () if step.attempt else step.replaces:
             path = await self._folders.folder(step.volume, one) / CHECKSUMS
             known.update((await in_thread(read_listing, path)).known)

@@ -11,7 +11,6 @@ import contextlib
 import os
 import re
 import shutil
-import stat
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
@@ -23,10 +22,10 @@ import msgspec
 from cluster.errors import FailedPrecondition, NotFound, Unauthenticated
 from cluster.executor.child_process import ChildProcess
 from cluster.executor.closed_folder import FOLDER, Extras, check_mounts, closed_host, path_of
+from cluster.executor.volume_dumps import check_dump
 from cluster.executor.volume_files import ENVIRONMENT, in_thread, remove_devices, write_out
 from cluster.model.elsewhere import Destination, Generation
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import DUMP_FILE
 from cluster.task_group import run_beside
 
 OPEN_TIMEOUT_S: Final = 30.0
@@ -164,8 +163,8 @@ class Restic:
             "restore", "--quiet", "--no-lock", "--target=/", f"--include={FOLDER}",
             *["--sparse"] * has_holes, "--", generation.id, folder=folder, is_writable=True,
         )  # fmt: skip
-        if generation.is_dump and not await in_thread(_is_dump, folder):
-            raise self._error(f"generation {generation.id[:8]} is no dump, although it says so")
+        if generation.is_dump:
+            await in_thread(check_dump, folder)
         await in_thread(remove_devices, folder)
         await in_thread(write_out, folder)
 
@@ -288,12 +287,6 @@ class Restic:
         for secret in (self._repository.password, *self._repository.credentials.values()):
             text = text.replace(secret, "***")
         return FailedPrecondition(f"{self._url}: {' '.join(text[:400].split())}")
-
-
-def _is_dump(folder: Path) -> bool:
-    """Whether a folder has one plain file; this process will open it, and write beside it."""
-    file = folder / DUMP_FILE
-    return list(folder.iterdir()) == [file] and stat.S_ISREG(file.lstat().st_mode)
 
 
 def _text(errors: IO[bytes]) -> str:

@@ -7,6 +7,7 @@ is never continued: the next task finds the volume empty again.
 
 from __future__ import annotations
 
+import stat
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Final
@@ -28,8 +29,20 @@ _BEGUN: Final = "begun"
 _CHUNK_BYTES: Final = 1024 * 1024
 
 
+def check_dump(folder: Path) -> None:
+    """Check a dump from another node: this process will open it, and write beside it.
+
+    Raises:
+        FailedPrecondition: the folder has something else, such as a link.
+    """
+    file = folder / DUMP_FILE
+    if list(folder.iterdir()) != [file] or not stat.S_ISREG(file.lstat().st_mode):
+        raise FailedPrecondition("this is no dump, as it is not one plain file: check its node")
+
+
 def stage_dump(staged: Path, service: str) -> None:
     """Take the dump out of a received folder; `service` is to restore it, "" for any."""
+    check_dump(staged)
     folder = staged.rename(staged_dump(staged))
     (folder / _SERVICE).write_text(service)
     folder.chmod(0o700)

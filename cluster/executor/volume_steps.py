@@ -83,12 +83,15 @@ _STAGED: Final = ".stackyard-received-"
 class VolumeSteps:
     """The steps of one node."""
 
-    def __init__(self, engine: Engine, state_dir: Path) -> None:
+    def __init__(
+        self, engine: Engine, state_dir: Path, forbidden: frozenset[str] = frozenset()
+    ) -> None:
         """Work on the volumes of `engine`, which the caller opens.
 
         Args:
             engine: the local engine.
             state_dir: directory for this node alone that survives a reboot.
+            forbidden: words of `node_policy.FORBIDDABLE`.
         """
         self._engine = engine
         self._state_dir = state_dir
@@ -102,7 +105,7 @@ class VolumeSteps:
         self._is_recovered = asyncio.Event()
         # of threads, which finish what was begun for a lost leader, before others touch the files
         self._changing = Lock()
-        self.copy_steps = CopySteps(engine, self.folders, self._mirrors, self._root)
+        self.copy_steps = CopySteps(engine, self.folders, self._mirrors, self._root, forbidden)
         self.actions: dict[str, Action] = {
             **self.copy_steps.actions,
             "sizes": lambda step, *_: self._sizes(step.volume),

@@ -7,6 +7,8 @@ beginning ends a generation, and a move does not. Copies of former generations a
 
 from __future__ import annotations
 
+import re
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
@@ -27,7 +29,10 @@ from cluster.store.volume_homes import homes_of
 from stack.engine_api.copy_policy import COPIES_LABEL, CopyPolicy, policy_in
 
 MOST_COPIES: Final = 5000
-"""Of one node; managers store them."""
+MOST_OF_VOLUME: Final = 100
+"""Of one node; managers store them, and compare those of a volume with each other."""
+
+_NAME: Final = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,254}")
 
 
 class Wish(NamedTuple):
@@ -181,7 +186,8 @@ def with_copies(state: ClusterState, node: Node, reported: Sequence[VolumeCopy])
     """Return a node with the copies that it reports.
 
     Those that no leader has sent it belong to no generation: a node that lies neither gets the
-    data of a volume that way, nor has its own taken for it.
+    data of a volume that way, nor has its own taken for it. Names must be those of volumes,
+    as users are shown commands with them.
     """
     homes, replace = homes_of(state), msgspec.structs.replace
     had = {(copy.volume, copy.generation) for copy in node.copies}
@@ -190,8 +196,12 @@ def with_copies(state: ClusterState, node: Node, reported: Sequence[VolumeCopy])
         home = homes.get(copy.volume)
         return (copy.volume, copy.generation) in had or bool(home and node.id in home.keepers)
 
-    copies = (one if is_sent(one) else replace(one, generation=0) for one in reported[:MOST_COPIES])
-    return replace(node, copies=tuple(copies))
+    copies, counts = [], Counter[str]()
+    for one in reversed(reported[:MOST_COPIES]):  # of each volume the newest first
+        counts[one.volume] += 1
+        if counts[one.volume] <= MOST_OF_VOLUME and _NAME.fullmatch(one.volume):
+            copies.append(one if is_sent(one) else replace(one, generation=0))
+    return replace(node, copies=tuple(reversed(copies)))
 
 
 def _is_job(service: Service) -> bool:

@@ -26,7 +26,7 @@ class Health(NamedTuple):
     @property
     def max_age_ns(self) -> int:
         """The age beyond which a copy is too old."""
-        return 2 * self.group.every_ns + GRACE_NS
+        return max_age_ns(self.group)
 
     def trouble(self, now: Timestamp) -> str:
         """Return what is wrong, as the words that follow the volume's name; "" if nothing is."""
@@ -40,6 +40,11 @@ class Health(NamedTuple):
         if len(fresh) < self.group.copies and not is_under_way:
             return f"has {len(fresh)} of {self.group.copies} copies" if fresh else "has no copy yet"
         return "was not copied last time" if self.home.copy_error else ""
+
+
+def max_age_ns(group: Group) -> int:
+    """Return the age beyond which the copies of a group are too old."""
+    return 2 * group.every_ns + GRACE_NS
 
 
 def healths(state: ClusterState) -> Iterator[Health]:

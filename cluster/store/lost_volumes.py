@@ -20,6 +20,7 @@ from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume_mounts import volumes_of
 from cluster.model.volume_recovery import FEATURE
 from cluster.store.copy_groups import CopySet, Group, copy_sets, groups_of, policy_of
+from cluster.store.copy_health import max_age_ns
 from cluster.store.state import ClusterState
 from cluster.store.table import Table
 from cluster.store.volume_homes import check_free, homes_of
@@ -135,6 +136,9 @@ def stops_after_s(state: ClusterState, name: str) -> int:
         t for t in users if t.status.state is TaskState.ORPHANED or not t.status.state.is_terminal
     ]
     writers = [w for volume in node.volumes or () if volume.name in names for w in volume.writers]
+    assert group is not None
+    ages_ns = [node.status.since - one.taken_at for one in copy_sets(state, names)]
+    is_stale = homes_of(state)[name].copy_error and min(ages_ns, default=0) > max_age_ns(group)
     reasons = (
         *(
             f"volume {n} has no recover_after"
@@ -144,7 +148,8 @@ def stops_after_s(state: ClusterState, name: str) -> int:
         *(f"{t.name} was started without recover_after" for t in live if not limits_of(t)),
         *(f"container {writer} is no task and may write on" for writer in writers),
         *[f"{node.shown_name} has an older stackd"] * (not node.supports(FEATURE)),
-        *[f"it is not known what runs on {node.shown_name}"] * (not users),
+        *[f"it is not known what runs on {node.shown_name}"] * (not any(map(limits_of, users))),
+        *["copies had been failing, and more would be lost than `every` says"] * bool(is_stale),
     )
     if reasons:
         raise FailedPrecondition(reasons[0])

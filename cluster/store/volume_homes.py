@@ -278,9 +278,10 @@ def _forget(state: ClusterState, homes: dict[str, VolumeHome], name: str) -> Non
     """Forget the home of a volume that was removed there.
 
     While there are old copies on other nodes it is kept, so that none of them takes its place.
+    The next volume of that name has other data, which replaces no copy of this one.
     """
     if any(state.node(copy) is not None for copy in homes[name].copies):
-        homes[name] = replace(homes[name], may_create=True)
+        homes[name] = replace(homes[name], may_create=True, generation=0, origin=None, proof=None)
     else:
         del homes[name]
 

@@ -20,7 +20,7 @@ from stack.hosts.fleet import Fleet, destinations_of
 from stack.hosts.host import Host, HostError
 from stack.hosts.nodes import change_spec, name_of
 from stack.hosts.package import Packages
-from stack.hosts.ports import CONTROL, Peer, Ports, Trial
+from stack.hosts.ports import CONTROL, VOLUMES, Peer, Ports, Trial
 from stack.hosts.steps import apt_step, checked_address, membership, node_of, step
 
 if TYPE_CHECKING:
@@ -159,7 +159,7 @@ class Addition:
         peer = self._peers[host]
         addresses = {self._peers[one].address for one in self._newcomers()}
         addresses |= {*self._addresses} if host in self.hosts else set()
-        ports = " ".join((peer.control, *self._ports))
+        ports = " ".join((peer.control, VOLUMES, *self._ports))
         others = sorted(addresses - {peer.address})
         if opened := step(host, "open_firewall", peer.address, ports, *others).split():
             host.say(f"{opened[0]}: opened {ports} to {', '.join(others)}")

@@ -21,6 +21,9 @@ if TYPE_CHECKING:
     from stack.engine.payloads import Json
 
 CONTROL: Final = "2377/tcp"
+VOLUMES: Final = "2378/tcp"
+"""It is opened, but not tried: without it the data of volumes passes through the leader."""
+
 _SECONDS: Final = 15
 
 

@@ -218,7 +218,7 @@ def test_a_later_host_is_let_in_by_the_others_once_its_engine_has_left_its_swarm
     ]
     assert sorted((rule[0], rule[2]) for rule in rules) == [
         (port, site.address(host))
-        for port in ("2377/tcp", "4788/udp", "4789/udp")
+        for port in ("2377/tcp", "2378/tcp", "4788/udp", "4789/udp")
         for host in (2, 3)
     ]
 

@@ -25,7 +25,9 @@ from cluster.dispatcher import copy_plans, copy_rounds
 from cluster.dispatcher.copy_findings import copy_findings
 from cluster.dispatcher.copy_rounds import CopyRounds
 from cluster.dispatcher.node_requests import NodeRequests
+from cluster.errors import PermissionDenied, Unavailable
 from cluster.executor.checksums import damaged_files
+from cluster.executor.volume_steps import VolumeSteps
 from cluster.model.container import ContainerSpec, Mount, VolumeOptions
 from cluster.model.container_request import FEATURE as CONTAINERS
 from cluster.model.ids import NodeId
@@ -47,9 +49,10 @@ from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import LineOrder
 from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import RpcServer
-from cluster.store.copy_groups import Group, copy_sets, groups_of, with_copies
-from cluster.store.volume_homes import homes_of
+from cluster.store.copy_groups import MOST_OF_VOLUME, Group, copy_sets, groups_of, with_copies
+from cluster.store.volume_homes import forget_home, homes_of, set_home
 from stack.engine_api.copy_policy import RATE_LABEL, CopyPolicy
+from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.support.builders import counting_ids, make_cluster, make_node, make_service, make_task
 from tests.support.identities import credentials
 from tests.support.memory_store import MemoryStore
@@ -348,6 +351,14 @@ async def test_a_copy_that_no_leader_has_sent_does_not_count(lab: Lab) -> None:
     assert [one.node.id for one in copy_sets(lab.store.view(), NAMES)] == ["b"]
 
 
+async def test_a_report_brings_no_odd_names_and_not_thousands_of_one_volume(lab: Lab) -> None:
+    state = lab.store.view()
+    claimed = [VolumeCopy(volume="data", id=str(number)) for number in range(4000)]
+    odd = VolumeCopy(volume="data; reboot", id="x")
+    node = with_copies(state, state.node(NodeId("c")), [*claimed, odd])
+    assert list(node.copies) == claimed[-MOST_OF_VOLUME:]
+
+
 async def test_the_rate_is_shared_by_all_copies(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
     cluster, waits = lab.store.view().cluster, []
     lab.store.put(replace(cluster, spec=replace(cluster.spec, labels={RATE_LABEL: "2"})))
@@ -398,3 +409,103 @@ async def test_constraints_keep_copies_off_a_node_unless_they_name_the_one(lab: 
     lab.ask("node.labels.trusted==yes", copies=1)
     assert "other active nodes that meet the service's constraints, and has 0" in await lab.round()
     assert lab.a.actions == []
+
+
+async def test_a_node_without_a_copy_cannot_move_the_time_of_copies(lab: Lab) -> None:
+    state, now = lab.store.view(), SystemClock().now()
+    claimed = VolumeCopy(volume="data", id="x", taken_at=Timestamp(now + 10**7 * SECOND_NS))
+    lab.store.put(with_copies(state, state.node(NodeId("c")), [claimed]))
+    assert copy_plans.next_moment(lab.store.view(), lab.group, now) == now
+
+
+async def test_copies_of_a_volume_that_was_moved_and_removed_are_not_replaced(lab: Lab) -> None:
+    await lab.round()
+    [(node, old)], before = lab.copies(), digest(lab.a.data())
+    moved = replace(homes_of(lab.store.view())["data"], mark="", copies=(NodeId("c"),))
+    await lab.store.update(lambda tx: set_home(tx, "data", moved))
+    await lab.store.update(lambda tx: forget_home(tx, "data", NodeId("a")))
+    (lab.a.data() / "file").write_text("as an image begins")
+    assert await lab.round() == ""
+    assert (node, old) in lab.copies()
+    assert digest(lab.files(node, old)) == before
+
+
+async def test_a_new_dump_command_enters_no_container_of_other_settings(lab: Lab) -> None:
+    """A token that may not run the former settings must not get a command into them."""
+
+    def ask(version: int, image: str, command: str) -> None:
+        lab.ask(copies=1, dump=(command,), restore=("cat",))
+        service = lab.group.wishes["data"].service
+        template = service.spec.task_template
+        template = replace(template, container_spec=replace(template.container_spec, image=image))
+        spec = replace(service.spec, task_template=template)
+        lab.store.put(replace(service, spec=spec, spec_version=version))
+
+    def task() -> str:
+        state = lab.store.view()
+        return copy_plans.dumping_task(state, lab.group, "data", state.node(NodeId("a")))
+
+    ask(1, "db", "first")
+    lab.store.put(make_task("t", lab.group.wishes["data"].service, node="a"))
+    for version, image, command in ((2, "db", "second"), (3, "other", "first")):
+        ask(version, image, command)
+        assert task() == "t"
+    ask(4, "other", "second")
+    with pytest.raises(Unavailable, match="with its present settings"):
+        task()
+
+
+@pytest.mark.parametrize("kind", ["plain", "link", "pipe", "link beside it"])
+async def test_only_one_plain_file_is_kept_as_a_dump(lab: Lab, kind: str) -> None:
+    async def dump(step: VolumeStep, *_: object) -> int:
+        files = lab.a.steps._mirrors[step.copy, step.volume].files
+        files.mkdir(parents=True)
+        if kind == "link":
+            (files / "dump").symlink_to(lab.b.engine.root)
+        elif kind == "pipe":
+            os.mkfifo(files / "dump")
+        else:
+            (files / "dump").write_text("rows")
+        if kind == "link beside it":
+            (files / "service").symlink_to(lab.b.engine.root / "file")
+        return 1
+
+    lab.ask(copies=1, dump=("dump",), restore=("restore",))
+    lab.store.put(make_task("t", lab.group.wishes["data"].service, node="a"))
+    lab.a.steps.actions["dump"] = dump
+    error = await lab.round()
+    assert ("is not one plain file" in error, len(lab.copies())) == (
+        (False, 1) if kind == "plain" else (True, 0)
+    )
+
+
+async def test_a_node_that_forbids_exec_runs_no_dump(lab: Lab, tmp_path: Path) -> None:
+    steps = VolumeSteps(lab.a.engine, tmp_path, frozenset({"exec"}))
+    with pytest.raises(PermissionDenied, match="--forbid exec"):
+        await steps.actions["dump"](VolumeStep(action="dump"), Mock(), Mock())
+
+
+async def test_rounds_of_one_stack_that_never_end_leave_room_for_others(
+    lab: Lab, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    wish, home = lab.group.wishes["data"], homes_of(lab.store.view())["data"]
+    groups = []
+    for number, stack in enumerate(["slow"] * copy_rounds.AT_ONCE + ["other"]):
+        spec = replace(wish.service.spec, labels={NAMESPACE_LABEL: stack})
+        own = wish._replace(service=replace(wish.service, spec=spec))
+        groups.append(Group({f"{stack}_{number}": own}))
+    homes = {one.names[0]: home for one in groups}
+    lab.store.put(replace(lab.store.view().cluster, volume_homes=homes))
+    begun: list[Group] = []
+
+    async def never_end(group: Group) -> None:
+        begun.append(group)
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr(copy_rounds, "groups_of", lambda _: groups)
+    monkeypatch.setattr(lab.rounds, "_round", never_end)
+    running = asyncio.ensure_future(lab.rounds.run())
+    for _ in range(20):
+        await asyncio.sleep(0)
+    running.cancel()
+    assert groups[-1] in begun

@@ -29,7 +29,7 @@ from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from cluster.scheduler.schedule import PENDING_TASKS, Scheduler
 from cluster.store.change import Plan
 from cluster.store.formats import FORMAT_FEATURES
-from cluster.store.volume_homes import forget_home, homes_of
+from cluster.store.volume_homes import forget_home, homes_of, set_home
 from stack.engine_api.copy_policy import CopyPolicy
 from tests.support.builders import counting_ids, make_cluster, make_node, make_service, make_task
 from tests.support.identities import credentials
@@ -289,3 +289,24 @@ async def test_the_waiting_task_says_why_the_leader_has_failed() -> None:
         with pytest.raises(FailedPrecondition):
             await world.recover(is_automatic=True)
     assert "tries again: b has the copy, but it accepts no tasks" in world.reason
+
+
+def test_ended_tasks_without_a_lease_do_not_show_that_the_node_has_stopped() -> None:
+    world = World()
+    old = world.old_task  # its successor was given up and forgotten, and may still run
+    ended = replace(old.status, state=TaskState.SHUTDOWN)
+    world.store.put(replace(old, status=ended, desired_state=TaskState.SHUTDOWN))
+    world.store.put(database("data", recover_after_s=10, version=2))
+    assert "the cluster does not, as it is not known what runs on a" in world.reason
+
+
+@pytest.mark.parametrize("age_s", [100, 7 * 86400])
+async def test_a_copy_that_was_too_old_through_failures_is_left_to_the_user(age_s: int) -> None:
+    world = World(recover_after_s=10, every_s=60)
+    world.keep("b", age_s=age_s)
+    home = replace(homes_of(world.store.view())["data"], copy_error="the disk has no room")
+    await world.store.update(lambda tx: set_home(tx, "data", home))
+    async with world.leading():
+        await world.wait(3600)
+    assert bool(world.started) == (age_s == 100) == ("had been failing" not in world.reason)
+    assert await world.recover() == {"b"}

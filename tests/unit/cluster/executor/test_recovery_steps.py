@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import shutil
 from pathlib import Path
@@ -13,6 +14,7 @@ from cluster.errors import FailedPrecondition, NotFound
 from cluster.executor.checksums import list_files, write_listing
 from cluster.executor.copy_folders import CHECKSUMS, FILES, CopyFolders
 from cluster.executor.recovery_steps import set_aside, take_copy
+from cluster.executor.volume_dumps import stage_dump
 from cluster.model.volume import VolumeCopy, VolumeStep
 from tests.support.volume_trees import digest, fill
 
@@ -89,3 +91,13 @@ async def test_setting_aside_can_be_interrupted_and_repeated(tmp_path: Path) -> 
     for _ in range(2):
         await set_aside(engine, "data", "aside", remove)
     assert [path.name for path in tmp_path.rglob("*")] == ["aside", "file"]
+
+
+def test_no_link_beside_a_dump_is_followed(tmp_path: Path) -> None:
+    (tmp_path / "of the host").write_text("as it was")
+    (tmp_path / "staged").mkdir()
+    (tmp_path / "staged/dump").write_text("rows")
+    (tmp_path / "staged/service").symlink_to(tmp_path / "of the host")
+    with contextlib.suppress(FailedPrecondition):
+        stage_dump(tmp_path / "staged", "db")
+    assert (tmp_path / "of the host").read_text() == "as it was"
