@@ -26,5 +26,5 @@ def read_site_certificate(pem: bytes) -> SiteCertificate | None:
             str(issuer[0].value) if issuer else "",
             int(certificate.not_valid_after_utc.timestamp()),
         )
-    except (ValueError, x509.ExtensionNotFound, x509.DuplicateExtension, x509.InvalidVersion):
+    except Exception:  # noqa: BLE001 - a worker has sent it, and the library raises many kinds
         return None

@@ -10,13 +10,12 @@ from typing import Final
 
 from cluster.errors import AlreadyExists, FailedPrecondition
 from cluster.model.ids import NetworkId
-from cluster.model.service import Service, ServiceSpec
-from cluster.model.stack import stack_of
-from cluster.orchestrator.update_failures import is_in_progress
+from cluster.model.service import ServiceSpec
 from cluster.rules.extensions import PLACE
+from cluster.store.entry import claimed_routes, owner_of
 from cluster.store.state import ClusterState
 from stack.engine_api.entry import FEATURE, SERVICE
-from stack.engine_api.extensions import HttpRoute, routes_of
+from stack.engine_api.extensions import routes_of
 
 MAX_NAMES: Final = 1000
 """The leader reads the certificates of all names at once."""
@@ -35,37 +34,24 @@ def check_names(
     """
     if spec.name == SERVICE and not any(node.supports(FEATURE) for node in state.nodes):
         raise FailedPrecondition("no node can run the entry: it needs one without --forbid exec")
-    stack, routes = stack_of(spec.labels), routes_of(spec.labels)
-    if not routes:
+    if not (routes := routes_of(spec.labels)):
         return
-    claims = [(one, route) for one in state.services for route in _claims(one)]
-    names = {route.name for _, route in claims}
-    if len(names | {route.name for route in routes}) > max(MAX_NAMES, len(names)):
+    claims = [(one.spec, route) for one, route, _ in claimed_routes(state)]
+    names, own = {route.name for _, route in claims}, {route.name for route in routes}
+    if len(names | own) > max(MAX_NAMES, len(names)):
         raise FailedPrecondition(f"a cluster has at most {MAX_NAMES} names").at(f"{PLACE}.http")
-    numbers = {
-        key: n for n, route in enumerate(routes) for key in (route.name, f"/{route.address}")
-    }
-    for other, route in claims:
-        if other.spec.name == spec.name:
+    for other, theirs in claims:
+        if other.name == spec.name or theirs.name not in own:
             continue
-        if not stack or stack_of(other.spec.labels) != stack:
-            key = route.name
-        elif leaving is None or other.spec.name in leaving:
+        is_foreign = owner_of(other) != owner_of(spec)
+        if not is_foreign and (leaving is None or other.name in leaving):
             continue
-        else:
-            key = f"/{route.address}" if route in routes_of(other.spec.labels) else ""
-        if key in numbers:
-            raise AlreadyExists(
-                f"{key.lstrip('/')} belongs to service {other.spec.name}: choose another name, or "
-                "remove it there first"
-            ).at(f"{PLACE}.http[{numbers[key]}]")
-
-
-def _claims(service: Service) -> Iterator[HttpRoute]:
-    """Yield the routes of a service, with those to which a failing update would return."""
-    yield from routes_of(service.spec.labels)
-    if service.previous_spec is not None and is_in_progress(service.update_status):
-        yield from routes_of(service.previous_spec.labels)
+        for number, route in enumerate(routes):
+            if route.name == theirs.name and (is_foreign or route.path == theirs.path):
+                raise AlreadyExists(
+                    f"{route.name if is_foreign else route.address} belongs to service "
+                    f"{other.name}: choose another name, or remove it there first"
+                ).at(f"{PLACE}.http[{number}]")
 
 
 def entry_warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:

@@ -17,17 +17,31 @@ from typing import Final
 import msgspec
 
 from cluster.errors import InvalidArgument
-from cluster.model.ids import NewId, SecretId
+from cluster.model.ids import NewId, SecretId, TaskId
 from cluster.model.meta import Meta
 from cluster.model.secrets_configs import Secret, SecretSpec
-from cluster.store.entry import SECRET_PREFIX, claimed_routes, stored_folders
+from cluster.model.task import Task
+from cluster.store.entry import SECRET_PREFIX, claimed_routes, entry_tasks, files_in, stored_folders
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 
-_KEPT: Final = re.compile(r"(?:acme|certificates|pki)/[\w@+./-]{1,600}")
+_PART: Final = r"/(?!\.)[A-Za-z0-9_@+.-]{1,200}"
+_KEPT: Final = re.compile(
+    rf"(?:acme{_PART}/users|certificates{_PART}|pki/authorities){_PART}{_PART}"
+)
+"""Each kind has one depth: a file in the place of a folder would keep all tasks from starting."""
+
 _MAX_FOLDER_BYTES: Final = 64 * 1024
 _MAX_FOLDERS: Final = 3000
+_MAX_STORED_BYTES: Final = 32 * 1024 * 1024
 _MAX_LINES: Final = 200_000
+_CROWDED: Final = 1200
+_TOO_MUCH: Final = "the entry's storage has more than certificates"
+
+
+def kept_tasks(state: ClusterState) -> dict[TaskId, Task]:
+    """Return the tasks that get keys; not those that should end, whatever their nodes report."""
+    return {one.id: one for one in entry_tasks(state) if one.is_wanted and one.status.container}
 
 
 def route_files(state: ClusterState) -> frozenset[str]:
@@ -66,20 +80,32 @@ def reported_folders(text: bytes) -> dict[str, bytes]:
         lines.setdefault(path.decode(errors="replace"), []).append(content + b"\n")
     folders: dict[str, dict[str, bytes]] = {}
     for name in filter(_KEPT.fullmatch, lines):
-        if "/.." not in name and "/challenge_tokens/" not in name:
-            digest = hashlib.sha256(name.rpartition("/")[0].encode()).hexdigest()
-            folders.setdefault(SECRET_PREFIX + digest[:20], {})[name] = b"".join(lines[name])
+        digest = hashlib.sha256(name.rpartition("/")[0].encode()).hexdigest()
+        folders.setdefault(SECRET_PREFIX + digest[:20], {})[name] = b"".join(lines[name])
     found = {name: msgspec.msgpack.encode(one, order="sorted") for name, one in folders.items()}
     is_large = len(found) > _MAX_FOLDERS or text.count(b"\n") > _MAX_LINES
     if is_large or any(len(data) > _MAX_FOLDER_BYTES for data in found.values()):
-        raise InvalidArgument("the entry's storage has more than certificates")
+        raise InvalidArgument(_TOO_MUCH)
     return found
+
+
+def surplus_folders(state: ClusterState, reported: Mapping[str, bytes]) -> list[str]:
+    """Return the paths of the certificates whose names no service has, if there are many."""
+    if len(reported) <= _CROWDED:
+        return []
+    names = {route.name for _, route, _ in claimed_routes(state)}
+    paths = (path.split("/") for data in reported.values() for path in files_in(data))
+    return sorted({"/".join(p[:3]) for p in paths if p[0] == "certificates" and p[2] not in names})
 
 
 def store_folders(
     before: Mapping[str, bytes], after: Mapping[str, bytes], new_id: NewId, tx: Transaction
 ) -> None:
-    """Store the folders that Caddy has written, and remove those that it has cleaned away."""
+    """Store the folders that Caddy has written, and remove those that it has cleaned away.
+
+    Raises:
+        InvalidArgument: all stored ones together would be too much.
+    """
     stored = stored_folders(tx.state)
     for name in sorted(before.keys() | after.keys()):
         data, secret = after.get(name), stored.get(name)
@@ -91,3 +117,6 @@ def store_folders(
         if data is not None:
             spec = SecretSpec(name=name, data=data)
             tx.create(Secret(id=SecretId(new_id()), meta=Meta(), spec=spec))
+    sizes = [len(one.spec.data) for one in stored_folders(tx.state).values()]
+    if len(sizes) > _MAX_FOLDERS or sum(sizes) > _MAX_STORED_BYTES:
+        raise InvalidArgument(_TOO_MUCH)

@@ -17,9 +17,11 @@ import msgspec
 
 from cluster.clock import Clock
 from cluster.dispatcher.entry_folder import (
+    kept_tasks,
     reported_folders,
     route_files,
     store_folders,
+    surplus_folders,
     unpacking,
 )
 from cluster.dispatcher.node_requests import NodeRequests
@@ -64,11 +66,11 @@ class EntryKeeper:
         self._store, self._requests, self._clock, self._new_id = store, requests, clock, new_id
 
     async def run(self) -> None:
-        """Serve each task from the start of its container to its end, until cancelled."""
+        """Serve each task from the start of its container while it is wanted, until cancelled."""
         served: dict[TaskId, asyncio.Task[None]] = {}
         async with self._store.subscribe() as feed, TaskGroup() as group:
             while True:
-                tasks = {t.id: t for t in entry_tasks(self._store.view()) if t.status.container}
+                tasks = kept_tasks(self._store.view())
                 for task_id in served.keys() - tasks.keys():
                     served.pop(task_id).cancel()
                 for task_id in tasks.keys() - served.keys():
@@ -101,6 +103,8 @@ class EntryKeeper:
                 before, agreed = agreed, reported_folders(report)
                 if before != agreed:
                     await self._store.update(partial(store_folders, before, agreed, self._new_id))
+                if surplus := surplus_folders(self._store.view(), agreed):
+                    await shell.run(f"(cd storage; rm -rf {' '.join(surplus)})")
             state = self._store.view()
             for name, secret in stored_folders(state).items():
                 if agreed.get(name) != secret.spec.data and (files := files_in(secret.spec.data)):

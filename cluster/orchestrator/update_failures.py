@@ -36,7 +36,9 @@ from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, DurationNs, Timestamp, after
 from cluster.orchestrator.restart_policy import ended_by_itself, policy_of
 from cluster.orchestrator.slots import Slot
+from cluster.store.entry import claimed_routes, owner_of
 from cluster.store.state import ClusterState
+from stack.engine_api.extensions import routes_of
 from stack.engine_api.well_known import PREDEFINED_NETWORKS
 
 _BECAUSE = "due to failure or early termination of task"
@@ -140,12 +142,10 @@ def _paused_or_rolled_back(
     rolls_back = status.state == "rollback_started"
     may_roll_back = policy_in_force(service).failure_action == "rollback"
     before = service.previous_spec if may_roll_back and not rolls_back else None
-    missing = _missing_reference(state, before) if before is not None else ""
-    if before is None or missing:
+    obstacle = _obstacle(state, before) if before is not None else ""
+    if before is None or obstacle:
         what = "rollback" if rolls_back and may_roll_back else "update"
-        reason = (
-            f", not rolled back as {missing} of the previous spec was removed," if missing else ""
-        )
+        reason = f", not rolled back as {obstacle}," if obstacle else ""
         paused = replace(
             status,
             state="rollback_paused" if rolls_back else "paused",
@@ -170,6 +170,17 @@ def _paused_or_rolled_back(
         spec_version=state.revision + 1,  # of the step that stores it
         update_status=back,
     )
+
+
+def _obstacle(state: ClusterState, spec: ServiceSpec) -> str:
+    """Return why a service cannot return to its previous spec, "" if it can."""
+    if missing := _missing_reference(state, spec):
+        return f"{missing} of the previous spec was removed"
+    names = {route.name for route in routes_of(spec.labels)}
+    for other, route, _ in claimed_routes(state) if names else ():
+        if route.name in names and owner_of(other.spec) != owner_of(spec):
+            return f"another stack has {route.name} now"
+    return ""
 
 
 def _missing_reference(state: ClusterState, spec: ServiceSpec) -> str:

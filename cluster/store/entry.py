@@ -8,7 +8,7 @@ from typing import Final
 import msgspec
 
 from cluster.model.secrets_configs import Secret
-from cluster.model.service import Service
+from cluster.model.service import Service, ServiceSpec
 from cluster.model.stack import stack_of
 from cluster.model.task import Task
 from cluster.store.state import ClusterState
@@ -31,15 +31,15 @@ def entry_tasks(state: ClusterState) -> list[Task]:
     return [task for task in tasks if not task.status.state.is_terminal]
 
 
-def owner_of(service: Service) -> str:
+def owner_of(spec: ServiceSpec) -> str:
     """Return who may use the other paths of a service's names: its stack, or it alone."""
-    return stack_of(service.spec.labels) or f"service {service.spec.name}"
+    return stack_of(spec.labels) or f"service {spec.name}"
 
 
 def claimed_routes(state: ClusterState) -> Iterator[tuple[Service, HttpRoute, Service]]:
     """Yield each route with its service, and with the service that has it.
 
-    These differ while a service is renamed, or after an automatic rollback: the older one has it.
+    These differ while a service is renamed, or two of a stack exchange one: the older one has it.
     """
     names: dict[str, Service] = {}
     addresses: dict[str, Service] = {}
@@ -47,7 +47,7 @@ def claimed_routes(state: ClusterState) -> Iterator[tuple[Service, HttpRoute, Se
     for service in sorted(named, key=lambda one: (one.meta.created_at, one.id)):
         for route in routes_of(service.spec.labels):
             holder = names.setdefault(route.name, service)
-            if owner_of(holder) == owner_of(service):
+            if owner_of(holder.spec) == owner_of(service.spec):
                 holder = addresses.setdefault(route.address, service)
             yield service, route, holder
 

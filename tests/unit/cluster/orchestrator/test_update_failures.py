@@ -33,6 +33,7 @@ from cluster.orchestrator.update_failures import (
 )
 from cluster.store.change import StoredObject
 from cluster.store.state import ClusterState
+from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
 from tests.support.builders import make_service, make_state, make_task, seconds
 
 S = TaskState
@@ -229,3 +230,14 @@ def test_no_rollback_to_a_spec_whose_secret_config_or_network_was_removed(gone: 
     else:
         assert state_and_message(found) == ("rollback_started", f"update rolled back {because}")
         assert found.spec == before
+
+
+@pytest.mark.parametrize(("stack", "state"), [("shop", "rollback_started"), ("other", "paused")])
+def test_no_rollback_takes_a_name_from_another_stack(stack: str, state: str) -> None:
+    named = {EXTENSION_LABEL: '{"http": [{"name": "a.test", "port": 80}]}'}
+    service, other = web("rollback"), make_service("api")
+    before = replace(service.spec, labels={**named, NAMESPACE_LABEL: "shop"})
+    other = replace(other, spec=replace(other.spec, labels={**named, NAMESPACE_LABEL: stack}))
+    found = judge_in(make_state(other), replace(service, previous_spec=before), ended(3))
+    assert state_and_message(found)[0] == state
+    assert ("another stack has a.test" in state_and_message(found)[1]) == (state == "paused")
