@@ -19,6 +19,7 @@ from cluster.model.volume_mounts import volumes_of
 from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from cluster.store.copy_groups import Group, is_current, is_starting
 from cluster.store.copy_health import good_sets
+from cluster.store.formats import can_use_format
 from cluster.store.lost_volumes import policies_of
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
@@ -33,6 +34,8 @@ def is_due(state: ClusterState, group: Group, now: Timestamp) -> bool:
     homes = [homes_of(state)[name] for name in group.names]
     source = state.node(homes[0].node_id)
     if source is None or source.status.state != "ready" or any(home.hold for home in homes):
+        return False
+    if not can_use_format(state, 2):  # an older leader has stored the label
         return False
     ages = [now - one.taken_at for one in good_sets(state, group)]
     if is_starting(state, group, source.id) and (not ages or ages[0] < 2 * group.every_ns):

@@ -392,6 +392,12 @@ async def test_the_leader_begins_by_itself_and_removes_the_mirror_with_the_key(l
     assert "no service asks for copies" in lab.findings()[0]
 
 
+async def test_nothing_is_paused_while_a_manager_cannot_store_the_result(lab: Lab) -> None:
+    """An older leader accepts the label unchecked."""
+    lab.store.put(make_node("old", role="manager", features=()))
+    assert not copy_plans.is_due(lab.store.view(), lab.group, SystemClock().now())
+
+
 async def test_no_first_copy_is_made_while_the_service_starts(lab: Lab) -> None:
     service = lab.group.wishes["data"].service
     for state, is_due in ((TaskState.STARTING, False), (TaskState.RUNNING, True)):
