@@ -38,7 +38,6 @@ _STALL_BYTES: Final = 64 * 1024  # a stalled run still renews its lock
 _RETRIES: Final = 4
 """Of one request, which takes some seconds. restic itself would go on for a quarter of an hour."""
 
-_WATCH_S: Final = 0.5
 _UNREADABLE: Final = 3  # an exit status
 _MOST_OUTPUT_BYTES: Final = 1 << 30
 _MOST_MESSAGE_BYTES: Final = 1 << 20
@@ -256,13 +255,13 @@ class Restic:
 
     async def _watch(self, process: ChildProcess, errors: IO[bytes]) -> None:
         """Fail when restic stands still, or keeps repeating a request as for a full destination."""
-        moved_before, still_s = 0, 0.0
+        loop = asyncio.get_running_loop()
+        moved_before, since_s = 0, loop.time()
         while True:
-            await asyncio.sleep(_WATCH_S)
-            still_s += _WATCH_S
+            await asyncio.sleep(0.5)
             if (moved := process.moved_bytes()) is None or moved - moved_before > _STALL_BYTES:
-                moved_before, still_s = moved or 0, 0.0
-            elif still_s >= STALL_S:
+                moved_before, since_s = moved or 0, loop.time()
+            elif loop.time() - since_s >= STALL_S:
                 raise self._error(f"it has stopped responding: no progress for {STALL_S:.0f} s")
             retries = _RETRY.findall(_text(errors))
             for request, count in Counter(request for request, _ in retries).most_common(1):
