@@ -200,8 +200,8 @@ class Addition:
                     step(host, "close_firewall", *addresses)
 
     def _join_all(self, client: EngineClient) -> None:
-        tokens = client.cluster()["JoinTokens"]
-        managers = [n["ManagerStatus"]["Addr"] for n in client.nodes() if n.get("ManagerStatus")]
+        tokens, before = client.cluster()["JoinTokens"], client.nodes()
+        managers = [n["ManagerStatus"]["Addr"] for n in before if n.get("ManagerStatus")]
 
         def join(host: Host) -> None:
             peer = self._peers[host]
@@ -216,10 +216,12 @@ class Addition:
         self._fleet.each(filter(self._is_manager, self.hosts), join, at_once=1)
         self._fleet.each([host for host in self.hosts if not self._is_manager(host)], join)
         said = self._fleet.each(self.hosts, membership)
-        self._fleet.each(said, lambda host: self._finish(client, host, said[host]), at_once=1)
+        self._fleet.each(said, lambda one: self._finish(client, one, said[one], before), at_once=1)
 
-    def _finish(self, client: EngineClient, host: Host, swarm: Json) -> None:
-        node = node_of(host, swarm, client.nodes())
+    def _finish(self, client: EngineClient, host: Host, swarm: Json, before: list[Node]) -> None:
+        # A host must not pass for an older node: the label decides who gets the unlock key.
+        others = {node["ID"] for node in before} - {self._peers[host].node_id}
+        node = node_of(host, swarm, [one for one in client.nodes() if one["ID"] not in others])
         if node is None:
             raise HostError("it has not joined: see 'journalctl -u stackd' there")
         role = "manager" if self._is_manager(host) else node["Spec"]["Role"]

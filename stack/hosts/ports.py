@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 CONTROL: Final = "2377/tcp"
 VOLUMES: Final = "2378/tcp"
-"""It is opened, but not tried: without it the data of volumes passes through the leader."""
+"""Tried only towards newcomers: a node may need it for a copy just then."""
 
 _SECONDS: Final = 15
 
@@ -82,7 +82,7 @@ class Trial:
             "own": peer.address,
             "is_node": bool(peer.node_id),
             "word": self._word,
-            "ports": [*self._ports] if peer.node_id else [CONTROL, *self._ports],
+            "ports": [*self._ports] if peer.node_id else [CONTROL, VOLUMES, *self._ports],
             "targets": [f"{to.address} {port}" for to in others for port in self._tried(peer, to)],
             "senders": [other.address for other in others if other.host],
             "seconds": _SECONDS,
@@ -117,18 +117,18 @@ class Trial:
                         " HOST=ADDRESS"
                     ), ""
                 for port in self._lost(source, to, arrivals):
-                    is_needed = port == self._ports.needed or ("tcp" in port and to.is_manager)
+                    is_needed = port in (self._ports.needed, to.is_manager and to.control)
                     by = " by its own firewall" * (f"{source.address} {port}" in sources)
                     closed[is_needed].append(f"{port} from {source.address} to {to.address}{by}")
         error, warning = (_listed(closed[is_needed]) for is_needed in (True, False))
         return (
             error and f"closed: {error}: open that, at the provider or on the host",
-            warning and f"closed, and needed by later managers or other networks: {warning}",
+            warning and f"closed, and needed by later managers, networks or copies: {warning}",
         )
 
     def _tried(self, source: Peer, to: Peer) -> list[str]:
-        listens = to.is_manager or not to.node_id
-        return [*[to.control] * listens, *(self._ports if source.host and to.host else ())]
+        listens = [to.control] * to.is_manager if to.node_id else [to.control, VOLUMES]
+        return [*listens, *(self._ports if source.host and to.host else ())]
 
     def _lost(self, source: Peer, to: Peer, arrivals: Mapping[Peer, Arrivals]) -> Iterator[str]:
         for port in self._tried(source, to) if source in arrivals else ():

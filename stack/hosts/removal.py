@@ -12,6 +12,7 @@ from stack.deploy.rebalancing import wait_until_empty
 from stack.engine.client import EngineClient
 from stack.errors import NotFound, StackError, Unavailable, UsageError
 from stack.hosts.destination import (
+    SSH_LABEL,
     THIS_HOST,
     Destination,
     address_of,
@@ -23,7 +24,7 @@ from stack.hosts.nodes import change_spec, name_of
 from stack.hosts.steps import apt_step, checked_address, membership, node_of, step
 
 if TYPE_CHECKING:
-    from stack.engine.payloads import Node
+    from stack.engine.payloads import Json, Node
 
 
 class Removal:
@@ -46,6 +47,7 @@ class Removal:
         self._staying = [node for node in nodes if node not in self._nodes.values()]
         self._volumes: dict[Host, list[str]] = {}
         self._moved: dict[Host, list[str]] = {}  # their old copies are deleted
+        self._spare: dict[Host, list[str]] = {}  # copies of volumes that are well elsewhere
         self._own_id = client.info()["Swarm"]["NodeID"] if client else ""
         self._successor: Destination | None = None
         self.ends_cluster = bool(nodes) and not self._staying
@@ -61,11 +63,17 @@ class Removal:
 
     def name_volumes(self) -> bool:
         """Show the volumes with data that the hosts have of the cluster; return whether any has."""
-        known = self._client.volumes()["Volumes"] if self._client else []
+        listed = self._client.volumes() if self._client else {"Volumes": []}
+        needed: list[str] = []
 
         def name(host: Host) -> list[str]:
             node_id = self._nodes[host]["ID"] if host in self._nodes else None
-            used = {v["Name"]: v for v in known if v["NodeID"] == node_id and v["Use"] != "own"}
+            here = (one for one in listed["Volumes"] if one["NodeID"] == node_id)
+            used = {one["Name"]: one for one in here if one["Use"] != "own" or one["Services"]}
+            self._spare[host] = _spare_copies(listed, node_id)
+            for one in sorted({*step(host, "copies").split()} - {*self._spare[host]}):
+                needed.append(one)
+                host.say(f"its copy of volume {one} may be the last: see 'stack volume recover'")
             lines = re.findall(r"(?m)^(\w[\w.-]*) (\d{1,15}) (\d)$", step(host, "volumes"))
             sizes = {one: int(kb) for one, kb, is_ours in lines if is_ours == "1" or one in used}
             for one, kb in sizes.items():
@@ -74,7 +82,7 @@ class Removal:
             return [*sizes]
 
         self._volumes = self._fleet.each(self.hosts, name)
-        return any(self._volumes.values())
+        return any(self._volumes.values()) or bool(needed)
 
     def run(
         self,
@@ -108,6 +116,8 @@ class Removal:
         def uninstall(host: Host) -> None:
             if deleted := (self._volumes if volumes == "delete" else self._moved).get(host):
                 host.run('docker volume rm -f "$@"', *deleted)
+            copies = step(host, "copies").split() if volumes == "delete" else self._spare[host]
+            step(host, "remove_copies", *copies)
             kept = apt_step(host, "uninstall", patience_s=self._timeout_s)
             host.say(f"uninstalled{kept and f'; {kept[:400]}'}")
 
@@ -126,6 +136,11 @@ class Removal:
         swarm = membership(host)
         for node in nodes:
             is_there = self._destinations.get(node["ID"]) == host.destination
+            if is_there and not swarm and node["Status"]["State"] == "ready":
+                raise HostError(
+                    f"it is in no cluster, while node {name_of(node)} is ready: ssh on this machine"
+                    f" may take that name for another host; see the node's label {SSH_LABEL}"
+                )
             if is_there and swarm.get("NodeID", node["ID"]) == node["ID"]:
                 return node
         return node_of(host, swarm, nodes)
@@ -192,6 +207,18 @@ class Removal:
                 client.remove_node(node["ID"], force=True)
         host.say("left the cluster")
         return address_of(node) and checked_address(address_of(node))
+
+
+def _spare_copies(listed: Json, node_id: str | None) -> list[str]:
+    """Return the volumes whose copies on a node are of data that a ready node has."""
+    data = (one for one in listed["Volumes"] if one["Use"] == "data")
+    well = {one["Name"] for one in data if one.get("NodeState") == "ready"}
+    return [
+        one["Name"]
+        for one in listed.get("Copies", ())
+        if one["Name"] in well
+        and {kept["IsRenewed"] for kept in one["Kept"] if kept["NodeID"] == node_id} == {True}
+    ]
 
 
 def _volumes_of(client: EngineClient, node: Node, use: str) -> list[str]:

@@ -71,6 +71,12 @@ def node_of(host: Host, swarm: Json, nodes: Sequence[Node]) -> Node | None:
     known = remembered_destination(node)
     if known and host.destination != THIS_HOST and known[::2] != host.destination[::2]:
         raise HostError(f"it says that it is node {node['ID']}, which is {known}: use that name")
+    for other in () if known else nodes:
+        if (remembered_destination(other) or ())[::2] == host.destination[::2]:
+            raise HostError(
+                f"it says that it is node {node['ID']}, and is recorded as {other['ID']}: if it was"
+                f" set up anew, run 'stack node rm {other['ID']}'"
+            )
     return node
 
 

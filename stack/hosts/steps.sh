@@ -4,6 +4,7 @@
 RECORD=/var/lib/stackyard-setup
 SUDOERS=/etc/sudoers.d/zz-stackyard # of several rules the last one counts
 SOCKET=/run/stackyard/stackd.sock
+ENGINE_DATA=/var/lib/docker
 FORWARDING=/proc/sys/net/ipv4/ip_forward
 REDIRECTS=/proc/sys/net/ipv4/conf/all/accept_redirects # the kernel sets it with the former
 export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
@@ -174,6 +175,7 @@ install_packages() {
         note engine "$(cat $FORWARDING)"
         note redirects "$(cat $REDIRECTS)"
         note tables "$(nft list tables 2>/dev/null; iptables-save 2>/dev/null | sed -n 's/^\*/table ip /p')"
+        has containerd || [ -e /var/lib/containerd ] || note containerd ours
         getent group docker >/dev/null || note group docker
     fi
     install="apt-get install -y --no-install-recommends --no-remove --no-upgrade $wanted"
@@ -206,16 +208,34 @@ allow_login() {
     echo $SUDOERS
 }
 
-# Prints the volumes that have files: name, kB, and 1 if it is a stack's or would go with the engine.
+# Prints the volumes that have files: name, kB, and 1 if it is a stack's.
 volumes() {
     for name in $(docker volume ls -q --filter driver=local 2>/dev/null); do
         docker volume inspect --format '{{.Name}} {{index .Labels "com.docker.stack.namespace" | len}} {{.Mountpoint}}' "$name" 2>/dev/null ||
             docker volume inspect --format '{{.Name}} 0 {{.Mountpoint}}' "$name"
     done | while read -r name of_stack folder; do
         [ -n "$(ls -A "$folder")" ] || continue
-        if [ "$of_stack" != 0 ] || [ -e $RECORD/engine ]; then of_stack=1; fi
-        echo "$name $(du -sk "$folder" | cut -f 1) $of_stack"
+        echo "$name $(du -sk "$folder" | cut -f 1) $((of_stack > 0))"
     done
+}
+
+copies_folder() {
+    root=$(docker info --format '{{.DockerRootDir}}' 2>/dev/null) || root=
+    echo "${root:-$ENGINE_DATA}/stackyard-copies"
+}
+
+# Prints the volumes of other nodes of which the host has a whole copy.
+copies() {
+    for copy in "$(copies_folder)"/*/*; do [ ! -d "$copy" ] || basename "${copy%/*}"; done
+}
+
+# Removes the copies of some volumes, and with the last one what is left of unfinished ones.
+remove_copies() {
+    top=$(copies_folder)
+    for name; do
+        case $name in '' | .* | */*) ;; *) rm -rf --one-file-system "$top/$name" ;; esac
+    done
+    [ -n "$(copies)" ] || rm -rf --one-file-system "$top"
 }
 
 # Takes back what was done for a host that has not joined: $1 is the folder of the package.
@@ -235,12 +255,13 @@ uninstall() {
     for folder in /opt/stackyard-*; do [ ! -e "$folder/release.json" ] || rm -rf "$folder"; done
     rmdir /run/netns 2>/dev/null || true
     # Files are looked at too, as the engine may not answer.
-    if [ -e $RECORD/engine ] && {
+    if { [ -e $RECORD/engine ] || grep -qsx docker.io $RECORD/packages; } && {
         docker ps -aq || true
         volumes
+        copies
         find /var/lib/docker/containers /var/lib/docker/volumes/*/_data -mindepth 1 -maxdepth 1 || true
     } 2>/dev/null | grep -q .; then
-        echo "the Docker Engine stays, as it has containers or volumes"
+        echo "the Docker Engine stays, as it has containers, volumes or copies"
         return
     fi
     remove_packages
@@ -263,7 +284,8 @@ remove_packages() {
     fi
     [ -z "$ours" ] || quietly apt-get -y purge $ours
     if [ -e $RECORD/engine ]; then
-        rm -rf --one-file-system /var/lib/docker /var/lib/containerd /run/docker /run/docker.sock /run/containerd 2>/dev/null || true
+        rm -rf --one-file-system /var/lib/docker /run/docker /run/docker.sock 2>/dev/null || true
+        [ ! -e $RECORD/containerd ] || rm -rf --one-file-system /var/lib/containerd /run/containerd 2>/dev/null || true
         rm -f /etc/docker/key.json
         rmdir /etc/docker /etc/cni/net.d /etc/cni /opt/containerd/* /opt/containerd 2>/dev/null || true
     fi
@@ -273,7 +295,8 @@ remove_packages() {
 # The engine leaves its bridge, its rules and forwarding behind.
 stop_engine() {
     docker network prune -f >/dev/null 2>&1 || true
-    systemctl stop docker.socket docker.service containerd.service || ! systemctl -q is-active docker
+    systemctl stop docker.socket docker.service || ! systemctl -q is-active docker
+    [ ! -e $RECORD/containerd ] || systemctl stop containerd.service || true
     cat $RECORD/engine >$FORWARDING
     [ ! -e $RECORD/redirects ] || cat $RECORD/redirects >$REDIRECTS
     if has firewall-cmd && firewall-cmd -q --state; then

@@ -74,3 +74,9 @@ def test_a_host_cannot_pass_for_a_node_that_is_reached_elsewhere(tmp_path: Path)
         claim("h2", "n1")
     with pytest.raises(HostError, match="another cluster"):
         claim("h2", "n2")
+
+
+def test_a_recorded_host_cannot_pass_for_a_node_without_a_record(tmp_path: Path) -> None:
+    nodes: Any = [{"ID": "worker", "Spec": {"Labels": {SSH_LABEL: "root@h1"}}}, {"ID": "manager"}]
+    with pytest.raises(HostError, match="is recorded as worker"):
+        node_of(Host(Destination("h1"), tmp_path, lambda *_: None), {"NodeID": "manager"}, nodes)

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.model.volume import LINK_PORT
 from stack.engine_api.well_known import ENCRYPT_LABEL
-from stack.hosts.ports import Arrivals, Peer, Ports, Trial
+from stack.hosts.ports import CONTROL, VOLUMES, Arrivals, Peer, Ports, Trial
 
 PLAIN = Ports.of({})
 ENCRYPTED = Ports.of({"Spec": {"Labels": {ENCRYPT_LABEL: "true"}}})
@@ -20,6 +21,7 @@ ENCRYPTED = Ports.of({"Spec": {"Labels": {ENCRYPT_LABEL: "true"}}})
         (ENCRYPTED, False, "4788/udp", True),
         (PLAIN, False, "2377/tcp", False),
         (PLAIN, True, "2377/tcp", True),
+        (PLAIN, True, f"{LINK_PORT}/tcp", False),
     ],
 )
 def test_a_port_that_is_not_needed_yet_is_a_warning(
@@ -30,7 +32,7 @@ def test_a_port_that_is_not_needed_yet_is_a_warning(
     new = Peer("new", "10.0.0.2", is_manager, login)  # type: ignore[arg-type]
 
     def arrivals(other: Peer, to_it: str, from_it: str) -> Arrivals:
-        connected = {f"{other.address} 2377/tcp"} - {f"{other.address} {to_it}"}
+        connected = {f"{other.address} {port}" for port in (CONTROL, VOLUMES) if port != to_it}
         heard = {f"{other.address} {port}" for port in ports if port != from_it}
         return Arrivals(set(), connected, heard, {})
 

@@ -1,0 +1,94 @@
+"""What a removal names, deletes and refuses. The steps on copies run, in a folder of the test."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from stack.hosts import removal, steps
+from stack.hosts.destination import SSH_LABEL, THIS_HOST
+from stack.hosts.fleet import Fleet
+from stack.hosts.host import Host
+
+
+class Cluster:
+    """The client of a manager and the worker h2, which has copies of the volumes a, b and c."""
+
+    endpoint = SimpleNamespace(scheme="tcp")
+
+    def __init__(self, top: Path) -> None:
+        self.top = top
+        self.membership: dict[str, str] = {"NodeID": "h2"}
+        self.said: list[str] = []
+        self.fleet = Fleet(lambda _, text: self.said.append(text), str, may_ask=False)
+        for name in "abc":
+            (top / name / "round").mkdir(parents=True)
+
+    def nodes(self) -> list[Any]:
+        return [
+            {"ID": one, "Spec": {"Labels": {SSH_LABEL: one}}, "Status": {"State": "ready"}}
+            for one in ("h1", "h2")
+        ]
+
+    def info(self) -> Any:
+        return {"Swarm": {"NodeID": "h1"}}
+
+    def volumes(self) -> Any:
+        states = {"a": "ready", "b": "down", "c": "ready"}
+        return {
+            "Volumes": [
+                {"Name": name, "NodeID": "h1", "NodeState": state, "Use": "data"}
+                for name, state in states.items()
+            ],
+            "Copies": [
+                {"Name": name, "Kept": [{"NodeID": "h2", "IsRenewed": name != "c"}]}
+                for name in states
+            ],
+        }
+
+    def step(self, _: Host, name: str, *values: str) -> str:
+        if "copies" not in name:
+            return ""
+        script = f'{steps._STEPS}\ndocker() {{ echo {self.top.parent}; }}\n"$@"'
+        return Host(THIS_HOST, self.top, lambda *_: None).run(script, name, *values)
+
+    def removal(self) -> removal.Removal:
+        client: Any = self
+        return removal.Removal(self.fleet, client, ["h2"], 0)
+
+
+@pytest.fixture
+def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster]:
+    made = Cluster(tmp_path / "stackyard-copies")
+    monkeypatch.setattr(Host, "connect", lambda _: None)
+    monkeypatch.setattr(Host, "needs_password", lambda _: False)
+    monkeypatch.setattr(removal, "membership", lambda _: made.membership)
+    monkeypatch.setattr(removal, "step", made.step)
+    monkeypatch.setattr(removal, "apt_step", lambda *_, **__: "")
+    monkeypatch.setattr(removal.Removal, "_drain", lambda *_: None)
+    monkeypatch.setattr(removal.Removal, "_leave", lambda *_: "")
+    with made.fleet:
+        yield made
+
+
+@pytest.mark.parametrize(("volumes", "left"), [("keep", "bc"), ("move", "bc"), ("delete", "")])
+def test_a_copy_that_may_be_the_last_is_named_and_goes_only_when_asked(
+    cluster: Cluster, volumes: str, left: str
+) -> None:
+    run = cluster.removal()
+    assert run.name_volumes()
+    assert [line.split()[4] for line in cluster.said] == ["b", "c"]
+    run.run(volumes, lambda *_: None, lambda _: None)
+    assert not cluster.fleet.failures
+    assert sorted(one.name for one in cluster.top.glob("*")) == [*left]
+    assert cluster.top.exists() == bool(left)
+
+
+def test_a_host_in_no_cluster_is_not_taken_for_a_node_that_is_ready(cluster: Cluster) -> None:
+    cluster.membership = {}
+    cluster.removal()
+    assert "it is in no cluster, while node h2 is ready" in cluster.said[0]
