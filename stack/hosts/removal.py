@@ -53,6 +53,8 @@ class Removal:
         self.ends_cluster = bool(nodes) and not self._staying
         if self._staying and all(node["ID"] != self._own_id for node in self._staying):
             self._use_another_manager()
+        if any(node.get("ManagerStatus") for node in self._nodes.values()):
+            _require_majority(self._staying)
 
     def __enter__(self) -> Self:
         return self
@@ -207,6 +209,16 @@ class Removal:
                 client.remove_node(node["ID"], force=True)
         host.say("left the cluster")
         return address_of(node) and checked_address(address_of(node))
+
+
+def _require_majority(staying: Sequence[Node]) -> None:
+    managers = [node for node in staying if node.get("ManagerStatus")]
+    away = [node for node in managers if node["ManagerStatus"].get("Reachability") != "reachable"]
+    if away and 2 * len(away) >= len(managers):
+        raise StackError(
+            f"the other managers would have no majority: first bring back or demote"
+            f" {', '.join(map(name_of, away))}"
+        )
 
 
 def _spare_copies(listed: Json, node_id: str | None) -> list[str]:

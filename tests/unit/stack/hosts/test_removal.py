@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from stack.errors import StackError
 from stack.hosts import removal, steps
 from stack.hosts.destination import SSH_LABEL, THIS_HOST
 from stack.hosts.fleet import Fleet
@@ -92,3 +93,14 @@ def test_a_host_in_no_cluster_is_not_taken_for_a_node_that_is_ready(cluster: Clu
     cluster.membership = {}
     cluster.removal()
     assert "it is in no cluster, while node h2 is ready" in cluster.said[0]
+
+
+def test_no_manager_is_drained_whose_vote_is_needed(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    nodes = [{**one, "ManagerStatus": {"Reachability": "reachable"}} for one in cluster.nodes()]
+    monkeypatch.setattr(cluster, "nodes", lambda: nodes)
+    cluster.removal()
+    nodes.append({"ID": "h3", "ManagerStatus": {"Reachability": "unreachable"}})
+    with pytest.raises(StackError, match="no majority: first bring back or demote h3"):
+        cluster.removal()
