@@ -46,6 +46,7 @@ Examples:
 @click.option("--encrypt", is_flag=True, help="For a new cluster: as for 'stack cluster init'.")
 @package_option
 @seconds_option("--timeout", "timeout_s", default=600.0, text="How long to wait for apt or a node.")
+@yes_option
 @click.pass_context
 def add(
     ctx: click.Context,
@@ -55,6 +56,7 @@ def add(
     encrypt: bool,
     packages: tuple[str, ...],
     timeout_s: float,
+    yes: bool,
 ) -> None:
     """Install hosts through ssh, and add them to the cluster.
 
@@ -77,7 +79,7 @@ def add(
     with Packages(packages) as brought, open_fleet() as fleet:
         request = Request(addresses, managers, encrypt, timeout_s)
         addition = Addition(fleet, brought, request, lambda text: print_warnings([text]))
-        addition.run(client, _remember)
+        addition.run(client, _remember, lambda question: confirm(question, yes=yes))
         _raise_failures(fleet, addition.hosts)
 
 

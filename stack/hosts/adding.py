@@ -50,16 +50,29 @@ class Addition:
         self._addresses: list[str] = []  # of all nodes
         self._ports = Ports.of({"Spec": {"Labels": {ENCRYPT_LABEL: str(request.encrypt).lower()}}})
 
-    def run(self, client: EngineClient | None, on_founded: Callable[[Destination], None]) -> None:
+    def run(
+        self,
+        client: EngineClient | None,
+        on_founded: Callable[[Destination], None],
+        confirm: Callable[[str], None],
+    ) -> None:
         """Add the hosts to the cluster of `client`; without one, to that of the first host.
 
-        Hosts that fail are in the fleet's `failures`.
+        Hosts that fail are in the fleet's `failures`. `confirm` raises if the user declines.
 
         Raises:
             StackError: the cluster refuses, or there is none as the first host has failed.
         """
         first = self.hosts[0]
         said = self._fleet.each(self.hosts, membership)
+        managers = self.hosts[: max(self._request.managers, client is None)]
+        managers += [host for host, swarm in said.items() if swarm.get("ControlAvailable")]
+        if names := [host.name for host in self._fleet.working(managers) if host.has_password]:
+            self._warn(
+                f"a rule in /etc/sudoers.d will let {', '.join(names)} manage the cluster without a"
+                " password, which is root on every node: log in as root to do without it"
+            )
+            confirm("Add that rule?")
         with contextlib.ExitStack() as closing:
             if client is None and said.get(first, {}).get("ControlAvailable"):
                 client = closing.enter_context(self._client_of(first))
