@@ -142,7 +142,8 @@ def _show_addresses(client: EngineClient, wanted: StackSpec, output: Output) -> 
         output.show(WarningEvent(message=f"{routes[0][1].name} is not served: {error}"))
         return
     for service, route in routes:
-        output.show(AddressEvent(service=service, url=f"https://{route.address}"))
+        target = f"redirect to {route.redirect}" if route.redirect else f"port {route.port}"
+        output.show(AddressEvent(service=service, url=f"https://{route.address}", target=target))
 
 
 def _check_times(waiting: WaitOptions) -> None:

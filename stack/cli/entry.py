@@ -141,7 +141,9 @@ def status(client: EngineClient, *, listing: Listing) -> int:
         {
             **route,
             "Address": f"https://{route['Name']}{route['Path']}",
-            "Target": route["Redirect"] or f"{route['Service']}:{route['Port']}",
+            "Target": f"redirect to {route['Redirect']}"
+            if route["Redirect"]
+            else f"{route['Service']}:{route['Port']}",
             "Issuer": one["Issuer"] if (one := route["Certificate"]) else "",
             "Expires": time.strftime("%Y-%m-%d %H:%M", time.gmtime(one["Expires"])) if one else "",
             "Problems": texts,

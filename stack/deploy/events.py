@@ -73,6 +73,7 @@ class AddressEvent(Event, frozen=True, kw_only=True, tag="address"):
 
     service: str
     url: str
+    target: str
 
 
 class FailureEvent(Event, frozen=True, kw_only=True, tag="failure"):

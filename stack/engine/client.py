@@ -378,7 +378,7 @@ class EngineClient(Connection):
         try:
             return self.request("GET", "/stackyard/entry")
         except NotFound:
-            text = "the server has no entry: it is a Docker Swarm, or its stackd needs an upgrade"
+            text = f"{self.endpoint} has no entry: it is Docker, or a stackd that needs an upgrade"
             raise NotFound(404, text) from None
 
     def network_counters(self, network_id: str) -> Json:

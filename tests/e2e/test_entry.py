@@ -49,18 +49,22 @@ def test_names_are_served_and_keep_their_certificates_when_the_entrys_node_is_lo
     }
     assert "no entry runs" in cluster.deploy("shop", services).stderr
     Path(cluster.compose_file({"services": services})).rename(tmp_path / "docker-compose.yml")
-    lab.enter(
-        1, "openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "3",
-        "-subj", "/CN=mine", "-addext", "subjectAltName=DNS:*.own.test",
-        "-keyout", f"{tmp_path}/privkey.pem", "-out", f"{tmp_path}/fullchain.pem",
-    )  # fmt: skip
-    typed(cluster, tmp_path, "cat fullchain.pem privkey.pem > site.pem")
+
+    def make_own(name: str) -> None:
+        lab.enter(
+            1, "openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "3",
+            "-subj", "/CN=mine", "-addext", f"subjectAltName=DNS:{name}",
+            "-keyout", f"{tmp_path}/privkey.pem", "-out", f"{tmp_path}/fullchain.pem",
+        )  # fmt: skip
+        typed(cluster, tmp_path, "cat fullchain.pem privkey.pem > site.pem")
+
+    make_own("*.own.test")
     options = (*authority.options, *ON_WORKERS, "--behind", cluster.address(3))
     code, said = typed(cluster, tmp_path, "stack entry up --certificate site.pem", *options)
     assert code == 0, said
     deploy = "stack deploy -c docker-compose.yml shop"
     assert (
-        "shop_web: https://app.test\n"
+        "shop_web: https://app.test (port 8080)\n"
         in typed(cluster, tmp_path, deploy, "--resolve-image", "never")[1]
     )
 
@@ -133,7 +137,11 @@ def test_names_are_served_and_keep_their_certificates_when_the_entrys_node_is_lo
     assert served().partition("Subject:")[2] == before
     assert authority.requests("new-account") == accounts
     assert STACK in cluster.stack("ls").stdout
-    assert typed(cluster, tmp_path, "stack entry up --ca local", *authority.options[:4])[0] == 0
+    make_own("*.app.test")  # for www.app.test, which has a certificate of the authority
+    options = (*authority.options[:4], "--certificate", "site.pem")
+    assert typed(cluster, tmp_path, "stack entry up --ca local", *options)[0] == 0
+    routes = cluster.api("GET", "/stackyard/entry")["Routes"]
+    assert [one["Certificate"]["IsOwn"] for one in routes if one["Redirect"]] == [True]
     assert get(cluster, root, "https://app.test/", "--insecure").startswith("web / ")
     (token,) = (one for one in commands(PAGE) if one.startswith("stack token"))
     assert typed(cluster, tmp_path, token)[0] == 0

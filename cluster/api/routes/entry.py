@@ -38,8 +38,7 @@ async def show_entry(api: RequestContext, request: ApiRequest) -> web.StreamResp
             "Redirect": route.redirect,
             "IsShadowed": holder is not service,
             "Tasks": sum(task.is_serving for task in state.tasks_of_service(service.id)),
-            "Certificate": certificates.get(route.name)
-            or certificates.get(f"*.{route.name.partition('.')[2]}"),
+            "Certificate": _served(route.name, certificates),
         }
         for service, route, holder in claimed_routes(state)
         if service.id in own
@@ -52,6 +51,12 @@ async def show_entry(api: RequestContext, request: ApiRequest) -> web.StreamResp
             "Routes": sorted(routes, key=lambda one: (one["Name"], one["Path"])),
         }
     )
+
+
+def _served(name: str, certificates: dict[str, dict[str, Any]]) -> dict[str, Any] | None:
+    """Return the certificate that Caddy takes: a user's own comes first, also a wildcard."""
+    found = filter(None, map(certificates.get, (name, f"*.{name.partition('.')[2]}")))
+    return max(found, key=lambda one: one["IsOwn"], default=None)
 
 
 def _certificates(state: ClusterState) -> dict[str, dict[str, Any]]:

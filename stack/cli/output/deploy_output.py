@@ -99,7 +99,7 @@ class Lines(Output):
             case ObjectEvent() | ScaleEvent():
                 click.echo(line_of(event))
             case AddressEvent():
-                click.echo(f"{event.service}: {event.url}")
+                click.echo(f"{event.service}: {event.url} ({event.target})")
             case WarningEvent():
                 print_warnings([event.message])
             case FailureEvent():
