@@ -19,7 +19,7 @@ from typing import Final
 from cluster.agent.node_lines import CarryOut
 from cluster.ca.chain import digest_of
 from cluster.ca.credentials import NodeCredentials
-from cluster.errors import FailedPrecondition, Unavailable
+from cluster.errors import FailedPrecondition, InvalidArgument, Unavailable
 from cluster.model.volume import LINK_PORT, LINKED, LISTEN, VolumeStep
 from cluster.rpc.bounded_stream import BoundedStream
 from cluster.rpc.multiplexer import listen
@@ -43,9 +43,12 @@ class DirectLinks:
     """The links of one node."""
 
     def __init__(
-        self, carry_out: CarryOut, credentials: Callable[[], NodeCredentials], host: str
+        self,
+        carry_out: CarryOut,
+        credentials: Callable[[], NodeCredentials],
+        host: Callable[[], str],
     ) -> None:
-        """Let `carry_out` do the steps; listen on the IP address `host`."""
+        """Let `carry_out` do the steps; `host` tells the IP address when the node has to listen."""
         self._carry_out = carry_out
         self._credentials = credentials
         self._host = host
@@ -58,7 +61,7 @@ class DirectLinks:
             return
         try:
             link = await (self._accept(send) if step.link == LISTEN else _connect(step.link))
-        except (OSError, EOFError, FailedPrecondition) as error:
+        except (OSError, EOFError, FailedPrecondition, InvalidArgument) as error:
             await send((str(error) or "no response").encode())
             return
         unasked = 0
@@ -86,7 +89,7 @@ class DirectLinks:
         credentials, ticket = self._credentials(), secrets.token_hex(32).encode()
         loop, context = asyncio.get_running_loop(), server_context(credentials)
         async with asyncio.timeout(LISTEN_TIMEOUT_S), self._listening:
-            with listen(self._host, LINK_PORT) as listener:
+            with listen(self._host(), LINK_PORT) as listener:
                 digest = digest_of(credentials.certificate_pem).encode()
                 await send(LINKED + digest + b" " + ticket)
                 while True:

@@ -176,8 +176,11 @@ class WorkerRole:
         copies = self._volume_steps.folders
         self._volumes = VolumeReports(self.session, NodeVolumes(self._engine), copies.list)
         copies.on_change = self._volumes.report_soon
-        host, _ = listening_place(membership)
-        links = DirectLinks(self._volume_steps.carry_out, lambda: self.credentials, host)
+        links = DirectLinks(
+            self._volume_steps.carry_out,
+            lambda: self.credentials,
+            lambda: listening_place(membership)[0],
+        )
         self._engine_client = EngineClient(config.engine_socket)
         self._lines = NodeLines(
             self._connect,  # a copy of a volume outlasts a stall of the link, as the session does

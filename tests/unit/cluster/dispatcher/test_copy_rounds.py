@@ -11,6 +11,7 @@ import random
 import shutil
 import socket
 from collections.abc import AsyncIterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
@@ -93,7 +94,7 @@ class Lab:
         volumes = tuple(NodeVolume(name=one) for one in NAMES if name == "a")
         self.store.put(replace(made, volumes=volumes))
         node, identity = FakeNode(name, folder, self.store), credentials(name, "worker")
-        node.links = DirectLinks(node.carry_out, lambda: identity, address)
+        node.links = DirectLinks(node.carry_out, lambda: identity, partial(str, address))
         node.lines = NodeLines(lambda to: NodeChannel(to, identity), Mock(), node.links.carry_out)
         return node
 
