@@ -22,7 +22,7 @@ from tests.support.probe_service import load, probe
 from tests.support.small_image import SMALL, busybox_archive
 from tests.support.ssh_hosts import SshHosts
 
-pytestmark = pytest.mark.timeout(900)  # the first one sets up four hosts
+pytestmark = pytest.mark.timeout(1800)  # the first one sets up four hosts
 
 STACK = str(Path(sys.executable).with_name("stack"))
 MANAGERS, HOSTS = (1, 2, 3), (1, 2, 3, 4)

@@ -11,6 +11,8 @@ import pytest
 from tests.support.cluster import MANAGER, WORKERS, Cluster, wait_for
 from tests.support.copy_trial import VOLUMES, CopyTrial
 
+pytestmark = pytest.mark.timeout(900)  # many rounds of copies
+
 
 @pytest.fixture
 def trial(cluster: Cluster) -> Iterator[CopyTrial]:

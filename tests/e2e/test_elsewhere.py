@@ -17,6 +17,8 @@ from tests.support.small_image import SMALL, import_small
 from tests.support.tools import tool
 from tests.support.warm_start import WarmStarts
 
+pytestmark = pytest.mark.timeout(900)  # two clusters are set up
+
 OLD_MANAGER, OLD_WORKER, NEW_MANAGER, NEW_WORKER = 1, 2, 3, 4
 STORAGE = NEW_WORKER  # to spare a host
 SECRETS = {

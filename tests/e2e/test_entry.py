@@ -15,6 +15,8 @@ from tests.support.entry_trial import NAMES, ON_WORKERS, echo, entry_host, get, 
 from tests.support.lab_host import ROOT
 from tests.support.typed_commands import commands
 
+pytestmark = pytest.mark.timeout(900)  # the entry moves several times
+
 PAGE = "docs/domains.md"
 
 

@@ -99,6 +99,18 @@ ABSENT = {
     "stackyard_stack_rollout_info",  # after an atomic deployment
     "stackyard_service_replicas_completed",  # with a one-shot
     "stackyard_raft_lag_entries",  # with several managers
+    "stackyard_schedule_failed",  # with a schedule
+    "stackyard_schedule_last_success_timestamp_seconds",
+    "stackyard_schedule_next_run_timestamp_seconds",
+    "stackyard_schedule_running",
+    "stackyard_volume_copies_missing",  # with copies
+    "stackyard_volume_copy_max_age_seconds",
+    "stackyard_volume_copy_timestamp_seconds",
+    "stackyard_volume_last_proof_timestamp_seconds",
+    "stackyard_volume_proof_failed",
+    "stackyard_elsewhere_failing",  # with a destination
+    "stackyard_elsewhere_max_age_seconds",
+    "stackyard_elsewhere_timestamp_seconds",
 }
 
 _QUERY = """

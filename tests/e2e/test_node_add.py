@@ -21,7 +21,10 @@ from tests.support.small_image import SMALL, busybox_archive
 from tests.support.ssh_hosts import PASSWORD, SshHosts
 from tests.support.systemd_host import SYSTEMD
 
-pytestmark = pytest.mark.skipif(not SYSTEMD.exists(), reason="systemd is not installed")
+pytestmark = [
+    pytest.mark.skipif(not SYSTEMD.exists(), reason="systemd is not installed"),
+    pytest.mark.timeout(1800),  # hosts install their packages
+]
 
 STACK = str(Path(sys.executable).with_name("stack"))
 HOSTS = (1, 2, 3)

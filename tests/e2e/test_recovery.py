@@ -16,6 +16,8 @@ from tests.support.lab_host import kill, members
 from tests.support.recovery_trial import RecoveryTrial, newest_copies, workloads
 from tests.support.volume_trial_clients import Client
 
+pytestmark = pytest.mark.timeout(900)  # hosts are lost, and waited for
+
 LOST, SPARE = WORKERS
 
 

@@ -38,6 +38,8 @@ def test_jobs_run_at_their_times_and_by_hand_but_never_by_a_deployment(
     assert "run 1 of clock_night failed: task: non-zero exit (3)" in failed.stderr
     assert "disk is full" in cluster.stack("logs", "clock_night").stdout
     assert "service clock_night: its run of" in cluster.stack("cluster", "doctor", code=1).stdout
+    assert cluster.metric("stackyard_schedule_failed", "clock_night") == [1]
+    assert cluster.metric("stackyard_schedule_last_success_timestamp_seconds", "clock_often")[0]
     assert "night: last run failed" in cluster.stack("ls").stdout
     assert "non-zero exit (3)" in cluster.stack("ps", "clock").stderr
     assert "run 1" in cluster.stack("audit").stdout

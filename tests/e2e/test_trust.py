@@ -51,8 +51,8 @@ QUICK = ("--stable", "0", "--resolve-image", "never")
 
 FOR_NODES = frozenset(method.name for method in ALL_METHODS if method.roles != MANAGERS)
 SO_RCVBUFFORCE = 33  # man 7 socket; Python has no name for it
-NOT_ASKED = ("/events", "/stackyard/changes", "/ui/session")
-"""Two streams without an end, and what only has an answer for the page."""
+NOT_ASKED = ("/events", "/stackyard/changes", "/ui/session", "/stackyard/elsewhere")
+"""Two streams without an end, and what only has an answer for the page or with a destination."""
 
 LISTEN = """
 import socket, sys

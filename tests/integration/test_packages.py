@@ -19,6 +19,8 @@ from tests.support.lab_host import ROOT
 from tests.support.packages import WHOLE_PACKAGE, release_archive, release_deb
 from tests.support.systemd_host import SYSTEMD, SystemdHost
 
+pytestmark = pytest.mark.timeout(1800)  # the first one builds the packages
+
 needs_systemd = pytest.mark.skipif(not SYSTEMD.exists(), reason="systemd is not installed")
 
 FILES = (

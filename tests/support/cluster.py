@@ -301,6 +301,13 @@ class Cluster:
         """Call a host's stackd."""
         return self.lab.stackd(host or self.asked, method, path, body)
 
+    def metric(self, name: str, label: str) -> list[float]:
+        """The values of the manager's series of that name which have this value in a label."""
+        socket = str(self.lab.host(self.asked).stackd_socket)
+        page = self.lab.enter(self.asked, "curl", "-s", "--unix-socket", socket, "http://d/metrics")
+        lines = (line for line in page.stdout.splitlines() if line.startswith(f"{name}{{"))
+        return [float(line.rpartition(" ")[2]) for line in lines if f'"{label}"' in line]
+
     def compose_file(self, content: Mapping[str, Any] | str) -> str:
         """Write a compose file and return its path; a mapping is written as JSON, which is YAML."""
         text = content if isinstance(content, str) else json.dumps(content, indent=1)

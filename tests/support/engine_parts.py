@@ -38,12 +38,8 @@ class Part:
 
 PARTS = (
     Part("rest", "20.10"),
-    Part(
-        "hosts",
-        "20.10",
-        ("tests/e2e/test_cluster_upgrade.py", "tests/e2e/test_node_add.py"),
-        is_in_order=True,
-    ),
+    Part("upgrade", "20.10", ("tests/e2e/test_cluster_upgrade.py",), is_in_order=True),
+    Part("hosts", "20.10", ("tests/e2e/test_node_add.py",), is_in_order=True),
     Part(
         "copies",
         "20.10",
