@@ -46,6 +46,7 @@ hostname {name}
 mount -t tmpfs tmpfs /var/log
 echo 0 >/proc/sys/net/ipv4/ip_forward
 [ ! -e /etc/lab-host ] || exit 0
+rm -f /root/.bashrc /root/.profile  # each command through ssh would run the machine's
 rm -f /etc/hosts /etc/resolv.conf /etc/hostname /etc/machine-id /usr/sbin/policy-rc.d
 echo {name} >/etc/hostname
 echo "127.0.0.1 localhost {name}" >/etc/hosts
