@@ -152,6 +152,7 @@ class RecoveryTrial:
         self._cluster.api("DELETE", f"/nodes/{self._cluster.node(host)['ID']}?force=1")
         lab.boot(host)
         remove = 'rm -rf "$0"/data/stackyard-copies; find "$0"/stackd/ -mindepth 1 -delete'
+        remove += '; find "$0"/data/volumes -mindepth 3 -delete'  # too slow for a call of the API
         lab.enter(host, "sh", "-c", remove, str(folder))
         lab.start_netd(host)
         lab.start_engine(host)
