@@ -8,10 +8,9 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Iterator, Mapping
-from typing import Any, Final
+from typing import Any, Final, get_args
 
 import msgspec
-from msgspec import inspect
 
 from cluster.store.change import StoredObject
 
@@ -69,20 +68,18 @@ def _watched() -> dict[type, list[tuple[str, Any, tuple[int, str] | None]]]:
     """Return for each class the members that are added or lead to such, with their defaults."""
     found: dict[type, list[tuple[str, Any, tuple[int, str] | None]]] = {}
 
-    def leads_there(kind: inspect.Type) -> bool:
-        if not isinstance(kind, inspect.StructType):
-            inner = [getattr(kind, name, None) for name in ("type", "item_type", "value_type")]
-            inner += [*getattr(kind, "types", ()), *getattr(kind, "item_types", ())]
-            return sum(leads_there(one) for one in inner if one is not None) > 0  # visits all
-        if kind.cls not in found:
-            found[kind.cls] = []
-            for field in kind.fields:
-                added = ADDED.get(f"{kind.cls.__name__}.{field.name}")
+    def leads_there(kind: Any) -> bool:  # without msgspec.inspect, which the daemons do not load
+        if not (isinstance(kind, type) and issubclass(kind, msgspec.Struct)):
+            return sum(map(leads_there, get_args(kind))) > 0  # visits all
+        if kind not in found:
+            found[kind] = []
+            for field in msgspec.structs.fields(kind):
+                added = ADDED.get(f"{kind.__name__}.{field.name}")
                 if leads_there(field.type) or added:
                     make = field.default_factory
                     default = make() if callable(make) else field.default
-                    found[kind.cls].append((field.name, default, added))
-        return bool(found[kind.cls]) or kind.cls.__name__ in ADDED
+                    found[kind].append((field.name, default, added))
+        return bool(found[kind]) or kind.__name__ in ADDED
 
-    leads_there(inspect.type_info(StoredObject))
+    leads_there(StoredObject)
     return found

@@ -188,8 +188,10 @@ REFUSED = [
     web("x-stack.http[1]", "is there twice", "x-stack: {http: [a.test, A.test.]} #!"),
     web("x-stack.http", "virtual address", "x-stack: {http: a.test} #!\nnetwork_mode: host"),
     web("x-stack.schedule", "is no schedule: bad hour", 'x-stack: {schedule: "0 25 * * *"} #!'),
+    volume("x-stack", "every: 1s is not between", "x-stack: {copies: 1, every: 1s} #!"),
+    volume("x-stack", "scratch volume has no data", "x-stack: {copies: 1, scratch: true} #!"),
 ]
-"""What managers have always refused."""
+"""What managers have refused for as long as they know the key."""
 
 FAILING = [
     web("configs[0].target", "a bind mount is at '/etc/a' already", f"volumes: [/tmp:/etc/a]\nconfigs:\n- {{source: a, target: /etc/a}} #!\n{FILES}"),
@@ -217,8 +219,6 @@ FAILING = [
     web("volumes[0].bind.propagation", "did you mean shared?", "volumes:\n- {type: bind, source: /tmp, target: /a, bind: {propagation: share}} #!"),
     web("volumes[0].volume.subpath", "not within the volume", "volumes:\n- {type: volume, source: data, target: /a, volume: {subpath: /b}} #!\n--\nvolumes: {data: }"),
     volume("driver_opts.opts", "has no option 'opts'", "driver_opts:\n      type: tmpfs\n      device: tmpfs\n      opts: size=1m #!"),
-    volume("x-stack", "every: 1s is not between", "x-stack: {copies: 1, every: 1s} #!"),
-    volume("x-stack", "scratch volume has no data", "x-stack: {copies: 1, scratch: true} #!"),
     volume("driver_opts", "needs type too", "driver_opts: {o: bind, device: /tmp} #!"),
     web("logging.options.max_size", "did you mean max-size?", "logging:\n  driver: json-file\n  options:\n    max_size: 1m #!"),
     web("logging.options.maxsize", "local has no option", "logging:\n  driver: local\n  options:\n    maxsize: 1m #!"),
