@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from cluster.clock import Clock
 from cluster.dispatcher.node_pipes import COPY_TIMEOUT_S
 from cluster.dispatcher.node_requests import NodeRequests, time_limit
+from cluster.dispatcher.volume_copies import Report
 from cluster.errors import ClusterError, FailedPrecondition, NotLeader, Unavailable
 from cluster.log import log
 from cluster.model.constraint import node_fits
@@ -43,8 +44,6 @@ LOOK_EVERY_S: Final = 5.0
 RETRY_S: Final = 300.0
 _PART_BYTES: Final = 64 * 1024
 _NO_CHECK: Final = "it has no health check: it ran without failing, but may not have read its data"
-
-Report = Callable[[str], None]
 
 
 class CopyProofs:
