@@ -34,6 +34,9 @@ def plane() -> Iterator[DataPlane]:
         tempfile.TemporaryDirectory(prefix="sy-net-", dir="/var/tmp") as folder,
         data_plane("", "10.75.0.0/24", 3, Path(folder) / "lab") as plane,
     ):
+        # A kernel limits its ICMP errors to each client: a refusal of UDP would look like a drop.
+        for host in ("h1", "h2", "h3"):
+            plane.inside(host, "sh", "-c", "echo 0 >/proc/sys/net/ipv4/icmp_ratemask")
         front = plane.add_network(Net("frontnet00", "shop_front", 0x100001, "10.50.1"))
         back = plane.add_network(
             Net("backnet000", "shop_back", 0x100002, "10.50.2", is_internal=True)
