@@ -72,8 +72,12 @@ class Conntrack:
         self._socket.close()
 
     def connections(self) -> list[Connection]:
-        """Return the family's connections in this namespace."""
-        return self._listing(b"")
+        """Return the family's connections in this namespace, without the closed ones of TCP.
+
+        The kernel replaces a closed one when its client uses the port again. The new one may get
+        the same `id`, so deleting the closed one could reset it.
+        """
+        return [one for one in self._listing(b"") if one.state != TIME_WAIT]
 
     def half_open(self) -> list[Connection]:
         """Return the TCP connections that are being opened; there are few at any time."""

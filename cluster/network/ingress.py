@@ -18,7 +18,7 @@ from cluster.model.network_view import IngressView, NodeView
 from cluster.model.port_guard import PortGuard
 from cluster.network import namespaces
 from cluster.network.balancer_rules import without_table
-from cluster.network.conntrack import TIME_WAIT, Connection, Conntrack
+from cluster.network.conntrack import Connection, Conntrack
 from cluster.network.device_names import (
     TABLE,
     UPLINK_HOST,
@@ -244,9 +244,7 @@ class Ingress:
         def is_stale(connection: Connection) -> bool:
             task = connection.reply_source
             if connection.destination in vips:
-                # The entry soon uses a closed one's port again, and deleting could hit the new one.
-                is_open = connection.state != TIME_WAIT
-                return is_open and task not in vips and self.half_open.has_ended(task)
+                return task not in vips and self.half_open.has_ended(task)
             if connection.destination != UPLINK_INSIDE_ADDRESS or task in own:
                 return False
             if connection.protocol == UDP and is_misdirected(connection, ports):

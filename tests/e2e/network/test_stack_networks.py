@@ -35,7 +35,7 @@ RESOLV_CONF = "/etc/resolv.conf"
 
 LOAD = """
 import socket, sys, threading
-good = bad = 0
+good, bad = 0, []
 ended = threading.Event()
 threading.Thread(target=lambda: (sys.stdin.read(), ended.set())).start()
 while not ended.wait(0.005):
@@ -45,10 +45,12 @@ while not ended.wait(0.005):
             answer = b""
             while piece := s.recv(4096):
                 answer += piece
-        good, bad = good + (b"Hello" in answer), bad + (b"Hello" not in answer)
-    except OSError:
-        bad += 1
-print(good, bad)
+        if b"Hello" not in answer:
+            raise OSError(f"the response is {answer!r}")
+        good += 1
+    except OSError as error:
+        bad.append(repr(error))
+print(good, *bad, sep="\\n")
 """
 
 
@@ -153,9 +155,9 @@ def test_scaling_and_updates_lose_no_request(cluster: Cluster) -> None:
         old = [one.id for one in cluster.wait_running("shop_web", 3)]
         cluster.docker("service", "update", "--detach", "--force", "shop_web")
         cluster.wait_running("shop_web", 3, without=old)
-        good, bad = map(int, load.communicate("")[0].split())
-    assert good > 0
-    assert bad == 0
+        good, *bad = load.communicate("")[0].splitlines()
+    assert int(good) > 0
+    assert bad == []
 
 
 def test_a_task_has_the_fixed_address_of_its_service(cluster: Cluster) -> None:

@@ -71,6 +71,25 @@ def test_another_connection_from_the_same_client_port_is_kept(namespace: str) ->
         assert conntrack.count() == 0
 
 
+def test_a_closed_connection_stays_and_its_port_follows_the_new_rules(namespace: str) -> None:
+    with namespaces.inside(namespace):
+        rules, conntrack = Nftables(), Conntrack()
+        server = socket.create_server(("", 8000))
+        clients = [socket.socket(), socket.socket()]
+    with closing(rules), closing(conntrack), server:
+        for client, task in zip(clients, ("127.0.0.1", "127.0.0.2"), strict=True):
+            rules.run(RULES.replace("127.0.0.1", task))
+            client.bind(("127.0.0.1", 40000))
+            client.connect(("127.0.0.9", 8000))
+            with client, server.accept()[0] as accepted:
+                assert accepted.getsockname()[0] == task
+                assert [one.reply_source for one in conntrack.connections()] == [task]
+                accepted.close()
+                assert client.recv(1) == b""
+            assert (conntrack.delete_if(lambda _: True), conntrack.count()) == (0, 1)
+            rules.run("flush chain ip test output\n")
+
+
 def test_half_open_connections_are_listed(namespace: str) -> None:
     with namespaces.inside(namespace):
         rules, conntrack = Nftables(), Conntrack()
