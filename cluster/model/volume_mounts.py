@@ -6,6 +6,8 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from cluster.errors import InvalidArgument
 from cluster.model.container import ContainerSpec, Mount
 from cluster.model.service import Service, ServiceSpec, TaskSpec
@@ -128,6 +130,17 @@ def volumes_of_slot(service: Service, slot: int) -> Iterator[MountedVolume]:
         service_name=spec.name,
         labels=spec.labels,
     )
+
+
+def without_volume_options(service: Service) -> Service:
+    """Return a service for which the functions here find all named volumes, of any driver."""
+    template = service.spec.task_template
+    container = template.container_spec
+    if container is None or not any(mount.volume_options for mount in container.mounts):
+        return service
+    mounts = tuple(replace(mount, volume_options=None) for mount in container.mounts)
+    template = replace(template, container_spec=replace(container, mounts=mounts))
+    return replace(service, spec=replace(service.spec, task_template=template))
 
 
 def _is_single(service: ServiceSpec) -> bool:

@@ -128,7 +128,7 @@ def test_a_node_out_of_reach_stops_only_what_asks_for_it_and_its_volumes_are_set
     wait_for("their names to be free", lambda: not names & states(cluster).keys())
     assert [one.host for one in cluster.containers("far_pair")] == [SPARE]
     [aside] = (name for name in states(cluster) if name.startswith("far_left-aside-"))
-    cluster.stack("volume", "prune", "--all", code=None)
+    cluster.stack("volume", "prune", "--all")
     look = ("run", "--rm", "-v", f"{aside}:/old", "stackyard/test:1", "cat", "/old/log")
     assert cluster.docker(*look, host=LOST).stdout == "start\nlater\n"
     assert f"volume {aside} was set aside" in cluster.stack("cluster", "doctor", code=None).stdout

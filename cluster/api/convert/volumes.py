@@ -13,7 +13,12 @@ from cluster.model.service import Service
 from cluster.model.stack import plain_name
 from cluster.model.units import Timestamp
 from cluster.model.volume import NodeVolume, Proof
-from cluster.model.volume_mounts import is_bound, volumes_of_service, volumes_of_slot
+from cluster.model.volume_mounts import (
+    is_bound,
+    volumes_of_service,
+    volumes_of_slot,
+    without_volume_options,
+)
 from cluster.model.volume_recovery import ASIDE_LABEL
 from cluster.store.state import ClusterState
 from cluster.store.volume_homes import homes_of, left_volumes
@@ -105,11 +110,12 @@ def _volume(volume: NodeVolume, node: Node, use: Use, services: Iterable[str]) -
 def _services(state: ClusterState) -> Mapping[str, set[str]]:
     """Return the names of the services that mount each volume.
 
-    Those of slots that a service had before it was scaled down are among them.
+    Those of slots that a service had before it was scaled down are among them, and so are scratch
+    volumes and those of other drivers.
     """
     existing = {volume.name for node in state.nodes for volume in node.volumes or ()}
     found: dict[str, set[str]] = {}
-    for service in state.services:
+    for service in map(without_volume_options, state.services):
         names = set(volumes_of_service(service))
         for slot in count(service.spec.replicas + 1):
             former = {v.name for v in volumes_of_slot(service, slot) if v.is_of_slot} & existing

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from msgspec.structs import replace
 
 from cluster.model.volume import NodeVolume
@@ -91,6 +92,29 @@ async def test_a_deploy_token_sees_the_volumes_of_its_stacks(
     path = "http://d/stackyard/volumes/shop_data/archive"
     async with manager.session.get(path, headers=headers) as answer:
         assert answer.status == 403
+
+
+@pytest.mark.parametrize(
+    "options",
+    [{"Labels": {"com.stackyard.volume": "scratch"}}, {"DriverConfig": {"Name": "rexray"}}],
+)
+async def test_a_volume_that_binds_no_task_has_its_services_too(
+    manager: Client, local_node: MemoryNode, options: dict[str, object]
+) -> None:
+    assert local_node.memory is not None
+
+    def work(tx: Transaction) -> None:
+        node = tx.state.node(MANAGER_ID)
+        assert node is not None
+        tx.update(replace(node, volumes=(NodeVolume(name="cache1"),)))
+
+    await local_node.memory.update(work)
+    mount = {"Type": "volume", "Source": "cache{{.Task.Slot}}", "Target": "/cache"}
+    container = {"Image": "busybox", "Mounts": [{**mount, "VolumeOptions": options}]}
+    service = {"Name": "web", "TaskTemplate": {"ContainerSpec": container}}
+    assert (await manager("POST", "/services/create", service))[0] == 201
+    [listed] = (await manager("GET", "/stackyard/volumes"))[1]["Volumes"]
+    assert (listed["Use"], listed["Services"]) == ("own", ["web"]), "or a prune would take it"
 
 
 async def test_requests_for_volumes_of_the_engine_are_passed_on(with_engine: Client) -> None:
