@@ -8,6 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from cluster.clock import SystemClock
 from tests.support.cluster import MANAGER, WORKERS, Cluster, wait_for
 from tests.support.copy_trial import VOLUMES, CopyTrial
 
@@ -27,10 +28,15 @@ def test_copies_begin_with_a_deployment_survive_kills_and_stay_until_they_are_re
     cluster: Cluster, trial: CopyTrial
 ) -> None:
     trial.deploy()
-    containers = cluster.container_ids("kept_app")
-    trial.deploy(copies=1, every="10s")
+    containers, began_s = cluster.container_ids("kept_app"), SystemClock().now() / 1e9 - 1
+    trial.deploy(copies=2, every="10s")  # only one other node is active
     trial.wait_for_a_copy()
     trial.check()
+    assert cluster.metric("stackyard_volume_copies_missing", VOLUMES[0]) == [1]
+    [taken_s] = cluster.metric("stackyard_volume_copy_timestamp_seconds", VOLUMES[0])
+    assert began_s < taken_s <= SystemClock().now() / 1e9
+    trial.deploy(copies=1, every="10s")
+    assert cluster.metric("stackyard_volume_copies_missing", VOLUMES[0]) == [0]
     assert cluster.container_ids("kept_app") == containers, "neither the key nor a pause ends it"
     assert not any(copy.is_relayed for copy, _ in trial.records())
     [row] = [one for one in cluster.rows("volume", "ls") if one["Name"] == VOLUMES[0]]

@@ -120,6 +120,10 @@ def test_a_destroyed_cluster_comes_back_on_other_hosts(
     stack("cluster", "elsewhere", "save")
     good = listed("generations", "shop_rows")
     assert len(good) == 2, "the oldest of three is gone"
+    for name in ("shop_rows", "(cluster)"):
+        assert cluster.metric("stackyard_elsewhere_failing", name) == [0]
+        assert cluster.metric("stackyard_elsewhere_timestamp_seconds", name)[0] > 0
+        assert cluster.metric("stackyard_elsewhere_max_age_seconds", name)[0] > 3600
 
     lab.poweroff(OLD_MANAGER)
     lab.poweroff(OLD_WORKER)
@@ -147,6 +151,7 @@ def test_a_destroyed_cluster_comes_back_on_other_hosts(
 
     assert "paused" in stack("cluster", "elsewhere", "save", code=1)
     assert "elsewhere resume" in stack("cluster", "doctor", code=None)
+    assert cluster.metric("stackyard_elsewhere_failing", "shop_rows") == [1]
     assert "volume shop_rows is not saved elsewhere" in stack("volume", "ls")
     stack("volume", "restore", "shop_rows", "--generation", good[0]["ID"])
     wait_for(

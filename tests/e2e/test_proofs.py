@@ -113,6 +113,7 @@ def test_a_database_is_proven_on_a_clone_and_a_damaged_file_turns_it_red(
     doctor = cluster.stack("cluster", "doctor", code=1).stdout
     assert "volume proof_data: its proof of" in doctor
     assert cluster.metric("stackyard_volume_proof_failed", "proof_data") == [1]
+    assert cluster.metric("stackyard_volume_last_proof_timestamp_seconds", "proof_data")[0] > 0
     assert cluster.metric("stackyard_volume_copy_max_age_seconds", "proof_data")[0] > 0
     wait_for("a whole copy again", lambda: "proven: " in prove(cluster, "proof_data"), pause_s=3)
     assert "its proof of" not in cluster.stack("cluster", "doctor", code=None).stdout

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from pathlib import Path
 from typing import Any
 
@@ -40,6 +41,9 @@ def test_jobs_run_at_their_times_and_by_hand_but_never_by_a_deployment(
     assert "service clock_night: its run of" in cluster.stack("cluster", "doctor", code=1).stdout
     assert cluster.metric("stackyard_schedule_failed", "clock_night") == [1]
     assert cluster.metric("stackyard_schedule_last_success_timestamp_seconds", "clock_often")[0]
+    assert cluster.metric("stackyard_schedule_running", "clock_night") == [0]
+    [next_s] = cluster.metric("stackyard_schedule_next_run_timestamp_seconds", "clock_night")
+    assert time.strftime("%m-%d %H:%M", time.gmtime(next_s)) == "02-29 03:00"
     assert "night: last run failed" in cluster.stack("ls").stdout
     assert "non-zero exit (3)" in cluster.stack("ps", "clock").stderr
     assert "run 1" in cluster.stack("audit").stdout
