@@ -304,6 +304,24 @@ def test_a_scheduled_service_shows_its_runs_and_is_run_by_a_button(shop: Shop) -
     shop.group.stack("rm", "night")
 
 
+def test_the_copies_of_a_volume_and_their_proof_are_shown(shop: Shop) -> None:
+    group = shop.group
+    check = {"test": ["CMD", "true"], "interval": "1s"}
+    service = {**lean(), "volumes": ["rows:/rows"], "healthcheck": check}
+    volumes = {"rows": {"x-stack": {"copies": 1, "elsewhere": True}}}
+    file = group.compose_file({"services": {"db": service}, "volumes": volumes})
+    group.stack("deploy", "--resolve-image", "never", "-c", file, "kept")
+    wait_for(
+        "a proof", lambda: not group.stack("volume", "prove", "kept_rows", code=None).returncode
+    )
+    with shop.page_at(MANAGERS[0], PHONE) as view:
+        view.go("volumes", "Kept on", "healthy", "It is not saved elsewhere")
+        view.go("", "kept_rows", "is not saved elsewhere")
+    group.stack("rm", "kept")
+    group.stack("volume", "rm", "--copies", "--yes", "kept_rows")
+    group.stack("volume", "rm", "--yes", "kept_rows")
+
+
 def test_redeploy_gets_a_moved_tag_and_rollback_returns_to_the_old_image(
     shop: Shop, view: View
 ) -> None:

@@ -1,0 +1,72 @@
+"""The leader's host is lost together with the entry and the data of a service."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from tests.support.cluster import wait_for
+from tests.support.entry_lab import IMAGE, import_caddy
+from tests.support.entry_trial import echo, entry_host
+from tests.support.manager_group import HOSTS, WORKERS, ManagerGroup, healed
+
+pytestmark = pytest.mark.timeout(900)
+
+ENTRY = "/stackyard/entry"
+
+
+def test_the_next_leader_brings_back_certificates_and_data(group: ManagerGroup) -> None:
+    lost, visitor = group.leader(), WORKERS[0]
+    others = [f"h{host}" for host in HOSTS if host != lost]
+
+    def served(name: str) -> str:
+        to = ("--connect-to", f"::{group.address(visitor)}:", f"https://{name}/")
+        curl = ("curl", "-sk", "-m", "3", "-w", "%{certs}", *to)
+        return group.lab.enter(visitor, *curl, check=False).stdout
+
+    def listed(what: str) -> list[dict[str, Any]]:
+        found = group.api("GET", "/stackyard/volumes")[what]
+        return [one for one in found if one["Name"].startswith("lost_data")]
+
+    def deploy(*names: str) -> None:
+        web = {**echo("web", list(names)), "volumes": ["data:/data"]}
+        del web["deploy"]
+        volumes = {"data": {"x-stack": {"copies": 1, "every": "10s"}}}
+        file = group.compose_file({"services": {"web": web}, "volumes": volumes})
+        group.stack("deploy", "-c", file, "--resolve-image", "never", "lost")
+
+    import_caddy(group.lab)
+    for node in others:
+        group.docker("node", "update", "--availability", "pause", node)
+    try:
+        deploy("first.test")
+        group.stack("entry", "up", "--ca", "local", "--image", IMAGE, "--resolve-image", "never")
+        group.stack("exec", "lost_web", "sh", "-c", "echo kept > /data/file")
+    finally:
+        for node in others:
+            group.docker("node", "update", "--availability", "active", node)
+    assert entry_host(group) == lost
+    wait_for("a copy", lambda: any(one["Kept"] for one in listed("Copies")), limit_s=180)
+    wait_for("a stored certificate", lambda: group.api("GET", ENTRY)["Routes"][0]["Certificate"])
+    before = served("first.test").partition("Subject:")[2]
+    assert "BEGIN CERTIFICATE" in before
+
+    with healed(group):
+        group.lab.poweroff(lost)
+        group.asked = group.leader([host for host in HOSTS if host != lost])
+        wait_for("the offer", lambda: "recover lost_data" in group.tasks("lost_web")[-1].error)
+        group.stack("volume", "recover", "lost_data")
+        wait_for("the service", lambda: served("first.test").startswith("web / "), limit_s=180)
+        assert served("first.test").partition("Subject:")[2] == before
+        assert group.stack("exec", "lost_web", "cat", "/data/file").stdout == "kept\n"
+        deploy("first.test", "second.test")
+        wait_for("a new name", lambda: served("second.test").startswith("web / "))
+    group.stack("entry", "down", "--yes")
+    group.stack("rm", "lost")
+    [aside] = wait_for(
+        "the old data to be set aside",
+        lambda: [one["Name"] for one in listed("Volumes") if one.get("Aside") == "set aside"],
+    )
+    group.stack("volume", "rm", "--copies", "--yes", "lost_data")
+    group.stack("volume", "rm", "--yes", "lost_data", aside)
