@@ -12,7 +12,6 @@ not changed are hard links to the copy before, until that is removed.
 from __future__ import annotations
 
 import asyncio
-import re
 from collections import defaultdict
 from collections.abc import Callable
 from pathlib import Path
@@ -25,12 +24,12 @@ from cluster.engine.engine import Engine
 from cluster.errors import InvalidArgument
 from cluster.executor.volume_files import in_thread, remove_tree, write_out
 from cluster.log import log
+from cluster.model.ids import VOLUME_NAME
 from cluster.model.volume import VolumeCopy
 
 FILES: Final = "files"
 CHECKSUMS: Final = "checksums"
 _RECORD: Final = "copy.json"
-_NAME: Final = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
 
 
 class CopyFolders:
@@ -56,7 +55,7 @@ class CopyFolders:
         Raises:
             InvalidArgument: these are no names.
         """
-        if not (_NAME.fullmatch(volume) and _NAME.fullmatch(copy_id or volume)):
+        if not (VOLUME_NAME.fullmatch(volume) and VOLUME_NAME.fullmatch(copy_id or volume)):
             raise InvalidArgument(f"{volume!r} and {copy_id!r} do not name a copy")
         return await self.top() / volume / copy_id
 

@@ -13,7 +13,7 @@ import os
 import posixpath
 from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
-from typing import BinaryIO, Final
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
@@ -27,7 +27,7 @@ from cluster.executor.copy_steps import Action
 from cluster.executor.hooks import exec_payload, last_lines, shown_lines
 from cluster.executor.observed_container import without_secrets
 from cluster.executor.template_context import TemplateContext
-from cluster.executor.volume_files import in_thread, remove_tree
+from cluster.executor.volume_files import chunks_of, empty_folder, in_thread
 from cluster.model.container import Driver, Mount, VolumeOptions
 from cluster.model.hooks import extensions_of
 from cluster.model.ids import ConfigId, SecretId, ServiceId, TaskId
@@ -43,7 +43,6 @@ STEADY_S: Final = 10.0
 """A container without a health check must not fail for so long."""
 
 _POLL_S: Final = 0.2
-_CHUNK_BYTES: Final = 1024 * 1024
 _NAMED_FILES: Final = 3
 
 
@@ -132,7 +131,7 @@ class CopyProofs:
                 if not order.restore.get(volume):
                     raise FailedPrecondition(f"the copy of {volume} is a dump, and has no restore")
                 payload = exec_payload(Hook(command=order.restore[volume]))
-                code, output = await self._engine.execute(name, payload, _chunks(dump))
+                code, output = await self._engine.execute(name, payload, chunks_of(dump))
                 if code:
                     raise FailedPrecondition(f"restore exited with {code}: {shown_lines(output)}")
         if dumps and has_check:  # it was healthy without the data
@@ -156,7 +155,7 @@ class CopyProofs:
                 root = roots.get(posixpath.normpath(fill(mount.target, "target")).strip("/"))
                 if root is None:
                     raise FailedPrecondition(f"the engine has made no volume at {mount.target}")
-                await in_thread(_empty, root)  # of the image's files
+                await in_thread(empty_folder, root)  # of the image's files
                 subpath = mount.volume_options.subpath if mount.volume_options else ""
                 await clone_tree(_within(files, subpath), root)
 
@@ -252,13 +251,3 @@ def _within(files: Path, name: str) -> Path:
     if not path.is_relative_to(files.resolve()) or not path.exists():
         raise FailedPrecondition(f"the copy does not have {name}")
     return path
-
-
-def _empty(root: Path) -> None:
-    for one in root.iterdir():
-        remove_tree(one)
-
-
-async def _chunks(file: BinaryIO) -> AsyncIterator[bytes]:
-    while chunk := await in_thread(file.read, _CHUNK_BYTES):
-        yield chunk

@@ -15,7 +15,7 @@ from typing import Final
 from cluster.engine.engine import Engine
 from cluster.errors import FailedPrecondition, NotFound, Unavailable
 from cluster.executor.hooks import exec_payload, shown_lines
-from cluster.executor.volume_files import in_thread, remove_tree, write_out
+from cluster.executor.volume_files import chunks_of, empty_folder, in_thread, remove_tree, write_out
 from cluster.model.hooks import HookResult
 from cluster.model.task import Task
 from cluster.model.volume import DUMP_FILE
@@ -26,7 +26,6 @@ from stack.engine_api.extensions import Hook
 _WAITING: Final = ".stackyard-dump"
 _SERVICE: Final = "service"
 _BEGUN: Final = "begun"
-_CHUNK_BYTES: Final = 1024 * 1024
 
 
 def check_dump(folder: Path) -> None:
@@ -115,7 +114,8 @@ async def restore(engine: Engine, task: Task, container_id: str) -> HookResult:
         (folder / _BEGUN).touch()
         await in_thread(write_out, folder)
         payload = exec_payload(Hook(command=commands[name]))
-        code, output = await engine.execute(container_id, payload, _chunks(folder / DUMP_FILE))
+        with (folder / DUMP_FILE).open("rb") as dump:
+            code, output = await engine.execute(container_id, payload, chunks_of(dump))
         if code:
             return code, shown_lines(output)
         await in_thread(_finish, root, folder)
@@ -133,15 +133,8 @@ async def _waiting(engine: Engine, task: Task) -> AsyncIterator[tuple[str, Path,
             yield volume.name, root, root.with_name(_WAITING)
 
 
-async def _chunks(path: Path) -> AsyncIterator[bytes]:
-    with path.open("rb") as file:
-        while chunk := await in_thread(file.read, _CHUNK_BYTES):
-            yield chunk
-
-
 def _undo(root: Path, folder: Path) -> None:
-    for one in root.iterdir():
-        remove_tree(one)
+    empty_folder(root)
     write_out(root)
     (folder / _BEGUN).unlink()
 

@@ -15,10 +15,10 @@ import os
 import shutil
 import stat
 import subprocess
-from collections.abc import Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Final, ParamSpec, TypeVar
+from typing import BinaryIO, Final, ParamSpec, TypeVar
 
 from cluster.errors import Unavailable
 from cluster.executor.closed_folder import closed_folder, path_of
@@ -28,6 +28,7 @@ ENVIRONMENT: Final = {"PATH": os.defpath, "LC_ALL": "C"}
 """Of the programs that work on volumes."""
 
 _BLOCK_BYTES: Final = 512
+_CHUNK_BYTES: Final = 1024 * 1024
 _COMMON_DEVICES: Final = frozenset(
     os.makedev(*numbers)
     for numbers in ((0, 0), (1, 3), (1, 5), (1, 7), (1, 8), (1, 9), (5, 0), (5, 2))
@@ -76,6 +77,18 @@ def remove_tree(path: Path) -> None:
     )
     if done.returncode:
         raise Unavailable(f"cannot remove {path}: {done.stderr[:300].decode(errors='replace')}")
+
+
+def empty_folder(folder: Path) -> None:
+    """Remove everything in a directory; raises as `remove_tree`."""
+    for one in folder.iterdir():
+        remove_tree(one)
+
+
+async def chunks_of(file: BinaryIO) -> AsyncIterator[bytes]:
+    """Yield the rest of an open file."""
+    while chunk := await in_thread(file.read, _CHUNK_BYTES):
+        yield chunk
 
 
 def write_out(folder: Path) -> None:

@@ -7,21 +7,19 @@ each volume. `cluster.daemon.elsewhere` fills them.
 from __future__ import annotations
 
 import hmac
-import re
 from collections.abc import Mapping
 from typing import Final
 
 from msgspec.structs import replace
 
 from cluster.errors import InvalidArgument
+from cluster.model.ids import VOLUME_NAME
 from cluster.model.spec_struct import ObjectStruct, SpecStruct
 from cluster.model.units import Timestamp
 
 FEATURE: Final = "elsewhere"
 CLUSTER: Final = ""
 """In place of a volume's name: the cluster's backup with the pushed images."""
-
-_NAME: Final = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,254}")
 
 
 class Destination(SpecStruct, frozen=True, kw_only=True, gc=False):
@@ -42,7 +40,7 @@ class Destination(SpecStruct, frozen=True, kw_only=True, gc=False):
         Raises:
             InvalidArgument: the name would lead to another place.
         """
-        if name and not _NAME.fullmatch(name):
+        if name and not VOLUME_NAME.fullmatch(name):
             raise InvalidArgument(f"{name[:80]!r} is no name of a volume")
         return replace(self, below=f"/volumes/{name}" if name else "/cluster")
 

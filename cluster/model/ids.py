@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from typing import NewType
 
@@ -19,6 +20,9 @@ AuditId = NewType("AuditId", str)
 
 NewId = Callable[[], str]
 """Returns a new random ID; passed to pure code, which has no random numbers of its own."""
+
+VOLUME_NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,254}")
+"""A volume has no ID but its name, which is harmless in paths and commands."""
 
 ID_LENGTH = 25
 ID_ALPHABET = "0123456789abcdefghijklmnopqrstuvwxyz"

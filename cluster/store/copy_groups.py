@@ -7,7 +7,6 @@ beginning ends a generation, and a move does not. Copies of former generations a
 
 from __future__ import annotations
 
-import re
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
@@ -15,7 +14,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from cluster.model.container import Mount
-from cluster.model.ids import NodeId
+from cluster.model.ids import VOLUME_NAME, NodeId
 from cluster.model.node import Node
 from cluster.model.service import Service, ServiceSpec
 from cluster.model.task_state import TaskState
@@ -31,8 +30,6 @@ from stack.engine_api.copy_policy import COPIES_LABEL, CopyPolicy, policy_in
 MOST_COPIES: Final = 5000
 MOST_OF_VOLUME: Final = 100
 """Of one node; managers store them, and compare those of a volume with each other."""
-
-_NAME: Final = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,254}")
 
 
 class Wish(NamedTuple):
@@ -199,7 +196,7 @@ def with_copies(state: ClusterState, node: Node, reported: Sequence[VolumeCopy])
     copies, counts = [], Counter[str]()
     for one in reversed(reported[:MOST_COPIES]):  # of each volume the newest first
         counts[one.volume] += 1
-        if counts[one.volume] <= MOST_OF_VOLUME and _NAME.fullmatch(one.volume):
+        if counts[one.volume] <= MOST_OF_VOLUME and VOLUME_NAME.fullmatch(one.volume):
             copies.append(one if is_sent(one) else replace(one, generation=0))
     return replace(node, copies=tuple(reversed(copies)))
 
