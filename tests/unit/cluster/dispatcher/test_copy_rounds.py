@@ -48,8 +48,6 @@ from cluster.model.volume import (
 from cluster.rpc.bounded_stream import BoundedStream
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import LineOrder
-from cluster.rpc.multiplexer import open_multiplexer
-from cluster.rpc.server import RpcServer
 from cluster.store.copy_groups import MOST_OF_VOLUME, Group, copy_sets, groups_of, with_copies
 from cluster.store.volume_homes import forget_home, homes_of, set_home
 from stack.engine_api.copy_policy import RATE_LABEL, CopyPolicy
@@ -58,7 +56,7 @@ from tests.support.builders import counting_ids, make_cluster, make_node, make_s
 from tests.support.identities import credentials
 from tests.support.memory_store import MemoryStore
 from tests.support.volume_trees import MIB, digest, fill
-from tests.unit.cluster.dispatcher.test_volume_copies import FakeNode
+from tests.unit.cluster.dispatcher.volume_nodes import FakeNode, connected
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
 
@@ -157,22 +155,8 @@ class Lab:
 @pytest.fixture
 async def lab(tmp_path: Path) -> AsyncIterator[Lab]:
     lab = Lab(tmp_path)
-    server = RpcServer(credentials("m", "manager"), clock=SystemClock(), leader_addr=str)
-    lab.requests.serve_on(server)
-    async with (
-        server,
-        open_multiplexer("127.0.0.1", 0, {}, server.serve_connection) as (host, port),
-        asyncio.TaskGroup() as group,
-    ):
-        lab.addr = f"{host}:{port}"
-        works = [lab.requests.run]
-        for node in lab.nodes.values():
-            works += [node.lines.run, node.steps.recover, node.engine.serve]
-        tasks = [group.create_task(work()) for work in works]
-        await asyncio.sleep(0)
+    async with connected(lab.requests, lab.nodes.values()) as lab.addr:
         yield lab
-        for task in tasks:
-            task.cancel()
 
 
 async def test_only_changes_travel_and_nothing_for_an_unchanged_volume(lab: Lab) -> None:

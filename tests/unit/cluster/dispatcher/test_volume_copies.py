@@ -7,14 +7,13 @@ from __future__ import annotations
 
 import asyncio
 import io
-import json
 import os
 import shutil
 import signal
 import subprocess
 import sys
 import tarfile
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 from typing import Any
@@ -24,7 +23,6 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from cluster.agent.node_lines import NodeLines
 from cluster.clock import SystemClock
 from cluster.dispatcher import volume_copies
 from cluster.dispatcher.node_requests import NodeRequests
@@ -32,7 +30,7 @@ from cluster.dispatcher.volume_control import VolumeControl
 from cluster.errors import ClusterError, FailedPrecondition, Unavailable
 from cluster.executor.container_pauses import ContainerPauses
 from cluster.executor.volume_files import exchange
-from cluster.executor.volume_steps import _STAGED, VolumeSteps
+from cluster.executor.volume_steps import _STAGED
 from cluster.model.container import ContainerSpec, Mount
 from cluster.model.container_request import FEATURE as CONTAINERS
 from cluster.model.ids import NodeId, TaskId
@@ -48,123 +46,15 @@ from cluster.model.volume import (
     VolumeJob,
     VolumeStep,
 )
-from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import LineOrder
-from cluster.rpc.multiplexer import open_multiplexer
-from cluster.rpc.server import RpcServer
 from cluster.store.volume_homes import homes_of
 from stack.engine_api.volume_archive import split_archives
 from tests.support.builders import counting_ids, make_cluster, make_node, make_service, make_task
-from tests.support.identities import credentials
 from tests.support.memory_store import MemoryStore
 from tests.support.volume_trees import MIB, digest, fill
+from tests.unit.cluster.dispatcher.volume_nodes import FakeNode, connected
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
-
-
-class FakeEngine:
-    """The volumes of an engine, in a directory."""
-
-    def __init__(self, root: Path) -> None:
-        self.root = root
-        self.socket = root.with_suffix(".sock")
-        self.users: list[dict[str, Any]] = []
-        self.calls: list[str] = []
-        self.failures = 0
-        self.pause_takes_s = 0.0
-
-    @property
-    def paused(self) -> set[str]:
-        return {one["Id"] for one in self.users if one.get("State") == "paused"}
-
-    def run(self, *ids: str, volume: str = "data") -> None:
-        self.users += [{"Id": one, "State": "running", "Mounts": [{"Name": volume}]} for one in ids]
-
-    async def volume(self, name: str) -> dict[str, Any]:
-        return {"Name": name, "Driver": "local", "Mountpoint": str(self.root / name / "_data")}
-
-    async def info(self) -> dict[str, Any]:
-        return {"DockerRootDir": str(self.root.parent)}
-
-    async def create_volume(self, name: str, labels: object) -> None:
-        (self.root / name / "_data").mkdir(parents=True, exist_ok=True)
-
-    async def list_volumes(self) -> list[dict[str, Any]]:
-        return [await self.volume(one.name) for one in self.root.iterdir()]
-
-    async def unpause(self, container_id: str) -> None:
-        next(one for one in self.users if one["Id"] == container_id)["State"] = "running"
-
-    async def list_containers(self, filters: object) -> list[dict[str, Any]]:
-        return self.users
-
-    async def inspect(self, container_id: str) -> dict[str, Any]:
-        user = next(one for one in self.users if one["Id"] == container_id)
-        return {"State": {"Status": user.get("TrueState") or user.get("State", "running")}}
-
-    async def serve(self) -> None:
-        """Pause containers for the guard."""
-
-        async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            path = (await reader.readuntil(b"\r\n\r\n")).split()[1].decode()
-            *_, container_id, action = path.split("/")
-            if action == "json":
-                is_paused = json.dumps(container_id in self.paused).encode()
-                writer.write(b'HTTP/1.0 200 OK\r\n\r\n{"State":{"Paused":%b}}' % is_paused)
-            elif action == "unpause" and self.failures:
-                self.failures -= 1
-                writer.write(b"HTTP/1.0 500 Internal Server Error\r\n\r\n")
-            else:
-                await asyncio.sleep(self.pause_takes_s if action == "pause" else 0)
-                self.calls.append(f"{action} {container_id}")
-                user = next(one for one in self.users if one["Id"] == container_id)
-                user["State"] = "paused" if action == "pause" else "running"
-                writer.write(b"HTTP/1.0 204 No Content\r\n\r\n")
-            writer.close()
-
-        async with await asyncio.start_unix_server(respond, self.socket) as server:
-            await server.serve_forever()
-
-
-class FakeNode:
-    """An agent that carries out steps; `breaks` is an action in which it dies."""
-
-    def __init__(self, name: str, folder: Path, store: MemoryStore) -> None:
-        self.id = NodeId(name)
-        self.engine = FakeEngine(folder / name / "volumes")
-        self.engine.root.mkdir(parents=True)
-        self.steps = VolumeSteps(self.engine, folder / name)  # type: ignore[arg-type]
-        identity = credentials(name, "worker")
-        self.lines = NodeLines(lambda addr: NodeChannel(addr, identity), Mock(), self.carry_out)
-        self.store = store
-        self.breaks = ""
-        self.before: Callable[[VolumeStep], object] = lambda _: None
-        self.actions: list[str] = []
-
-    def data(self, name: str = "data") -> Path:
-        return self.engine.root / name / "_data"
-
-    def files(self, name: str = "data") -> set[str]:
-        """The paths of everything that belongs to a volume."""
-        folder = self.engine.root / name
-        return {  # os.walk passes over what is removed meanwhile
-            os.path.relpath(f"{parent}/{name}", folder)
-            for parent, folders, files in os.walk(folder)
-            for name in (*folders, *files)
-        }
-
-    async def carry_out(self, step: VolumeStep, sent: AsyncIterator[bytes], send: Any) -> None:
-        self.actions.append(step.action)
-        self.before(step)
-        if step.action == self.breaks:
-            self.mark("down")
-            await asyncio.Event().wait()
-        await self.steps.carry_out(step, sent, send)
-
-    def mark(self, state: Any) -> None:
-        node = self.store.view().node(self.id)
-        assert node is not None
-        self.store.put(replace(node, status=replace(node.status, state=state)))
 
 
 class Lab:
@@ -246,25 +136,10 @@ async def lab(tmp_path: Path) -> AsyncIterator[Lab]:
 
 @asynccontextmanager
 async def running(lab: Lab) -> AsyncIterator[None]:
-    server = RpcServer(credentials("m", "manager"), clock=SystemClock(), leader_addr=str)
-    lab.requests.serve_on(server)
-    async with (
-        server,
-        open_multiplexer("127.0.0.1", 0, {}, server.serve_connection) as (host, port),
-        asyncio.TaskGroup() as group,
-    ):
-        lab.addr = f"{host}:{port}"
-        works = [lab.requests.run, lab.control.run]
-        for node in (lab.a, lab.b):
-            works += [node.lines.run, node.steps.recover, node.engine.serve]
-        tasks = [group.create_task(work()) for work in works]
+    async with connected(lab.requests, (lab.a, lab.b), lab.control.run) as lab.addr:
         while lab.control._group is None:
             await asyncio.sleep(0)
-        for node in (lab.a, lab.b):
-            await node.steps._is_recovered.wait()
         yield
-        for task in tasks:
-            task.cancel()
 
 
 async def is_left(node: FakeNode, *files: str) -> None:
