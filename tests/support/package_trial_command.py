@@ -125,7 +125,8 @@ def pip(packages: Path, folder: Path) -> str:
 def debian(suite: str, packages: Path, folder: Path) -> str:
     package = built(packages, f"*_{DEBIAN_NAMES[platform.machine()]}.deb")
     root = folder / suite
-    run("unshare", "--mount", "debootstrap", "--variant=minbase", suite, root, DEBIAN)
+    script = "sid"  # serves all releases, also those that are newer than debootstrap
+    run("unshare", "--mount", "debootstrap", "--variant=minbase", suite, root, DEBIAN, script)
     (root / "trial").mkdir()
     shutil.copy(package, root / "trial/stackyard.deb")
     shutil.copy(shutil.which("busybox") or "busybox", root / "trial/busybox")
