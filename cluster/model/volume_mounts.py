@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import Final, NamedTuple
-
-from msgspec.structs import replace
 
 from cluster.errors import InvalidArgument
 from cluster.model.container import ContainerSpec, Mount
+from cluster.model.hooks import runs_of
+from cluster.model.node import Node, NodeDescription
 from cluster.model.service import Service, ServiceSpec, TaskSpec
 from cluster.model.spec_struct import Labels
 from cluster.model.task import Task
@@ -132,15 +132,32 @@ def volumes_of_slot(service: Service, slot: int) -> Iterator[MountedVolume]:
     )
 
 
-def without_volume_options(service: Service) -> Service:
-    """Return a service for which the functions here find all named volumes, of any driver."""
-    template = service.spec.task_template
-    container = template.container_spec
-    if container is None or not any(mount.volume_options for mount in container.mounts):
-        return service
-    mounts = tuple(replace(mount, volume_options=None) for mount in container.mounts)
-    template = replace(template, container_spec=replace(container, mounts=mounts))
-    return replace(service, spec=replace(service.spec, task_template=template))
+def all_volume_names(service: Service, places: Collection[tuple[Node, int]]) -> Iterator[str]:
+    """Yield all named volumes of a service and its steps, also those that bind no task.
+
+    Templates are filled for each of `places`: a node, and a slot that is 0 for a global service.
+    """
+    spec = service.spec
+    sources = {
+        mount.source
+        for run in runs_of(spec)
+        for mount in (run.spec.task_template.container_spec or ContainerSpec()).mounts
+        if mount.type == "volume" and mount.source
+    }
+    templates = {source for source in sources if "{{" in source}
+    yield from sources - templates
+    for node, slot in places if templates else ():
+        platform = (node.description or NodeDescription()).platform
+        values = dict.fromkeys(NAMES, "") | {
+            ".Service.ID": service.id,
+            ".Service.Name": spec.name,
+            ".Task.Slot": str(slot or node.id),
+            ".Node.ID": node.id,
+            ".Node.Hostname": node.hostname,
+            ".Node.Platform.OS": platform.os,
+            ".Node.Platform.Architecture": platform.architecture,
+        }
+        yield from (_filled(source, values, spec.labels) for source in templates)
 
 
 def _is_single(service: ServiceSpec) -> bool:

@@ -14,10 +14,10 @@ from cluster.model.stack import plain_name
 from cluster.model.units import Timestamp
 from cluster.model.volume import NodeVolume, Proof
 from cluster.model.volume_mounts import (
+    all_volume_names,
     is_bound,
     volumes_of_service,
     volumes_of_slot,
-    without_volume_options,
 )
 from cluster.model.volume_recovery import ASIDE_LABEL
 from cluster.store.state import ClusterState
@@ -110,13 +110,16 @@ def _volume(volume: NodeVolume, node: Node, use: Use, services: Iterable[str]) -
 def _services(state: ClusterState) -> Mapping[str, set[str]]:
     """Return the names of the services that mount each volume.
 
-    Those of slots that a service had before it was scaled down are among them, and so are scratch
-    volumes and those of other drivers.
+    Those of slots that a service had before it was scaled down are among them, and so are those
+    that bind no task: scratch volumes, those of other drivers, and those named after a node.
     """
     existing = {volume.name for node in state.nodes for volume in node.volumes or ()}
     found: dict[str, set[str]] = {}
-    for service in map(without_volume_options, state.services):
-        names = set(volumes_of_service(service))
+    for service in state.services:
+        places = {(node.id, 0 if service.spec.is_global else 1) for node in state.nodes}
+        places |= {(task.node_id, task.slot) for task in state.tasks_of_service(service.id)}
+        known = [(node, slot) for node_id, slot in places if (node := state.node(node_id))]
+        names = {*volumes_of_service(service), *all_volume_names(service, known)}
         for slot in count(service.spec.replicas + 1):
             former = {v.name for v in volumes_of_slot(service, slot) if v.is_of_slot} & existing
             if not former:

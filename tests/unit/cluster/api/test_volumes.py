@@ -95,24 +95,28 @@ async def test_a_deploy_token_sees_the_volumes_of_its_stacks(
 
 
 @pytest.mark.parametrize(
-    "options",
-    [{"Labels": {"com.stackyard.volume": "scratch"}}, {"DriverConfig": {"Name": "rexray"}}],
+    ("source", "name", "options"),
+    [
+        ("cache{{.Task.Slot}}", "cache1", {"Labels": {"com.stackyard.volume": "scratch"}}),
+        ("far", "far", {"DriverConfig": {"Name": "rexray"}}),
+        ("logs-{{.Node.Hostname}}", "logs-one", {}),
+    ],
 )
 async def test_a_volume_that_binds_no_task_has_its_services_too(
-    manager: Client, local_node: MemoryNode, options: dict[str, object]
+    manager: Client, local_node: MemoryNode, source: str, name: str, options: dict[str, object]
 ) -> None:
     assert local_node.memory is not None
 
     def work(tx: Transaction) -> None:
         node = tx.state.node(MANAGER_ID)
         assert node is not None
-        tx.update(replace(node, volumes=(NodeVolume(name="cache1"),)))
+        tx.update(replace(node, volumes=(NodeVolume(name=name),)))
 
-    await local_node.memory.update(work)
-    mount = {"Type": "volume", "Source": "cache{{.Task.Slot}}", "Target": "/cache"}
+    mount = {"Type": "volume", "Source": source, "Target": "/cache"}
     container = {"Image": "busybox", "Mounts": [{**mount, "VolumeOptions": options}]}
     service = {"Name": "web", "TaskTemplate": {"ContainerSpec": container}}
     assert (await manager("POST", "/services/create", service))[0] == 201
+    await local_node.memory.update(work)
     [listed] = (await manager("GET", "/stackyard/volumes"))[1]["Volumes"]
     assert (listed["Use"], listed["Services"]) == ("own", ["web"]), "or a prune would take it"
 
