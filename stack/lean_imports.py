@@ -110,7 +110,6 @@ _UNUSED = {
         "decimal",
         "msgspec._json_schema",
         "msgspec.inspect",
-        "msgspec.msgpack",
         "msgspec.toml",
         "msgspec.yaml",
         "uuid",

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from stack.engine.log_order import _RUN_BYTES
 from tests.unit.stack.cli.command_line import DEPLOY, Cli
 
 
@@ -66,6 +67,19 @@ def test_the_lines_of_a_stack_are_in_the_order_of_time(cli: Cli, monkeypatch, ru
         other: log((2, "db", "long "), (2, "db", "b\n")),
     }
     assert cli("logs", "--raw") == "a\nlong b\nc\nd\ne\n", "a clock was set back before e"
+
+
+def test_the_installed_program_sorts_a_log_that_does_not_fit_in_memory(cli: Cli) -> None:
+    cli(*DEPLOY)
+    words = "com.docker.swarm.node.id=n,com.docker.swarm.task.id="
+    padding = "x" * (_RUN_BYTES // 3000)
+    for first, service in enumerate(cli.engine.services):
+        lines = (f"{at:04}Z {words}{service} {at} {padding}\n" for at in range(first, 4000, 2))
+        cli.engine.logs[service] = b"".join(_frame(1, line) for line in lines)
+    command = [Path(sys.executable).with_name("stack"), "-H", cli.host, "logs", "--raw", "shop"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stderr) == (0, "")
+    assert [int(line.split()[0]) for line in done.stdout.splitlines()] == list(range(4000))
 
 
 def test_the_log_of_a_terminal_has_no_frames(cli: Cli) -> None:
