@@ -8,10 +8,12 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from types import FrameType
 
+import click
+
 from stack.cli.command_context import pass_client
 from stack.cli.container_terminal import converse, exit_code
-from stack.cli.parser import lazy_click as click
 from stack.cli.task_target import find_target, reaching
+from stack.cli.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.containers import Containers
 from stack.errors import StackError
@@ -59,7 +61,7 @@ def attach(
             detach_keys=detach_keys,
         )
     if not is_over:
-        click.echo("\nthe task goes on without this terminal", err=True)
+        say("\nthe task goes on without this terminal", err=True)
         return 0
     return exit_code(lambda: containers.inspect(container)["State"])
 

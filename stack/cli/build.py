@@ -6,11 +6,13 @@ import os
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+import click
+
 from stack.check.refusals import misnamed_images
 from stack.cli.command_context import api_client
 from stack.cli.deployable import deployable
-from stack.cli.parser import lazy_click as click
 from stack.cli.project import ProjectOptions, load_project, project_options
+from stack.cli.terminal import say
 from stack.deploy.build import build_images, images_without_registry, pin_images
 from stack.deploy.image_push import as_if_pushed, check_server, push_images
 from stack.deploy.plan_file import PlanFile, check_plan
@@ -103,4 +105,4 @@ def _is_of_no_registry(client: EngineClient, image: str, stack: str) -> bool:
 
 def show_progress(line: str) -> None:
     """Print a line to standard error."""
-    click.echo(line, err=True)
+    say(line, err=True)

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from stack.cli.parser import lazy_click as click
+import click
+
 from stack.cli.project import ProjectOptions, source_options
+from stack.cli.terminal import say
 from stack.errors import UsageError
 from stack.version import package_version
 
@@ -67,10 +69,10 @@ def check(
     findings = [one for one in found if one.rule not in ignored]
     match form:
         case "json":
-            click.echo(json_report(findings))
+            say(json_report(findings))
         case "sarif":
-            click.echo(sarif_report(findings, RULES, package_version()))
+            say(sarif_report(findings, RULES, package_version()))
         case _:
-            click.echo(text_report(findings))
+            say(text_report(findings))
     worst = {Severity.ERROR, Severity.WARNING} if strict else {Severity.ERROR}
     return int(any(finding.severity in worst for finding in findings))

@@ -12,17 +12,19 @@ import os
 import shlex
 from pathlib import Path, PurePosixPath
 
+import click
+
 from stack.cli.cluster_backup import backup, restore
 from stack.cli.cluster_encryption import encryption, init_labels, require_encryption, summary
 from stack.cli.cluster_keys import ca, lock, print_unlock_key, unlock, unlock_key
 from stack.cli.cluster_upgrade import upgrade
-from stack.cli.command_context import api_client, context_of, pass_client, say
+from stack.cli.command_context import api_client, context_of, pass_client
 from stack.cli.confirmation import confirm, yes_option
 from stack.cli.elsewhere import elsewhere
 from stack.cli.files import read_text
 from stack.cli.node_options import node_options, print_address_warnings
 from stack.cli.output.tables import Listing, list_options, object_format_option, show_objects
-from stack.cli.parser import lazy_click as click
+from stack.cli.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.daemon_start import wait_for_daemon
 from stack.engine.endpoint import STACKD_SOCKET, add_context_note
@@ -255,7 +257,7 @@ def inspect(client: EngineClient, *, form: str) -> None:
     found = client.cluster()
     found.pop("JoinTokens", None)
     if form == "json":
-        click.echo(json.dumps(found, indent=2))  # not an array, as there is only one
+        say(json.dumps(found, indent=2))  # not an array, as there is only one
     else:
         show_objects([found], form)
 

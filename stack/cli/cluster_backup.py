@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from stack.cli.command_context import pass_client, say
+import click
+
+from stack.cli.command_context import pass_client
 from stack.cli.confirmation import read_secret
 from stack.cli.elsewhere import (
     PASSPHRASE_VARIABLE,
@@ -17,7 +19,7 @@ from stack.cli.elsewhere import (
 from stack.cli.files import whole_file
 from stack.cli.node_options import node_options, print_address_warnings
 from stack.cli.output.listings import node_name
-from stack.cli.parser import lazy_click as click
+from stack.cli.terminal import say
 from stack.compose.source import open_file
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json

@@ -5,8 +5,10 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 
-from stack.cli.command_context import pass_client, say
-from stack.cli.parser import lazy_click as click
+import click
+
+from stack.cli.command_context import pass_client
+from stack.cli.terminal import say
 from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Node

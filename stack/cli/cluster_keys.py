@@ -5,10 +5,12 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from stack.cli.command_context import pass_client, say
+import click
+
+from stack.cli.command_context import pass_client
 from stack.cli.confirmation import read_secret
 from stack.cli.files import read_text
-from stack.cli.parser import lazy_click as click
+from stack.cli.terminal import say
 from stack.compose.quantities import duration_ns
 from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient

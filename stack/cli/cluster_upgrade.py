@@ -4,21 +4,22 @@ from __future__ import annotations
 
 import time
 from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
 
 from stack.cli.cluster_backup import write_backup
-from stack.cli.command_context import pass_client, print_warnings, say
+from stack.cli.command_context import pass_client, print_warnings
 from stack.cli.confirmation import confirm, yes_option
 from stack.cli.duration_type import seconds_option
 from stack.cli.elsewhere import passphrase_option
 from stack.cli.fleet_options import open_fleet, package_option
-from stack.cli.parser import lazy_click as click
-from stack.cli.terminal import one_line
+from stack.cli.terminal import one_line, say
+from stack.engine.payloads import Node
 from stack.errors import StackError, UsageError
 
-TYPE_CHECKING = False
 if TYPE_CHECKING:
     from stack.engine.client import EngineClient
-    from stack.engine.payloads import Node
     from stack.hosts.package import Packages
 
 

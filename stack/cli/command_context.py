@@ -5,17 +5,15 @@ from __future__ import annotations
 import functools
 import os
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable, Sequence
+from typing import TYPE_CHECKING, Any
 
-from stack.cli.parser import lazy_click as click
-from stack.cli.terminal import YELLOW, one_line, paint
+import click
+
+from stack.cli.terminal import YELLOW, one_line, paint, say
 from stack.errors import EngineUnreachable, NotFound, StackError, Unavailable, UsageError
 
-TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any
-
     from stack.engine.client import EngineClient
     from stack.engine.endpoint import FollowedContext
 
@@ -29,7 +27,7 @@ def api_client(ctx: click.Context) -> EngineClient:
     `stack.engine.endpoint` finds it.
     """
     client = new_client(ctx)
-    ctx.clients.append(client)
+    ctx.call_on_close(client.close)
     return client
 
 
@@ -44,8 +42,8 @@ def pass_client(command: Callable[..., Any]) -> Callable[..., Any]:
     return run
 
 
-def new_client(ctx: Any) -> EngineClient:
-    """Like `api_client`, but the caller closes the client; completion has a context of click."""
+def new_client(ctx: click.Context) -> EngineClient:
+    """Like `api_client`, but the caller closes the client."""
     from stack.engine.client import EngineClient  # `stack config` needs none
 
     file = ctx.meta.get("stack.credential")
@@ -66,18 +64,7 @@ def context_of(ctx: click.Context) -> FollowedContext | None:
     return followed_context(ctx.obj, os.environ, given_context(ctx))
 
 
-@contextmanager
-def running_command() -> Iterator[None]:
-    """Provide the context of a command, and explain errors that another server may not have."""
-    with click.Context() as ctx:
-        try:
-            yield
-        except StackError as error:
-            _add_server_notes(error, ctx)
-            raise
-
-
-def _add_server_notes(error: StackError, ctx: click.Context) -> None:
+def add_server_notes(error: StackError, ctx: click.Context) -> None:
     """Say in an error that another server may not have why this one was asked, and name others.
 
     Those are the managers, if it is a worker; the why is the followed context of Docker's client.
@@ -147,12 +134,7 @@ def pairs(option: str, texts: Sequence[str]) -> dict[str, str]:
     return dict(text.partition("=")[::2] for text in texts)
 
 
-def say(line: str) -> None:
-    """Print a line to standard output, unbuffered even in a pipe."""
-    click.echo(line)
-
-
 def print_warnings(warnings: Iterable[object]) -> None:
     """Print warnings to standard error, each once."""
     for warning in dict.fromkeys(str(warning) for warning in warnings):
-        click.echo(f"{paint('warning:', YELLOW, err=True)} {one_line(warning)}", err=True)
+        say(f"{paint('warning:', YELLOW, err=True)} {one_line(warning)}", err=True)

@@ -1,17 +1,13 @@
-"""The ``stack`` command: its options, and the table of its subcommands.
+"""Lists the commands of ``stack``, with their summaries and other spellings.
 
 The module of a command is imported when the command runs.
 """
 
 from __future__ import annotations
 
-import sys
+import importlib
 
-from stack.cli.parser import lazy_click as click
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
+import click
 
 HELP = """Deploy Compose files on several hosts, and manage the cluster that runs them.
 
@@ -35,21 +31,6 @@ Exit codes:
   1  the cluster refused the request, cannot be reached, or does not run the stack
   2  wrong usage or an invalid compose file
 """
-
-
-def _complete_contexts(_ctx: object, _param: object, incomplete: str) -> Any:
-    from stack.cli.name_completion import complete_contexts  # slow to import
-
-    return complete_contexts(incomplete)
-
-
-def _print_version(ctx: Any, param: object, value: bool) -> None:  # noqa: ARG001, FBT001
-    if value and not ctx.resilient_parsing:
-        from stack.version import package_version  # only who wants to know needs it
-
-        click.echo(f"stack, version {package_version()}")
-        ctx.exit()
-
 
 SECTIONS = {
     "Stacks": {
@@ -109,13 +90,13 @@ _VALUES = {
 """The flags for values that Docker's client accepts; click rejects others."""
 
 
-def import_command(name: str) -> Any:
+def import_command(name: str) -> click.Command | None:
     """Import a command; None if there is none."""
     for rows in SECTIONS.values():
         if name in rows:
             module, _, attribute = rows[name][0].partition(":")
-            __import__(f"stack.cli.{module}")  # `importlib` imports more
-            return getattr(sys.modules[f"stack.cli.{module}"], attribute)
+            command: click.Command = vars(importlib.import_module(f"stack.cli.{module}"))[attribute]
+            return command
     return None
 
 
@@ -133,47 +114,3 @@ def without_alias(words: list[str]) -> list[str]:
 def _without_value(word: str) -> str:
     name, _, value = word.partition("=")
     return _VALUES.get(value.lower(), word) if name in ("--detach", "-d") else word
-
-
-@click.command("stack", help=HELP, epilog=EXIT_CODES)
-@click.option(
-    "-H",
-    "--host",
-    metavar="ADDRESS",
-    help="Engine API to connect to: unix:///path, tcp://address:port or ssh://user@host. "
-    "Default: $DOCKER_HOST, else the current context, else the socket of stackd, else that of the "
-    "Docker Engine.",
-)
-@click.option(
-    "--context",
-    default="",
-    metavar="NAME",
-    shell_complete=_complete_contexts,
-    help="Context of Docker's client to connect to. Default: $DOCKER_CONTEXT, else the one of "
-    "'docker context use'.",
-)
-@click.option(
-    "--token-file",
-    type=click.Path(exists=True, dir_okay=False),
-    metavar="FILE",
-    help="File with a deploy token to authenticate with. Default: $STACK_TOKEN.",
-)
-@click.option(
-    "--version",
-    is_flag=True,
-    expose_value=False,
-    is_eager=True,
-    callback=_print_version,
-    help="Show the version and exit.",
-)
-@click.pass_context
-def root(ctx: click.Context, host: str | None, context: str, token_file: str | None) -> None:
-    """The options of ``stack`` itself; `HELP` is its description."""
-    set_target(ctx, host, context, token_file)
-
-
-def set_target(ctx: Any, host: str | None, context: str | None, token_file: str | None) -> None:
-    """Store where commands connect in our context, or for completion in click's."""
-    ctx.obj = host
-    ctx.meta["stack.context"] = context or ""
-    ctx.meta["stack.credential"] = token_file

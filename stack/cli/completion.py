@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from stack.cli.command_context import say
-from stack.cli.parser import lazy_click as click
+import click
+from click.shell_completion import get_completion_class
+
+from stack.cli.terminal import say
 from stack.errors import StackError
 
 VARIABLE = "_STACK_COMPLETE"
@@ -20,13 +22,9 @@ fish  stack completion fish | source      in ~/.config/fish/config.fish
 @click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
 def completion(shell: str) -> None:
     """Print a completion script for SHELL."""
-    from click.shell_completion import get_completion_class
-
-    from stack.cli.root_command import cli
-
     kind = get_completion_class(shell)
     if kind is None:
         raise StackError(f"{shell} is not supported by this version of click")
     # only the template: click's own method would run the shell to get its version
-    made = kind(cli, {}, "stack", VARIABLE)
+    made = kind(click.get_current_context().find_root().command, {}, "stack", VARIABLE)
     say(made.source_template % made.source_vars())

@@ -9,10 +9,11 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING, Any
 
+import click
 import msgspec
 
 from stack.cli.files import write_private
-from stack.cli.parser import lazy_click as click
+from stack.cli.option_groups import option_group
 from stack.cli.project import ProjectOptions, load_project, project_options, report
 from stack.errors import ComposeError, UsageError
 
@@ -24,7 +25,7 @@ if TYPE_CHECKING:
 _LISTS = ("services", "volumes", "networks", "images", "profiles")
 
 
-_list_options = click.option_group(
+_list_options = option_group(
     "lists",
     lambda lists: lists,
     click.option(

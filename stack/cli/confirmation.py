@@ -5,8 +5,9 @@ from __future__ import annotations
 import os
 import sys
 
+import click
+
 from stack.cli.files import read_text
-from stack.cli.parser import lazy_click as click
 from stack.cli.terminal import harmless
 from stack.errors import StackError, UsageError
 
@@ -21,9 +22,7 @@ def confirm(question: str, *, yes: bool) -> None:
     """
     if yes or not (sys.stdin.isatty() and sys.stderr.isatty()):
         return
-    from click import confirm as ask  # slow to import
-
-    if not ask(harmless(question, err=True), err=True):
+    if not click.confirm(harmless(question, err=True), err=True):
         raise StackError("aborted, nothing was changed")
 
 
@@ -46,9 +45,7 @@ def read_secret(
     elif variable in os.environ:
         secret = os.environ[variable]
     elif sys.stdin.isatty():
-        from click import prompt as ask
-
-        secret = str(ask(prompt, hide_input=True, confirmation_prompt=twice, err=True))
+        secret = str(click.prompt(prompt, hide_input=True, confirmation_prompt=twice, err=True))
     else:
         secret = sys.stdin.readline().rstrip("\r\n")
     if not secret:

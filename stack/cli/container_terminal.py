@@ -13,6 +13,8 @@ from contextlib import contextmanager, suppress
 from types import FrameType
 from typing import Final
 
+from click.exceptions import Exit
+
 from stack.cli.terminal import size
 from stack.engine.payloads import Json
 from stack.engine.raw_stream import RawStream, wait_for_any
@@ -172,7 +174,6 @@ def _raw_terminal(*, is_wanted: bool) -> Iterator[None]:
     if not is_wanted:
         yield
         return
-    from click.exceptions import Exit  # only who has a terminal needs it
 
     def end(number: int, _frame: FrameType | None) -> None:
         raise Exit(128 + number)  # the terminal must not stay as it is

@@ -17,8 +17,9 @@ from threading import Thread
 from types import SimpleNamespace
 from typing import Any, Final, NamedTuple
 
+import click
+
 from stack.cli.command_context import pass_client
-from stack.cli.parser import lazy_click as click
 from stack.cli.task_target import find_target, reaching
 from stack.engine.client import EngineClient
 from stack.engine.containers import Containers, PathStat

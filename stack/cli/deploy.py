@@ -7,7 +7,9 @@
 from __future__ import annotations
 
 import functools
+from typing import TYPE_CHECKING
 
+import click
 import msgspec
 
 from stack.check.refusals import misnamed_images, translated
@@ -15,7 +17,6 @@ from stack.cli.command_context import api_client, print_warnings
 from stack.cli.deployable import apply_rules, deployable
 from stack.cli.image_options import ImageOptions, image_options
 from stack.cli.output.deploy_output import JsonLines, Output, output_option
-from stack.cli.parser import lazy_click as click
 from stack.cli.project import ProjectOptions, load_project, project_options, report
 from stack.cli.wait_options import lock_options, waiting_options
 from stack.deploy.deployment import Deployment, DeployOptions
@@ -25,7 +26,6 @@ from stack.engine_api.extensions import routes_of
 from stack.engine_api.rollout_rules import LONGEST_ROLLOUT_S
 from stack.errors import StackError, UsageError
 
-TYPE_CHECKING = False
 if TYPE_CHECKING:
     from stack.deploy.plan_file import PlanFile
     from stack.engine.client import EngineClient

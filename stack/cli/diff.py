@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 
+import click
 import msgspec
 
 from stack.cli.command_context import api_client, print_warnings
@@ -12,8 +13,8 @@ from stack.cli.deployable import deployable
 from stack.cli.files import write_private
 from stack.cli.image_options import ImageOptions, image_options
 from stack.cli.output.listings import node_name
-from stack.cli.parser import lazy_click as click
 from stack.cli.project import ProjectOptions, load_project, project_options
+from stack.cli.terminal import say
 from stack.deploy.differences import ObjectChange, changes_of, text_lines
 from stack.deploy.plan import ObservedStack, make_plan
 from stack.deploy.plan_file import plan_file
@@ -102,13 +103,13 @@ def show_differences(
     unchangeable = (*observed.unchangeable, *observed.other_volumes)
     print_warnings(unchangeable)
     if form == "json":
-        click.echo(json.dumps([msgspec.to_builtins(change) for change in changes], indent=2))
+        say(json.dumps([msgspec.to_builtins(change) for change in changes], indent=2))
     else:
         for change in changes:
             for line in text_lines(change):
-                click.echo(line)
+                say(line)
         if not unchangeable and not any(change.is_carried_out for change in changes):
-            click.echo(f"stack {wanted.name}: no changes")
+            say(f"stack {wanted.name}: no changes")
     if out:
         plan = plan_file(pinned, observed, changes, prune=prune, salt=os.urandom(16).hex())
         try:

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from stack.cli.parser import lazy_click as click
+import click
+
+from stack.cli.option_groups import Decorator
 
 
 def duration(value: str | float) -> float:
     """Convert "90", "1.5" and "1m30s" to seconds.
 
     Raises:
-        InvalidValue: it is negative or no duration.
+        click.BadParameter: it is negative or no duration.
     """
     try:
         seconds = float(value)
@@ -20,13 +22,13 @@ def duration(value: str | float) -> float:
             seconds = duration_ns(str(value)) / 1e9
         except ValueError:
             problem = f"{value!r} is not a time: write seconds, or a duration such as 1m30s"
-            raise click.InvalidValue(problem) from None
+            raise click.BadParameter(problem) from None
     if not seconds >= 0:  # also for nan
-        raise click.InvalidValue(f"{value} is below 0")
+        raise click.BadParameter(f"{value} is below 0")
     return seconds
 
 
-def seconds_option(*names: str, default: float, text: str) -> click.option:
+def seconds_option(*names: str, default: float, text: str) -> Decorator:
     """Return an option for a time in seconds."""
     return click.option(
         *names, type=duration, default=default, show_default=True, metavar="SECONDS", help=text

@@ -5,11 +5,14 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from stack.cli.command_context import pass_client, print_warnings, say
+import click
+
+from stack.cli.command_context import pass_client, print_warnings
 from stack.cli.confirmation import confirm, read_secret, yes_option
 from stack.cli.files import read_text
+from stack.cli.option_groups import option_group
 from stack.cli.output.tables import Listing, list_options
-from stack.cli.parser import lazy_click as click
+from stack.cli.terminal import say
 from stack.cli.volume_copies import follow_job
 from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient
@@ -27,7 +30,7 @@ passphrase_option = click.option(
     type=_FILE,
     help=f"File with the passphrase. Default: ${PASSPHRASE_VARIABLE}, else a prompt.",
 )
-credential_options = click.option_group(
+credential_options = option_group(
     "credentials",
     dict,
     click.option("--ssh-key", "SSH_KEY", type=_FILE, help="For sftp: a private key."),

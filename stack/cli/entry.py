@@ -11,14 +11,17 @@ import ssl
 import time
 from pathlib import Path
 
+import click
+
 from stack.check.refusals import translated
-from stack.cli.command_context import pass_client, print_warnings, say
+from stack.cli.command_context import pass_client, print_warnings
 from stack.cli.confirmation import confirm, yes_option
 from stack.cli.image_options import ImageOptions, image_options
+from stack.cli.option_groups import option_group
 from stack.cli.output.deploy_output import Output, output_option
 from stack.cli.output.tables import Listing, list_options
-from stack.cli.parser import lazy_click as click
 from stack.cli.remove import rm
+from stack.cli.terminal import say
 from stack.cli.wait_options import waiting_options
 from stack.compose.loader import load
 from stack.compose.source import Source, SourceFile
@@ -42,7 +45,7 @@ def entry() -> None:
 
 
 @entry.command("up")
-@click.option_group(
+@option_group(
     "options",
     EntryOptions,
     click.option("--email", default="", metavar="ADDRESS", help="Contact for the authority."),
@@ -165,4 +168,4 @@ def status(client: EngineClient, *, listing: Listing) -> int:
 def down(*, yes: bool) -> None:
     """Remove the entry; the managers keep its certificates."""
     confirm("Remove the entry, so that no name answers any more?", yes=yes)
-    rm.function(stacks=(STACK,), timeout_s=60.0, yes=True, wait_s=0.0)
+    click.get_current_context().invoke(rm, stacks=(STACK,), timeout_s=60.0, yes=True, wait_s=0.0)

@@ -6,10 +6,12 @@ import os
 import sys
 from functools import partial
 
+import click
+
 from stack.cli.command_context import pass_client
 from stack.cli.container_terminal import converse, exit_code
-from stack.cli.parser import lazy_click as click
 from stack.cli.task_target import find_target, reaching
+from stack.cli.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.errors import UsageError
@@ -93,7 +95,7 @@ def exec_(  # noqa: PLR0913 - the options of Docker's command
         detach_keys=detach_keys,
     )
     if not is_over:
-        click.echo("\nthe command goes on without this terminal", err=True)
+        say("\nthe command goes on without this terminal", err=True)
         return 0
     return exit_code(lambda: containers.command(exec_id))
 

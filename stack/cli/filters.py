@@ -6,11 +6,13 @@ The server validates the filters; the keys and values here are for help and comp
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING
 
-from stack.cli.parser import lazy_click as click
+import click
+
+from stack.cli.option_groups import Decorator, option_group
 from stack.errors import UsageError
 
-TYPE_CHECKING = False
 if TYPE_CHECKING:
     from stack.engine.client import EngineClient
 
@@ -35,7 +37,7 @@ FILE_KEYS = ("id", "label", "name")
 NETWORK_KEYS = ("dangling", "driver", "id", "label", "name", "scope", "type")
 
 
-def filter_option(*keys: str) -> click.Decorator:
+def filter_option(*keys: str) -> Decorator:
     """Return the option -f/--filter, passed to the command as `wanted`, of type `Wanted`.
 
     Args:
@@ -57,7 +59,7 @@ def filter_option(*keys: str) -> click.Decorator:
         offered = (f"{key}={word}" for key in keys for word in _WORDS.get(key, ("",)))
         return [text for text in offered if text.startswith(incomplete)]
 
-    return click.option_group(
+    return option_group(
         "wanted",
         _wanted,
         click.option(

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import os
 import sys
+from typing import TYPE_CHECKING
 
-from stack.cli.command_context import say
-from stack.cli.parser import lazy_click as click
-from stack.cli.terminal import one_line
+import click
+
+from stack.cli.terminal import one_line, say
 from stack.errors import UsageError
 
-TYPE_CHECKING = False
 if TYPE_CHECKING:
     from stack.hosts.fleet import Fleet
 
@@ -38,10 +38,8 @@ def _password() -> str:
 
     password = os.environ.get(PASSWORD_VARIABLE, "")
     if not password and sys.stdin.isatty():
-        from click import prompt
-
         question = "Password for sudo on the hosts"
-        password = prompt(question, default="", show_default=False, hide_input=True, err=True)
+        password = click.prompt(question, default="", show_default=False, hide_input=True, err=True)
     if "\n" in password:
         raise UsageError(f"{PASSWORD_VARIABLE} has several lines: expected the password alone")
     return password

@@ -6,11 +6,13 @@ import json
 from collections.abc import Collection
 from itertools import zip_longest
 
+import click
+
 from stack.cli.command_context import pass_client
 from stack.cli.output.deploy_output import Output, output_option
 from stack.cli.output.tables import Listing, age, format_options
-from stack.cli.parser import lazy_click as click
 from stack.cli.stack_argument import stack_argument
+from stack.cli.terminal import say
 from stack.cli.wait_options import wait_lock_option, wait_time_options, waiting_options
 from stack.deploy.converge import converge, list_ended
 from stack.deploy.events import WarningEvent
@@ -50,13 +52,13 @@ def history(client: EngineClient, stack: str, *, revision: int | None, listing: 
     """
     try:
         if revision is not None:
-            click.echo(json.dumps(client.stack_revision(stack, revision), indent=2))
+            say(json.dumps(client.stack_revision(stack, revision), indent=2))
             return
         found = client.stack_history(stack)
     except NotFound as error:
         raise _no_stacks(error) from None
     if listing.form == "json":
-        click.echo(json.dumps(found, indent=2))
+        say(json.dumps(found, indent=2))
         return
     now_s = client.now_s()
     rows = [
@@ -75,7 +77,7 @@ def history(client: EngineClient, stack: str, *, revision: int | None, listing: 
     ]
     listing.show(rows, _COLUMNS)
     if listing.form == "table" and found and client.stack(stack).get("HasDrifted"):
-        click.echo(
+        say(
             f"\nThe stack differs from revision {found[0]['Number']}: another client has changed "
             "it, or a failed update was\nrolled back. The next deployment that changes something "
             "saves the current state as a revision."

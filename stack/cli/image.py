@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import os
 
-from stack.cli.command_context import pass_client, print_warnings, say
+import click
+
+from stack.cli.command_context import pass_client, print_warnings
 from stack.cli.confirmation import confirm, yes_option
 from stack.cli.output.tables import Listing, age, list_options
-from stack.cli.parser import lazy_click as click
+from stack.cli.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 

@@ -9,10 +9,12 @@ import os
 from collections.abc import Collection, Iterable
 from functools import cache
 
+import click
 import msgspec
 
-from stack.cli.parser import lazy_click as click
+from stack.cli.option_groups import option_group
 from stack.cli.project import report
+from stack.cli.terminal import say
 from stack.deploy.image_digests import (
     Lookup,
     Resolved,
@@ -128,7 +130,7 @@ class StackPinning:
         self._printed.update(resolved.warnings)
         for line in new_origins(wanted.name, specs, resolved.services, observed, self._who):
             if line not in self._printed:
-                click.echo(line, err=True)
+                say(line, err=True)
                 self._printed.add(line)
         number = len(wanted.services)
         services, steps = resolved.services[:number], resolved.services[number:]
@@ -156,4 +158,4 @@ IMAGE_OPTIONS = (
     ),
 )
 
-image_options = click.option_group("images", ImageOptions, *IMAGE_OPTIONS)
+image_options = option_group("images", ImageOptions, *IMAGE_OPTIONS)

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from stack.cli.command_context import pass_client, print_warnings, say
+import click
+
+from stack.cli.command_context import pass_client, print_warnings
 from stack.cli.files import write_private
-from stack.cli.parser import lazy_click as click
+from stack.cli.terminal import say
 from stack.compose.yaml_writer import write_yaml
 from stack.engine.client import EngineClient
 from stack.errors import StackError, UsageError

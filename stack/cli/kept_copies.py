@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from stack.cli.command_context import pass_client, say
+import click
+
+from stack.cli.command_context import pass_client
 from stack.cli.confirmation import confirm
 from stack.cli.output.tables import age
-from stack.cli.parser import lazy_click as click
+from stack.cli.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.copy_policy import RATE_LABEL, rate_of

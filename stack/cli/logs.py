@@ -10,11 +10,12 @@ from itertools import chain, groupby
 from operator import attrgetter
 from typing import NamedTuple
 
+import click
 import msgspec
 
 from stack.cli.command_context import parse_since, pass_client
+from stack.cli.option_groups import option_group
 from stack.cli.output.listings import node_name
-from stack.cli.parser import lazy_click as click
 from stack.cli.service_names import add_full_names, services_called
 from stack.cli.stack_argument import stack_here
 from stack.cli.terminal import one_line
@@ -36,7 +37,7 @@ class _Format(msgspec.Struct, frozen=True):
     raw: bool
 
 
-_options = click.option_group(
+_options = option_group(
     "shown",
     _Format,
     click.option("-f", "--follow", is_flag=True, help="Follow the log output."),

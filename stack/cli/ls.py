@@ -4,17 +4,15 @@ from __future__ import annotations
 
 from collections import defaultdict
 
+import click
+
 from stack.cli.command_context import pass_client
 from stack.cli.output.rows import WORDS
 from stack.cli.output.tables import Listing, list_options
-from stack.cli.parser import lazy_click as click
 from stack.deploy.schedule_status import is_scheduled
 from stack.engine.client import EngineClient
+from stack.engine.payloads import Service
 from stack.engine_api.well_known import NAMESPACE_LABEL
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from stack.engine.payloads import Service
 
 _MOST_NAMES = 3
 _UPDATES = {

@@ -4,20 +4,22 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from copy import deepcopy
+from typing import TYPE_CHECKING
 
-from stack.cli.command_context import now_s, pass_client, print_warnings, say
+import click
+
+from stack.cli.command_context import now_s, pass_client, print_warnings
 from stack.cli.duration_type import seconds_option
 from stack.cli.filters import NODE_KEYS, Wanted, filter_option, of_tasks, within
 from stack.cli.node_hosts import add, uninstall
 from stack.cli.output.listings import node_name, show_tasks
 from stack.cli.output.tables import Listing, list_options, object_format_option, show_objects
-from stack.cli.parser import lazy_click as click
+from stack.cli.terminal import say
+from stack.engine.payloads import Json, Node
 from stack.errors import EngineError, NotFound, OutOfSequence, StackError, UsageError
 
-TYPE_CHECKING = False
 if TYPE_CHECKING:
     from stack.engine.client import EngineClient
-    from stack.engine.payloads import Json, Node
 
 _COLUMNS = {
     "ID": "ID",

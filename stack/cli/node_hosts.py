@@ -5,21 +5,17 @@ from __future__ import annotations
 import contextlib
 import os
 import sys
+from typing import TYPE_CHECKING
 
-from stack.cli.command_context import (
-    api_client,
-    context_of,
-    given_context,
-    print_warnings,
-    say,
-)
+import click
+
+from stack.cli.command_context import api_client, context_of, given_context, print_warnings
 from stack.cli.confirmation import confirm, yes_option
 from stack.cli.duration_type import seconds_option
 from stack.cli.fleet_options import open_fleet, package_option
-from stack.cli.parser import lazy_click as click
+from stack.cli.terminal import say
 from stack.errors import EngineUnreachable, StackError, UsageError
 
-TYPE_CHECKING = False
 if TYPE_CHECKING:
     from stack.engine.client import EngineClient
     from stack.hosts.destination import Destination

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import click
+
 from stack.cli.command_context import print_warnings
-from stack.cli.parser import lazy_click as click
+from stack.cli.option_groups import option_group
 from stack.engine.payloads import Json
 
-node_options = click.option_group(
+node_options = option_group(
     "node",
     dict,
     click.option(

@@ -8,10 +8,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
+import click
 import msgspec
 
 from stack.cli.command_context import print_warnings
-from stack.cli.parser import lazy_click as click
+from stack.cli.option_groups import option_group
 
 if TYPE_CHECKING:  # imported when used: not every command with these options loads a project
     from stack.compose.loader import Loaded
@@ -71,10 +72,10 @@ class ProjectOptions(msgspec.Struct, frozen=True):
         return read_source(files, env_files=self.env_files, directory=self.directory)
 
 
-source_options = click.option_group("project", ProjectOptions, *_SOURCE_OPTIONS)
+source_options = option_group("project", ProjectOptions, *_SOURCE_OPTIONS)
 """Adds -c, --env-file, --profile and --project-directory."""
 
-project_options = click.option_group(
+project_options = option_group(
     "project",
     ProjectOptions,
     *_SOURCE_OPTIONS,

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from stack.cli.command_context import pass_client, say
+import click
+
+from stack.cli.command_context import pass_client
 from stack.cli.confirmation import confirm, yes_option
 from stack.cli.duration_type import seconds_option
-from stack.cli.parser import lazy_click as click
+from stack.cli.terminal import say
 from stack.cli.wait_options import wait_lock_option
 from stack.deploy.lease import StackLease, author
 from stack.deploy.poller import Poller
@@ -64,9 +66,9 @@ def rm(
                 at_once=lease.can_remove,
             )
         if not found:
-            click.echo(f"Nothing found in stack: {stack}", err=True)
+            say(f"Nothing found in stack: {stack}", err=True)
         elif lease.is_kept and _is_restorable(client, stack):
-            click.echo(
+            say(
                 f"To restore it within a day, with its secrets: stack rollback {stack}",
                 err=True,
             )

@@ -1,22 +1,19 @@
-"""``stack`` as a command of click, which imports its subcommands on use.
+"""Declares ``stack`` itself: its options, and a group of click that imports commands on demand.
 
-`stack.cli.commands` declares it. `stack.cli.main` runs it for command lines that need click.
+`stack.cli.commands` has the table of the commands, and `stack.cli.main` runs the group.
 """
 
 from __future__ import annotations
 
-import sys
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
+from click.shell_completion import CompletionItem
 
-from stack.cli.command_context import running_command
-from stack.cli.commands import SECTIONS, import_command, root, set_target, without_alias
-from stack.cli.root_help import help_text
-from stack.cli.terminal import RED, harmless, paint
-
-if TYPE_CHECKING:
-    from click.shell_completion import CompletionItem
+from stack.cli.command_context import add_server_notes
+from stack.cli.commands import EXIT_CODES, HELP, SECTIONS, import_command, without_alias
+from stack.cli.terminal import say
+from stack.errors import StackError
 
 
 class RootGroup(click.Group):
@@ -28,15 +25,12 @@ class RootGroup(click.Group):
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         """Import a command."""
-        declared = import_command(cmd_name)
-        if declared is None:
-            return None
-        command: click.Command = declared.as_click()
-        if ctx.resilient_parsing:  # for a completion
+        command = import_command(cmd_name)
+        if command and ctx.resilient_parsing:  # for a completion
             from stack.cli.name_completion import complete_names
 
             given = ctx.params  # the function of the group does not run
-            set_target(ctx, given.get("host"), given.get("context"), given.get("token_file"))
+            _set_target(ctx, given.get("host"), given.get("context"), given.get("token_file"))
             complete_names(command)
         return command
 
@@ -59,14 +53,15 @@ class RootGroup(click.Group):
         return super().resolve_command(ctx, [name, *rest])
 
     def invoke(self, ctx: click.Context) -> Any:
-        """Run the command."""
-        with running_command():
+        """Run the command, and explain errors that another server may not have."""
+        try:
             return super().invoke(ctx)
+        except StackError as error:
+            add_server_notes(error, ctx)
+            raise
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
         """Complete command names without importing the commands."""
-        from click.shell_completion import CompletionItem
-
         found = [
             CompletionItem(name, help=row[1])
             for rows in SECTIONS.values()
@@ -75,44 +70,71 @@ class RootGroup(click.Group):
         ]
         return [*found, *click.Command.shell_complete(self, ctx, incomplete)]
 
-    def get_help(self, ctx: click.Context) -> str:  # noqa: ARG002
-        """Return the help, which is the same without click."""
-        return help_text()
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002
+        """List the commands in sections, without importing them."""
+        formatter.write_paragraph()
+        formatter.write_heading("Commands")  # programs that read the help look for it
+        column = max(len(name) for rows in SECTIONS.values() for name in rows)
+        for title, rows in SECTIONS.items():
+            with formatter.section(title):
+                formatter.write_dl([(name.ljust(column), row[1]) for name, row in rows.items()])
 
 
-cli = RootGroup(**root.click_settings())
+def _complete_contexts(_ctx: object, _param: object, incomplete: str) -> list[CompletionItem]:
+    from stack.cli.name_completion import complete_contexts  # slow to import
+
+    return complete_contexts(incomplete)
 
 
-def run_with_click(arguments: list[str]) -> int:
-    """Parse and run a command line; return its exit code."""
-    try:
-        code = cli.main(args=arguments, prog_name="stack", standalone_mode=False)
-    except Exception as error:  # noqa: BLE001 (`exit_code_of` raises what is not click's)
-        return exit_code_of(error)
-    except SystemExit:  # click raises it for a broken pipe
-        raise BrokenPipeError from None
-    return code if isinstance(code, int) else 0  # click returns the code of ctx.exit()
+def _print_version(ctx: click.Context, param: object, value: bool) -> None:  # noqa: ARG001, FBT001
+    if value and not ctx.resilient_parsing:
+        from stack.version import package_version  # only who wants to know needs it
+
+        say(f"stack, version {package_version()}")
+        ctx.exit()
 
 
-def exit_code_of(error: Exception) -> int:
-    """Print an error of click and return its exit code; raise any other."""
-    match error:
-        case click.exceptions.Exit():
-            return error.exit_code
-        case click.ClickException():
-            return _usage_error(error)
-        case click.Abort():
-            raise KeyboardInterrupt from None
-        case _:
-            raise error
+@click.group("stack", cls=RootGroup, help=HELP, epilog=EXIT_CODES)
+@click.option(
+    "-H",
+    "--host",
+    metavar="ADDRESS",
+    help="Engine API to connect to: unix:///path, tcp://address:port or ssh://user@host. "
+    "Default: $DOCKER_HOST, else the current context, else the socket of stackd, else that of the "
+    "Docker Engine.",
+)
+@click.option(
+    "--context",
+    default="",
+    metavar="NAME",
+    shell_complete=_complete_contexts,
+    help="Context of Docker's client to connect to. Default: $DOCKER_CONTEXT, else the one of "
+    "'docker context use'.",
+)
+@click.option(
+    "--token-file",
+    type=click.Path(exists=True, dir_okay=False),
+    metavar="FILE",
+    help="File with a deploy token to authenticate with. Default: $STACK_TOKEN.",
+)
+@click.option(
+    "--version",
+    is_flag=True,
+    expose_value=False,
+    is_eager=True,
+    callback=_print_version,
+    help="Show the version and exit.",
+)
+@click.pass_context
+def cli(ctx: click.Context, host: str | None, context: str, token_file: str | None) -> None:
+    """The options of ``stack`` itself; `HELP` is its description."""
+    _set_target(ctx, host, context, token_file)
 
 
-def _usage_error(error: click.ClickException) -> int:
-    context = getattr(error, "ctx", None)
-    if context and error.message == context.get_help():  # a group without a command
-        sys.stderr.write(f"{error.message}\n")
-        return error.exit_code
-    hint = f" (see '{context.command_path} --help')" if context else ""
-    mark = paint("error:", RED, err=True)
-    sys.stderr.write(harmless(f"{mark} {error.format_message()}{hint}\n", err=True))
-    return error.exit_code
+def _set_target(
+    ctx: click.Context, host: str | None, context: str | None, token_file: str | None
+) -> None:
+    """Store in the context where commands connect."""
+    ctx.obj = host
+    ctx.meta["stack.context"] = context or ""
+    ctx.meta["stack.credential"] = token_file

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import base64
 
-from stack.cli.command_context import pairs, pass_client, say
+import click
+
+from stack.cli.command_context import pairs, pass_client
 from stack.cli.confirmation import confirm, yes_option
 from stack.cli.files import read_bytes
 from stack.cli.filters import FILE_KEYS, Wanted, filter_option
@@ -16,12 +18,9 @@ from stack.cli.output.tables import (
     object_format_option,
     show_objects,
 )
-from stack.cli.parser import lazy_click as click
+from stack.cli.terminal import say
 from stack.engine.client import EngineClient
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from stack.engine.payloads import FileKind, Json, Named
+from stack.engine.payloads import FileKind, Json, Named
 
 _COLUMNS = {"ID": "ID", "Name": "NAME", "CreatedAt": "CREATED", "UpdatedAt": "UPDATED"}
 

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
+from stack.engine.payloads import Service
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.errors import NotFound, StackError
 
-TYPE_CHECKING = False
 if TYPE_CHECKING:
     from stack.engine.client import EngineClient
-    from stack.engine.payloads import Service
 
 
 def services_called(services: Iterable[Service], name: str) -> list[Service]:

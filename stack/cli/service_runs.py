@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import time
 
-from stack.cli.command_context import pass_client, say
+import click
+
+from stack.cli.command_context import pass_client
 from stack.cli.output.tables import Listing, format_options
-from stack.cli.parser import lazy_click as click
 from stack.cli.service_names import find_service
+from stack.cli.terminal import say
 from stack.deploy.schedule_status import is_scheduled, moment, outcome, schedule_line
 from stack.engine.client import EngineClient
 from stack.errors import NotFound, StackError
@@ -81,4 +83,4 @@ def runs(client: EngineClient, name: str, *, listing: Listing) -> None:
         ]
     listing.show(rows, _COLUMNS)
     if listing.form == "table":
-        click.echo(f"\n{schedule_line(service)}")
+        say(f"\n{schedule_line(service)}")

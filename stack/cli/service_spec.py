@@ -11,15 +11,17 @@ from collections.abc import Callable, Iterable, Sequence
 from copy import deepcopy
 from typing import Any
 
+import click
 import msgspec
 
-from stack.cli.command_context import pass_client, print_warnings, say
+from stack.cli.command_context import pass_client, print_warnings
 from stack.cli.duration_type import seconds_option
 from stack.cli.files import read_text
 from stack.cli.image_options import IMAGE_OPTIONS, ImageOptions
+from stack.cli.option_groups import option_group
 from stack.cli.output.deploy_output import Lines, output_of
-from stack.cli.parser import lazy_click as click
 from stack.cli.service_names import find_service
+from stack.cli.terminal import say
 from stack.compose.env_file import read_raw_env_text
 from stack.deploy.converge import converge, list_ended
 from stack.deploy.events import AnyEvent, ObjectEvent, ServiceEvent
@@ -66,7 +68,7 @@ class _Waiting(msgspec.Struct, frozen=True):
             )
 
 
-_waiting = click.option_group(
+_waiting = option_group(
     "waiting",
     _Waiting,
     click.option("-d", "--detach", is_flag=True, help="Do not wait for the tasks."),
@@ -79,7 +81,7 @@ def _images(*, is_unresolved: bool, resolve: ResolveImage, with_login: bool) -> 
     return ImageOptions("never" if is_unresolved else resolve, with_login)
 
 
-_image_options = click.option_group(
+_image_options = option_group(
     "images",
     _images,
     click.option(
@@ -182,7 +184,7 @@ _SETTINGS = (
     show_default=True,
     help="Service mode.",
 )
-@click.option_group(
+@option_group(
     "changes",
     _changes_of,
     *_SETTINGS,
@@ -234,7 +236,7 @@ def create(  # noqa: PLR0913 - one for each option
 @click.option("--args", "arguments", help="New command, split like in a shell.")
 @click.option("--force", is_flag=True, help="Replace the tasks even if nothing changes.")
 @click.option("--rollback", "is_rollback", is_flag=True, help="Roll back to the previous spec.")
-@click.option_group(
+@option_group(
     "changes",
     _changes_of,
     *_SETTINGS,

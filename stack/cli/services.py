@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import click
+
 from stack.cli.command_context import pass_client
 from stack.cli.filters import SERVICE_KEYS, TASK_KEYS, Wanted, filter_option, of_tasks, within
 from stack.cli.output.listings import SERVICE_COLUMNS, service_rows, show_schedules, show_tasks
 from stack.cli.output.tables import Listing, list_options
-from stack.cli.parser import lazy_click as click
 from stack.cli.stack_argument import stack_argument
+from stack.cli.terminal import say
 from stack.deploy.schedule_status import is_scheduled
 from stack.engine.client import EngineClient
 from stack.engine_api.well_known import NAMESPACE_LABEL
@@ -25,7 +27,7 @@ def services(client: EngineClient, stack: str, *, wanted: Wanted, listing: Listi
     filters = within(wanted, "label", stack_label(stack))
     found = client.services(filters, status=True)
     if not found:
-        click.echo(f"Nothing found in stack: {stack}", err=True)
+        say(f"Nothing found in stack: {stack}", err=True)
     if found or listing.form == "json":
         listing.show(service_rows(found), SERVICE_COLUMNS)
 

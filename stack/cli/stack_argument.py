@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 import functools
+from typing import Any
 
-from stack.cli.parser import lazy_click as click
+import click
+
+from stack.cli.option_groups import Function
 from stack.errors import ComposeError, UsageError
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
-    from stack.cli.parser.lazy_click import Function
 
 
 def stack_argument(command: Function) -> Function:

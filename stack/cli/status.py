@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from stack.cli.command_context import pass_client, say
+import click
+
+from stack.cli.command_context import pass_client
 from stack.cli.output.tables import Listing, format_options
-from stack.cli.parser import lazy_click as click
 from stack.cli.stack_argument import stack_argument
+from stack.cli.terminal import say
 from stack.deploy.converge import read_progress
 from stack.deploy.rollout_status import describe_holder, describe_rollout, stack_state
 from stack.deploy.way_back import way_back
@@ -56,7 +58,7 @@ def status(client: EngineClient, stack: str, *, listing: Listing) -> None:
         is_left = any(row["phase"] == "stopped" for row in found) and not state.get("Lease")
         advice = way_back(client, stack) if is_left else []
         for line in filter(None, (note, describe_holder(state), *advice)):
-            click.echo(f"\n{line}")
+            say(f"\n{line}")
 
 
 def _counts(row: dict[str, object]) -> str:

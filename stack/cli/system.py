@@ -7,8 +7,9 @@ import shutil
 import subprocess
 from contextlib import closing
 
+import click
+
 from stack.cli.command_context import given_context
-from stack.cli.parser import lazy_click as click
 from stack.engine.dial import connect_streams
 from stack.engine.endpoint import STACKD_SOCKET, find_address
 from stack.engine.transport import open_socket

@@ -1,4 +1,4 @@
-"""Fits texts to the terminal: to its width and colours, and without control characters."""
+"""Prints texts, and fits them to the terminal: its width, colours and no control characters."""
 
 from __future__ import annotations
 
@@ -53,6 +53,13 @@ def ellipsis() -> str:
     except UnicodeEncodeError:
         return "~"
     return "…"
+
+
+def say(message: object = "", *, nl: bool = True, err: bool = False) -> None:
+    """Print a line with its control characters escaped, unbuffered even in a pipe."""
+    stream = sys.stderr if err else sys.stdout
+    stream.write(harmless(str(message), err=err) + ("\n" if nl else ""))
+    stream.flush()
 
 
 def harmless(text: str, *, err: bool = False) -> str:

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import re
 
-from stack.cli.command_context import pass_client, print_warnings, say
+import click
+
+from stack.cli.command_context import pass_client, print_warnings
 from stack.cli.output.tables import Listing, age, list_options
-from stack.cli.parser import lazy_click as click
+from stack.cli.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.errors import UsageError

@@ -8,6 +8,9 @@ import sys
 import time
 from collections.abc import Iterator, Sized
 from contextlib import contextmanager
+from typing import TYPE_CHECKING
+
+import click
 
 from stack.cli.command_context import pass_client, print_warnings
 from stack.cli.output.tables import Listing, format_options
@@ -20,14 +23,12 @@ from stack.cli.output.top_rows import (
     usage_rows,
     with_texts,
 )
-from stack.cli.parser import lazy_click as click
 from stack.cli.terminal import BOLD, DIM, YELLOW, is_capable, one_line, paint, size
+from stack.engine.payloads import Json
 from stack.errors import EngineUnreachable, Unavailable
 
-TYPE_CHECKING = False
 if TYPE_CHECKING:
     from stack.engine.client import EngineClient
-    from stack.engine.payloads import Json
 
 _INTERVAL_S = 2.0
 _KEYS = "c CPU  m memory  n network  a name  b by node, stack, service, task  q quit"

@@ -8,8 +8,10 @@ import sys
 from contextlib import suppress
 from getpass import getuser
 
-from stack.cli.command_context import pass_client, say
-from stack.cli.parser import lazy_click as click
+import click
+
+from stack.cli.command_context import pass_client
+from stack.cli.terminal import say
 from stack.engine.client import EngineClient
 from stack.errors import NotFound, StackError
 
@@ -47,7 +49,7 @@ def ui(client: EngineClient, *, port: int, no_browser: bool) -> None:
     with relay:
         say(relay.url)
         if tunnel := _tunnel(relay.server_port):
-            click.echo(tunnel, err=True)
+            say(tunnel, err=True)
         elif not no_browser and _has_browser():
             import webbrowser  # only who has a browser needs it
 

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import click
+
 from stack.cli.command_context import pass_client, print_warnings
 from stack.cli.output.rows import Row
 from stack.cli.output.tables import Listing, format_options
-from stack.cli.parser import lazy_click as click
 from stack.engine.client import EngineClient
 from stack.errors import EngineUnreachable
 from stack.version import LAST_RELEASE, package_version

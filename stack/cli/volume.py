@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from stack.cli.command_context import pass_client, print_warnings, say
+import click
+
+from stack.cli.command_context import pass_client, print_warnings
 from stack.cli.confirmation import confirm, yes_option
 from stack.cli.elsewhere import restore_volumes
 from stack.cli.kept_copies import add_copies, copy_warnings, rate, remove_copies, size_text
@@ -15,7 +17,7 @@ from stack.cli.output.tables import (
     object_format_option,
     show_objects,
 )
-from stack.cli.parser import lazy_click as click
+from stack.cli.terminal import say
 from stack.cli.volume_copies import load, move, save
 from stack.cli.volume_proofs import prove, proven
 from stack.cli.volume_recover import recover

@@ -12,11 +12,13 @@ from io import BufferedReader
 from pathlib import Path
 from typing import IO, cast
 
-from stack.cli.command_context import pass_client, say
+import click
+
+from stack.cli.command_context import pass_client
 from stack.cli.confirmation import confirm, yes_option
 from stack.cli.duration_type import duration
 from stack.cli.files import whole_file
-from stack.cli.parser import lazy_click as click
+from stack.cli.terminal import say
 from stack.deploy.poller import INTERVAL_S, Poller
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
@@ -156,7 +158,7 @@ def save(
                 raise
             raise StackError(f"volume {shown} was not saved: {reason or error}") from None
     for step in _job(client, job_id).get("Steps", ()):
-        click.echo(f"{shown}: {step}", err=True)
+        say(f"{shown}: {step}", err=True)
 
 
 def _archives(client: EngineClient, names: tuple[str, ...], query: Json) -> Generator[bytes]:

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import click
+
 from stack.cli.command_context import pass_client
 from stack.cli.output.tables import age
-from stack.cli.parser import lazy_click as click
 from stack.cli.volume_copies import follow_job
 from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from stack.cli.command_context import pass_client, say
+import click
+
+from stack.cli.command_context import pass_client
 from stack.cli.confirmation import confirm, yes_option
-from stack.cli.parser import lazy_click as click
+from stack.cli.terminal import say
 from stack.cli.volume_copies import follow_job
 from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient

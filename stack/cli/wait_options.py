@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import click
+
 from stack.cli.duration_type import seconds_option
-from stack.cli.parser import lazy_click as click
+from stack.cli.option_groups import option_group
 from stack.deploy.options import StackOptions, WaitOptions
 
 _TIMES = (
@@ -16,9 +18,9 @@ _TIMES = (
     ),
 )
 
-wait_time_options = click.option_group("waiting", WaitOptions, *_TIMES)
+wait_time_options = option_group("waiting", WaitOptions, *_TIMES)
 
-waiting_options = click.option_group(
+waiting_options = option_group(
     "waiting",
     WaitOptions,
     click.option(
@@ -39,7 +41,7 @@ wait_lock_option = seconds_option(
     text="How long to wait if the stack is locked by another deployment.",
 )
 
-lock_options = click.option_group(
+lock_options = option_group(
     "stack_options",
     StackOptions,
     click.option(

@@ -9,6 +9,7 @@ import os
 import stat
 import sys
 from collections.abc import Callable, Mapping
+from typing import BinaryIO
 
 import msgspec
 
@@ -16,10 +17,6 @@ from stack.compose.env_file import read_env_text
 from stack.compose.text_encoding import decode_text
 from stack.compose.tree import Mark, Notice
 from stack.errors import ComposeError
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import BinaryIO
 
 STDIN = "-"
 DEFAULT_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")

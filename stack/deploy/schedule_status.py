@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from stack.engine.payloads import Json, Service
+from stack.engine.payloads import Json, Service
 
 
 def is_scheduled(service: Service) -> bool:

@@ -9,9 +9,11 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
 
 from stack.engine.connection import Connection
 from stack.engine.http_connection import percent_encode
+from stack.engine.payloads import FileKind, Json, Named, Network, Node, Service, Task
 from stack.engine_api.well_known import (
     LEASE_HEADER,
     PAGE_HEADER,
@@ -20,13 +22,9 @@ from stack.engine_api.well_known import (
 )
 from stack.errors import EngineError, NotFound
 
-TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any
-
     from stack.engine.containers import Containers
     from stack.engine.log_lines import LogLine
-    from stack.engine.payloads import FileKind, Json, Named, Network, Node, Service, Task
 
 Filters = Mapping[str, str | Sequence[str]]
 """Maps filter names to a value, or to several of which one must match."""

@@ -11,6 +11,7 @@ import os
 import re
 import time
 from collections.abc import Iterable, Iterator, Mapping
+from typing import TYPE_CHECKING, Any, Self
 
 from stack.engine.endpoint import DOCKER_SOCKET, STACKD_SOCKET, Endpoint, find_endpoint
 from stack.engine.http_connection import HttpError, Response, exchange, percent_encode
@@ -25,10 +26,8 @@ from stack.errors import (
     Unavailable,
 )
 
-TYPE_CHECKING = False
 if TYPE_CHECKING:
     from _socket import socket
-    from typing import Any, Self
 
     from stack.engine.raw_stream import RawStream
 

@@ -10,12 +10,9 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Mapping
+from typing import Any
 
 from stack.errors import UsageError
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
 
 DEFAULT = "default"
 """The context that stands for DOCKER_HOST or the local API. It is not stored."""

@@ -9,14 +9,11 @@ import os.path
 import re
 from collections.abc import Mapping
 from types import SimpleNamespace  # importing `typing` takes a tenth of a command's time
+from urllib.parse import SplitResult
 
 from stack.engine.docker_contexts import DEFAULT, config_directory, current_context, read_context
 from stack.engine.own_cluster import own_cluster
 from stack.errors import UsageError
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from urllib.parse import SplitResult
 
 STACKD_SOCKET = "/run/stackyard/stackd.sock"
 DOCKER_SOCKET = "/var/run/docker.sock"

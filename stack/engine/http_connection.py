@@ -7,8 +7,8 @@ command's time.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from typing import TYPE_CHECKING
 
-TYPE_CHECKING = False
 if TYPE_CHECKING:
     from _socket import socket  # the base class of `socket.socket`
 

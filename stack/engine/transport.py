@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from stack.engine.endpoint import Endpoint
 from stack.errors import UsageError
 
-TYPE_CHECKING = False
 if TYPE_CHECKING:  # slow to import, and most connections have no TLS
     import ssl
     from _socket import socket

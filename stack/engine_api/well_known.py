@@ -7,10 +7,7 @@ Labels of `com.docker` are those of Docker's own client and engine.  The documen
 from __future__ import annotations
 
 from collections.abc import Mapping
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Final
+from typing import Final
 
 NAMESPACE_LABEL: Final = "com.docker.stack.namespace"
 """On every object of a stack: the stack's name."""

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import TYPE_CHECKING
 
 from stack.engine_api.well_known import NAMESPACE_LABEL, PREDEFINED_NETWORKS
 
-TYPE_CHECKING = False
 if TYPE_CHECKING:  # commands that load no project use this module too
     from stack.compose.types import DeclaredObject
 

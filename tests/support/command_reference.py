@@ -5,11 +5,9 @@ An option that many commands share is described once, at the top.
 
 from __future__ import annotations
 
-import os
 import re
 from collections import Counter
 from collections.abc import Iterator
-from unittest.mock import patch
 
 import click
 
@@ -63,8 +61,7 @@ def _options(context: click.Context) -> list[tuple[str, str]]:
 def _section(context: click.Context, shared: list[tuple[str, str]]) -> str:
     command = context.command
     if command is stack:
-        with patch.dict(os.environ, COLUMNS=str(WIDTH)):
-            return f"## stack\n\n{_fenced(command.get_help(context))}"
+        return f"## stack\n\n{_fenced(click.Context(stack, info_name='stack', terminal_width=78).get_help())}"
     formatter = click.HelpFormatter(width=WIDTH)
     formatter.write(f"{context.command_path} {' '.join(command.collect_usage_pieces(context))}\n")
     command.format_help_text(context, formatter)

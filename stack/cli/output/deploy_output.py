@@ -10,12 +10,13 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
+import click
 import msgspec
 
 from stack.cli import terminal
 from stack.cli.command_context import now_s, print_warnings
-from stack.cli.parser import lazy_click as click
-from stack.cli.terminal import GREEN, RED, YELLOW
+from stack.cli.option_groups import option_group
+from stack.cli.terminal import GREEN, RED, YELLOW, say
 from stack.deploy.events import (
     AddressEvent,
     AnyEvent,
@@ -95,16 +96,16 @@ class Lines(Output):
                 line = terminal.one_line(line_of(event))
                 if self._printed.get(event.name) != line:
                     self._printed[event.name] = line
-                    click.echo(line)
+                    say(line)
             case ObjectEvent() | ScaleEvent():
-                click.echo(line_of(event))
+                say(line_of(event))
             case AddressEvent():
-                click.echo(f"{event.service}: {event.url} ({event.target})")
+                say(f"{event.service}: {event.url} ({event.target})")
             case WarningEvent():
                 print_warnings([event.message])
             case FailureEvent():
                 for line in failure_lines(event):
-                    click.echo(line, err=True)
+                    say(line, err=True)
             case EndEvent():
                 pass  # `stack.cli.main` prints the error
 
@@ -153,7 +154,7 @@ class LiveView(Output):
         if not is_last and len(lines) >= height:  # what has left the screen cannot be erased
             lines[height - 2 :] = [f"and {len(lines) - height + 2} more services"]
         for line in lines:
-            click.echo(line)
+            say(line)
         self._drawn = len(lines)
 
     def _line(self, name: str, now: float, width: int) -> str:
@@ -203,7 +204,7 @@ class JsonLines(Output):
 
         moment = datetime.fromtimestamp(now_s(), UTC).isoformat(timespec="milliseconds")
         document = {"time": moment, **msgspec.to_builtins(event)}
-        click.echo(json.dumps(document, ensure_ascii=False))
+        say(json.dumps(document, ensure_ascii=False))
 
 
 def output_of(form: str = "auto") -> Output:
@@ -215,7 +216,7 @@ def output_of(form: str = "auto") -> Output:
     return Lines()
 
 
-output_option = click.option_group(
+output_option = option_group(
     "output",
     output_of,
     click.option(

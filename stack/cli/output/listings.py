@@ -7,18 +7,17 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING
 
 from stack.cli.output.rows import is_table
 from stack.cli.output.tables import Listing, age, short_id
-from stack.cli.parser import lazy_click as click
-from stack.cli.terminal import one_line
+from stack.cli.terminal import one_line, say
 from stack.deploy.schedule_status import is_scheduled, schedule_line
+from stack.engine.payloads import Json, Node, Service, ServiceStatus, Task
 from stack.engine_api.well_known import EXTENSION_LABEL
 
-TYPE_CHECKING = False
 if TYPE_CHECKING:
     from stack.engine.client import EngineClient
-    from stack.engine.payloads import Json, Node, Service, ServiceStatus, Task
 
 SERVICE_COLUMNS = {
     "ID": "ID",
@@ -133,7 +132,7 @@ def show_schedules(services: Iterable[Service], listing: Listing) -> None:
     """Say below a table when these services run next, and how their last runs went."""
     lines = [f"{one['Spec']['Name']}: {line}" for one in services if (line := schedule_line(one))]
     for line in sorted(lines) if listing.form == "table" else ():
-        click.echo(one_line(line), err=True)
+        say(one_line(line), err=True)
 
 
 def _task_row(

@@ -5,15 +5,14 @@ from __future__ import annotations
 import json
 import sys
 from collections.abc import Callable, Mapping, Sequence
+from typing import Any
 
+import click
+
+from stack.cli.option_groups import option_group
 from stack.cli.output.rows import WORDS, Columns, Row, is_table
-from stack.cli.parser import lazy_click as click
-from stack.cli.terminal import ellipsis, harmless, one_line, padded, text_width, width
+from stack.cli.terminal import ellipsis, harmless, one_line, padded, say, text_width, width
 from stack.errors import UsageError
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
 
 
 def list_form(value: str) -> str:
@@ -64,20 +63,20 @@ class Listing:
             _write(filled_in(self.form, rows, columns))
         elif self.quiet:
             for row in rows:
-                click.echo(one_line(str(row[identity])))
+                say(one_line(str(row[identity])))
         elif self.form == "json":
-            click.echo(json.dumps([dict(row) for row in rows], indent=2))
+            say(json.dumps([dict(row) for row in rows], indent=2))
         else:
             cells = [[_cell(str(row[name])) for name in columns] for row in rows]
             headings = [*columns.values()]
             if self.form == "markdown":
-                click.echo(markdown_table(cells, headings))
+                say(markdown_table(cells, headings))
             elif sys.stdout.isatty():
                 from stack.cli.output.terminal_table import terminal_table  # pipes do not need it
 
-                click.echo(terminal_table(cells, headings, None if self._is_whole else width()))
+                say(terminal_table(cells, headings, None if self._is_whole else width()))
             else:
-                click.echo(table(cells, headings))
+                say(table(cells, headings))
 
 
 _FORMAT_OPTIONS = (
@@ -95,10 +94,10 @@ _FORMAT_OPTIONS = (
     click.option("--no-trunc", is_flag=True, help="Do not shorten columns to fit the terminal."),
 )
 
-format_options = click.option_group("listing", Listing, *_FORMAT_OPTIONS)
+format_options = option_group("listing", Listing, *_FORMAT_OPTIONS)
 """For a command that shows rows."""
 
-list_options = click.option_group(
+list_options = option_group(
     "listing",
     Listing,
     *_FORMAT_OPTIONS,
@@ -145,7 +144,7 @@ def show_objects(
         may_lack: members that an object need not have; a template may name them all the same.
     """
     if form == "json":
-        click.echo(json.dumps(found, indent=2))
+        say(json.dumps(found, indent=2))
         return
     from stack.cli.output.row_templates import filled_in
 

@@ -7,10 +7,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from stack.cli.output.listings import natural_order
 from stack.cli.output.terminal_table import shortened
 from stack.cli.terminal import one_line, text_width
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from stack.engine.payloads import Json
+from stack.engine.payloads import Json
 
 GROUPS = ("node", "stack", "service", "task")
 SORTS = ("cpu", "memory", "network", "name")

@@ -14,7 +14,6 @@ from click.testing import CliRunner
 
 from stack.cli import command_context
 from stack.cli.cp import cp
-from stack.cli.parser.lazy_click import Context
 from stack.engine.containers import PathStat
 from stack.errors import NotFound
 
@@ -81,8 +80,7 @@ def far(files: Files) -> Path:
 
 def copy(*arguments: str) -> str:
     """Run the command; return its error."""
-    with Context():
-        return str(CliRunner().invoke(cp.as_click(), arguments).exception or "")
+    return str(CliRunner().invoke(cp, arguments).exception or "")
 
 
 def test_a_directory_or_its_contents_are_copied(far: Path) -> None:

@@ -1,9 +1,9 @@
 """Options for durations accept seconds, and durations as in compose files."""
 
+import click
 import pytest
 
 from stack.cli.duration_type import duration
-from stack.cli.parser.lazy_click import InvalidValue
 
 
 @pytest.mark.parametrize(
@@ -23,5 +23,5 @@ def test_a_duration_is_converted_to_seconds(text: str, seconds: float) -> None:
     ],
 )
 def test_an_invalid_duration_is_rejected_with_an_example(text: str, message: str) -> None:
-    with pytest.raises(InvalidValue, match=message):
+    with pytest.raises(click.BadParameter, match=message):
         duration(text)

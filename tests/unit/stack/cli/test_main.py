@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from stack.cli import main
 from stack.cli.main import run
 
 PROJECT = "services: {a: {image: i, labels: {l: ü}}}"
@@ -66,9 +65,9 @@ def test_a_removed_working_directory_is_reported(folder: Path) -> None:
 def test_the_message_of_an_interruption_has_its_own_line(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def interrupted() -> None:
+    def interrupted(**_: object) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(main, "_find_call", lambda _: interrupted)
+    monkeypatch.setattr("stack.cli.ls.ls.callback", interrupted)
     assert run(["ls"]) == 130
     assert capsys.readouterr().err == "\ninterrupted\n"

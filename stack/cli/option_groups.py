@@ -1,0 +1,38 @@
+"""Bundles options of click, so that a command gets their values as one argument."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable
+from typing import Any
+
+import click
+
+Function = Callable[..., Any]
+Decorator = Callable[[Function], Function]
+
+
+def option_group(name: str, kind: Function, *options: Decorator) -> Decorator:
+    """Return several options as one decorator.
+
+    Args:
+        name: the argument of the command that gets the values.
+        kind: makes that argument of the values, which have the names of their options.
+        options: results of ``click.option``.
+    """
+
+    def with_options(function: Function) -> Function:
+        for option in reversed(options):
+            function = option(function)
+        return function
+
+    def add(command: Function) -> Function:
+        @functools.wraps(command)
+        def run(*arguments: Any, **values: Any) -> Any:
+            keys = {str(one.name) for one in click.command(with_options(lambda: None)).params}
+            made = kind(**{key: values.pop(key) for key in keys})
+            return command(*arguments, **{name: made}, **values)
+
+        return with_options(run)
+
+    return add

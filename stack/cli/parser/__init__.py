@@ -1,1 +1,0 @@
-"""How the commands are declared and parsed, with click only where it is needed."""
