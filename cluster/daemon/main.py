@@ -1,14 +1,14 @@
-"""Starts the program `stackd` with lean libraries; `stackd_command` has its options."""
+"""Starts the program `stackd`; `stackd_command` has its options."""
 
 from __future__ import annotations
 
-from cluster.daemon.quick_imports import quick_imports
+from cluster.daemon.missing_calls import add_missing_calls
 
 
 def main() -> None:
     """Run the command."""
-    with quick_imports():
-        from cluster.daemon.stackd_command import stackd
+    add_missing_calls()  # before any module uses them
+    from cluster.daemon.stackd_command import stackd
 
     stackd()
 

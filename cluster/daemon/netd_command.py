@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 from functools import partial
 from pathlib import Path
 
@@ -20,7 +21,6 @@ from cluster.daemon.config import DEFAULT_ENGINE, DEFAULT_NETWORK_SOCKET
 from cluster.daemon.ending import Ending
 from cluster.daemon.old_python import mend_timeouts
 from cluster.daemon.process_settings import raise_file_limit, return_free_memory, share_heap
-from cluster.daemon.quick_imports import quick_imports
 from cluster.log import configure_logging
 from cluster.task_group import TaskGroup
 
@@ -75,8 +75,9 @@ def netd(
     raise_file_limit()
     share_heap()
     mend_timeouts()
-    with quick_imports():  # heavy ones; --help needs none of it
-        from cluster.network.netd_process import NetworkProcess
+    from cluster.network.netd_process import NetworkProcess  # --help does not need it
+
+    gc.freeze()  # or each full collection would visit all modules
 
     async def run() -> None:
         async with TaskGroup() as group:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import os
 import sys
 from typing import Any
@@ -22,7 +23,6 @@ from cluster.daemon.process_settings import (
     return_large_blocks,
     share_heap,
 )
-from cluster.daemon.quick_imports import quick_imports
 from cluster.log import configure_logging
 from cluster.task_group import TaskGroup
 
@@ -73,12 +73,12 @@ def _refuse_options(ctx: click.Context, command: str) -> None:
 
 async def _run(config: DaemonConfig) -> None:
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
-    with quick_imports():  # heavy ones; --help needs none of it
-        from cluster.daemon.process import NodeProcess
-        from cluster.engine.sdk_calls import load_sdk
+    # --help needs neither, and the first deployment is not to wait for the SDK
+    import docker  # noqa: F401
 
-        load_sdk()
+    from cluster.daemon.process import NodeProcess
 
+    gc.freeze()  # or each full collection would visit all modules
     async with TaskGroup() as group:
         trimming = group.create_task(return_free_memory(TRIM_INTERVAL_S))
         await NodeProcess(config).run(Ending().stop)
