@@ -231,6 +231,6 @@ def _printed(value: Any, form: str) -> str:
         import json  # most projects are printed as YAML
 
         return json.dumps(value, indent=2, ensure_ascii=False, sort_keys=True)
-    from stack.compose.yaml_writer import write_yaml
+    from stack.compose.yaml_output import write_yaml
 
     return write_yaml(value)

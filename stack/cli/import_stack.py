@@ -9,7 +9,7 @@ import click
 from stack.cli.command_context import pass_client, print_warnings
 from stack.cli.files import write_private
 from stack.cli.terminal import say
-from stack.compose.yaml_writer import write_yaml
+from stack.compose.yaml_output import write_yaml
 from stack.engine.client import EngineClient
 from stack.errors import StackError, UsageError
 from stack.translate.object_names import stack_label

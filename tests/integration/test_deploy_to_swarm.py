@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from stack.compose.yaml_writer import write_yaml
+from stack.compose.yaml_output import write_yaml
 from tests.support.lab import Lab
 from tests.support.lab_host import ROOT
 

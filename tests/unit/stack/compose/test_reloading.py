@@ -14,7 +14,7 @@ from stack.compose.loader import load
 from stack.compose.render import as_written, escaped, render
 from stack.compose.resolve import Options, resolve
 from stack.compose.source import Source, SourceFile, read_source
-from stack.compose.yaml_writer import write_yaml
+from stack.compose.yaml_output import write_yaml
 from stack.errors import ComposeError, StackError
 from stack.translate.stack_spec import stack_spec
 from tests.compat.compose_recorder import SHELL, Case, cases

@@ -7,7 +7,7 @@ from copy import deepcopy
 
 import pytest
 
-from stack.compose.yaml_writer import write_yaml
+from stack.compose.yaml_output import write_yaml
 from stack.deploy.plan import comparable
 from stack.translate.stack_spec import StackSpec, stack_spec
 from stack.translate.to_compose import Imported, to_compose

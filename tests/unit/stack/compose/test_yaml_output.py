@@ -8,8 +8,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from stack.compose.tree import to_plain
+from stack.compose.yaml_output import write_yaml
 from stack.compose.yaml_reader import read_yaml
-from stack.compose.yaml_writer import write_yaml
 
 
 @pytest.mark.parametrize(
@@ -51,15 +51,11 @@ def test_other_strings_are_not_quoted() -> None:
     assert write_yaml({"image": "web:1.0", "hash": "12ab"}) == "image: web:1.0\nhash: 12ab\n"
 
 
-@pytest.mark.parametrize("odd", [{"protocol": "on"}, {"name": "two words"}, {"y": 1}, {}, "text"])
-def test_long_lists_are_formatted_like_short_ones(odd: object) -> None:
-    ports = [{"mode": "ingress", "target": n, "published": str(n)} for n in range(1, 1002)]
-    for items in (ports, [*ports, odd]):
-        value = {
-            "services": {
-                "web": {"ports": items, "tty": True},
-                "db": {"ports": [{**one} for one in ports]},
-            }
-        }
-        text = write_yaml(value)
-        assert text == yaml.dump(value, Dumper=yaml.CSafeDumper, sort_keys=False)
+@pytest.mark.parametrize("text", ["no", "on", "0o7", "1e3", "22:22", "0x1F", "1_000", "2026-01-02"])
+def test_a_string_is_quoted_if_either_version_of_yaml_reads_another_type(text: str) -> None:
+    assert write_yaml({"key": text}) == f"key: '{text}'\n"
+
+
+def test_a_shared_value_is_repeated_without_an_anchor() -> None:
+    shared = ["x"]
+    assert write_yaml({"a": shared, "b": shared}) == "a:\n- x\nb:\n- x\n"
