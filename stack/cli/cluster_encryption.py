@@ -18,6 +18,7 @@ from stack.engine_api.well_known import (
     ENCRYPTION_PORT_LABEL,
     RETIRED_KEY_LABEL,
 )
+from stack.engine_api.wording import name_some
 from stack.errors import OutOfSequence, StackError
 
 ROTATION_TIMEOUT_S = 60.0
@@ -139,5 +140,4 @@ def _name(node: Node) -> str:
 
 
 def _named(names: list[str]) -> str:
-    more = len(names) - _MAX_NAMED
-    return ", ".join(sorted(names)[:_MAX_NAMED]) + (f" and {more} more" if more > 0 else "")
+    return name_some(sorted(names), _MAX_NAMED)

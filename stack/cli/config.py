@@ -6,6 +6,7 @@ docker-compose does, and `stack.translate` makes the API objects that --objects 
 
 from __future__ import annotations
 
+import json
 import sys
 from typing import TYPE_CHECKING, Any
 
@@ -15,6 +16,7 @@ import msgspec
 from stack.cli.files import write_private
 from stack.cli.option_groups import option_group
 from stack.cli.project import ProjectOptions, load_project, project_options, report
+from stack.compose.yaml_output import write_yaml
 from stack.errors import ComposeError, UsageError
 
 if TYPE_CHECKING:
@@ -228,9 +230,5 @@ def _objects(options: _Options) -> str:
 
 def _printed(value: Any, form: str) -> str:
     if form == "json":
-        import json  # most projects are printed as YAML
-
         return json.dumps(value, indent=2, ensure_ascii=False, sort_keys=True)
-    from stack.compose.yaml_output import write_yaml
-
     return write_yaml(value)

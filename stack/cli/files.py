@@ -6,6 +6,7 @@ import os
 import stat
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from pathlib import Path
 from typing import IO
 
 from stack.errors import UsageError
@@ -62,8 +63,6 @@ def whole_file(path: str) -> Iterator[IO[bytes]]:
     Raises:
         OSError: it cannot be written.
     """
-    from pathlib import Path  # `stack config` does without
-
     given = Path(path)
     if given.exists() and not given.is_file():  # a device or pipe must not be replaced
         with given.open("wb") as file:

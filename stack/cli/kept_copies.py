@@ -13,6 +13,7 @@ from stack.cli.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.copy_policy import RATE_LABEL, rate_of
+from stack.engine_api.wording import format_size
 from stack.errors import NotFound, StackError
 
 
@@ -81,15 +82,8 @@ def remove_copies(client: EngineClient, names: Sequence[str], *, only_old: bool,
 
 
 def size_text(number: int | None) -> str:
-    """Return a number of bytes for people."""
-    if number is None:
-        return ""
-    size = float(number)
-    for unit in ("B", "kB", "MB", "GB"):
-        if size < 999.5:
-            return f"{size:.3g} {unit}"
-        size /= 1000
-    return f"{size:.3g} TB"
+    """Return a number of bytes for people; "" if it is unknown."""
+    return "" if number is None else format_size(number)
 
 
 def _shown(copy: Json, now_s: float) -> str:

@@ -97,8 +97,3 @@ def text_width(text: str) -> int:
     return sum(
         0 if combining(letter) else 2 if east_asian_width(letter) in "WF" else 1 for letter in text
     )
-
-
-def padded(text: str, wide: int) -> str:
-    """Return a text with blanks behind it, as wide as a column."""
-    return text + " " * (wide - text_width(text))

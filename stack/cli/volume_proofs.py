@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from urllib.parse import quote
+
 import click
 
 from stack.cli.command_context import pass_client
@@ -9,7 +11,6 @@ from stack.cli.output.tables import age
 from stack.cli.volume_copies import follow_job
 from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient
-from stack.engine.http_connection import percent_encode
 from stack.engine.payloads import Json
 
 _LIMITS = {"healthy": "", "started": " (no health check)", "checksums": " (files only)"}
@@ -24,7 +25,7 @@ def prove(client: EngineClient, name: str) -> None:
     All files of the copies are read. Then the service is started on a clone of the newest copy,
     without a network, until it is healthy. The exit code is 1 if that fails.
     """
-    job = client.request("POST", f"/stackyard/volumes/{percent_encode(name)}/prove")
+    job = client.request("POST", f"/stackyard/volumes/{quote(name, safe='')}/prove")
     follow_job(client, name, job["ID"], Poller())
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from typing import Any
 
 from stack.compose.interpolation import Unfilled
@@ -129,7 +130,6 @@ def _list_pairs(service: dict[str, Plain]) -> None:
 def service_hashes(shown: dict[str, Plain]) -> dict[str, str]:
     """The config hash of each service, without replicas and options of builds and pulls."""
     import hashlib  # slow to import, and few commands need it
-    import json
 
     hashes: dict[str, str] = {}
     for name, service in shown["services"].items():

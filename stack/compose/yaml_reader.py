@@ -7,6 +7,7 @@ resolved here by the rules of go-yaml.
 
 from __future__ import annotations
 
+import binascii
 import re
 from functools import lru_cache
 from typing import Any
@@ -280,8 +281,6 @@ def _scalar(source: nodes.ScalarNode) -> ScalarValue:
         case "tag:yaml.org,2002:str":
             return text
         case "tag:yaml.org,2002:binary":
-            import binascii  # hardly any file has binary data
-
             try:
                 return binascii.a2b_base64(text).decode(errors="replace")
             except binascii.Error:

@@ -5,6 +5,7 @@ docs/deploy.md describes the events as ``stack deploy --output json`` prints the
 
 from __future__ import annotations
 
+import re
 from typing import Literal
 
 import msgspec
@@ -141,7 +142,5 @@ def failure_lines(event: FailureEvent) -> list[str]:
     lines = [f"  task {event.task}{node}{code}: {reason}"]
     if event.log:
         lines.append("  its last lines:")
-        import re  # only failures need it
-
         lines += [f"    | {re.sub(_COLORS, '', line)}" for line in event.log]
     return lines

@@ -7,6 +7,7 @@ that a version belongs to and its digest, since the content of a secret cannot b
 
 from __future__ import annotations
 
+import base64
 import functools
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
@@ -28,8 +29,6 @@ def digest_of(request: Json) -> str:
     """
     if "Data" not in request:
         return ""
-    import base64  # many stacks have no such files
-
     data = base64.b64decode(request["Data"])
     templating = (request.get("Templating") or {}).get("Name", "")
     return _digest(data, request["Name"], templating)

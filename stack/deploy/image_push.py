@@ -24,6 +24,7 @@ from stack.deploy.push_registry import PushRegistry
 from stack.engine.client import EngineClient
 from stack.engine.local_engine import LocalEngine
 from stack.engine.payloads import Json
+from stack.engine_api.wording import format_size
 from stack.errors import EngineError, EngineUnreachable, StackError, Unavailable, UsageError
 
 CHUNK_BYTES: Final = 4 * 1024 * 1024
@@ -86,7 +87,7 @@ class BlobSender:
         with self._client_for(size) as client:
             state = _patiently(lambda: client.pushed_blob(digest, push=self._id))
             if state["Received"] and not state["Complete"]:
-                self._notify(f"{digest[7:19]}: continuing at {_amount(state['Received'])}")
+                self._notify(f"{digest[7:19]}: continuing at {format_size(state['Received'])}")
             while not state["Complete"]:
                 if self._refusal is not None:
                     raise self._refusal
@@ -159,7 +160,7 @@ def push_images(
             before = sender.sent_bytes
             digest = _digest(_push(engine, registry, image))
             found = _copied(client, image, digest, notify)
-            notify(f"{image}: pushed, {_amount(sender.sent_bytes - before)} sent")
+            notify(f"{image}: pushed, {format_size(sender.sent_bytes - before)} sent")
             pushed[image] = Distribution(digest, tuple(found.get("Platforms") or ()))
     return pushed
 
@@ -238,9 +239,3 @@ def _patiently(request: Callable[[], Json]) -> Json:
             if time.monotonic() > deadline_s:
                 raise
             time.sleep(_PAUSE_S)
-
-
-def _amount(size_bytes: int) -> str:
-    if size_bytes < 1_000_000:
-        return f"{size_bytes / 1000:.1f} kB"
-    return f"{size_bytes / 1_000_000:.1f} MB"

@@ -7,12 +7,13 @@ EngineUnreachable for none.  NotFound is also what other servers return for call
 
 from __future__ import annotations
 
+import base64
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
+from urllib.parse import quote
 
 from stack.engine.connection import Connection
-from stack.engine.http_connection import percent_encode
 from stack.engine.payloads import FileKind, Json, Named, Network, Node, Service, Task
 from stack.engine_api.well_known import (
     LEASE_HEADER,
@@ -51,7 +52,7 @@ class EngineClient(Connection):
         return self._list("/services", filters, status="true" if status else None)
 
     def service(self, name: str) -> Service:
-        return self.request("GET", f"/services/{percent_encode(name)}")
+        return self.request("GET", f"/services/{quote(name, safe='')}")
 
     def create_service(self, spec: Json, login: str = "") -> tuple[str, list[str]]:
         """Create a service; returns its ID and the server's warnings.
@@ -74,18 +75,18 @@ class EngineClient(Connection):
 
         Returns the server's warnings.  Without `login` the service keeps its registry login.
         """
-        path = f"/services/{percent_encode(service_id)}/update"
+        path = f"/services/{quote(service_id, safe='')}/update"
         query = {"version": version, "rollback": rollback}
         return _warnings(self.request("POST", path, query, spec, _login_header(login)))
 
     def remove_service(self, name: str) -> None:
-        self.request("DELETE", f"/services/{percent_encode(name)}")
+        self.request("DELETE", f"/services/{quote(name, safe='')}")
 
     def tasks(self, filters: Filters | None = None) -> list[Task]:
         return self._list("/tasks", filters)
 
     def task(self, name: str) -> Task:
-        return self.request("GET", f"/tasks/{percent_encode(name)}")
+        return self.request("GET", f"/tasks/{quote(name, safe='')}")
 
     def logs(
         self,
@@ -116,12 +117,12 @@ class EngineClient(Connection):
         Raises:
             EngineError: the registry rejected the request, or does not respond.
         """
-        path = f"/distribution/{percent_encode(image, '/:@')}/json"
+        path = f"/distribution/{quote(image, safe='/:@')}/json"
         return self.request("GET", path, {"stack": stack or None}, headers=_login_header(login))
 
     def image(self, name: str) -> Json:
         """Return a local image of the manager's engine."""
-        return self.request("GET", f"/images/{percent_encode(name, '/:@')}/json", newest=True)
+        return self.request("GET", f"/images/{quote(name, safe='/:@')}/json", newest=True)
 
     # images that the cluster keeps
 
@@ -176,7 +177,7 @@ class EngineClient(Connection):
         """
         query = {"scope": scope, "verbose": "true" if verbose else None}
         try:
-            return self.request("GET", f"/networks/{percent_encode(name)}", query)
+            return self.request("GET", f"/networks/{quote(name, safe='')}", query)
         except NotFound:
             return None
 
@@ -186,7 +187,7 @@ class EngineClient(Connection):
         return response["Id"], [response["Warning"]] if response.get("Warning") else []
 
     def remove_network(self, network_id: str) -> None:
-        self.request("DELETE", f"/networks/{percent_encode(network_id)}")
+        self.request("DELETE", f"/networks/{quote(network_id, safe='')}")
 
     def files(self, kind: FileKind, filters: Filters | None = None) -> list[Named]:
         """List secrets, without their data, or configs."""
@@ -194,7 +195,7 @@ class EngineClient(Connection):
 
     def file(self, kind: FileKind, name: str) -> Named:
         """Return a secret, without its data, or a config."""
-        return self.request("GET", f"/{kind}s/{percent_encode(name)}")
+        return self.request("GET", f"/{kind}s/{quote(name, safe='')}")
 
     def create_file(self, kind: FileKind, request: Json) -> str:
         """Create a secret or config; returns its ID."""
@@ -202,26 +203,26 @@ class EngineClient(Connection):
 
     def update_file(self, kind: FileKind, object_id: str, version: int, request: Json) -> None:
         """Replace the labels of a secret or config; the server refuses other changes."""
-        path = f"/{kind}s/{percent_encode(object_id)}/update"
+        path = f"/{kind}s/{quote(object_id, safe='')}/update"
         self.request("POST", path, {"version": version}, request)
 
     def remove_file(self, kind: FileKind, object_id: str) -> None:
         """Remove a secret or config that nothing uses."""
-        self.request("DELETE", f"/{kind}s/{percent_encode(object_id)}")
+        self.request("DELETE", f"/{kind}s/{quote(object_id, safe='')}")
 
     # stacks
 
     def stack(self, stack: str) -> Json:
         """Return a stack: its revision, services, lease and last rollout."""
-        return self.request("GET", f"/stacks/{percent_encode(stack)}")
+        return self.request("GET", f"/stacks/{quote(stack, safe='')}")
 
     def stack_history(self, stack: str) -> list[Json]:
         """List the revisions of a stack, newest first."""
-        return self._list(f"/stacks/{percent_encode(stack)}/revisions")
+        return self._list(f"/stacks/{quote(stack, safe='')}/revisions")
 
     def stack_revision(self, stack: str, number: int, *, present: bool = False) -> Json:
         """Return a revision with the specs of its services, with `present` beside those of now."""
-        path = f"/stacks/{percent_encode(stack)}/revisions/{number}"
+        path = f"/stacks/{quote(stack, safe='')}/revisions/{number}"
         return self.request("GET", path, {"present": "true"} if present else None)
 
     def deploy_stack(self, stack: str, request: Json) -> Json:
@@ -234,11 +235,11 @@ class EngineClient(Connection):
             OutOfSequence: a service has changed.
             Conflict: another client is deploying the stack, or a name is in use.
         """
-        return self.request("POST", f"/stacks/{percent_encode(stack)}/deploy", body=request)
+        return self.request("POST", f"/stacks/{quote(stack, safe='')}/deploy", body=request)
 
     def try_stack(self, stack: str, request: Json) -> Json | None:
         """Return what `deploy_stack` would refuse and warn of; None if the server cannot tell."""
-        path = f"/stacks/{percent_encode(stack)}"
+        path = f"/stacks/{quote(stack, safe='')}"
         try:
             can_try = self.request("GET", path, {"try": "true"}).get("CanTry")
             return self.request("POST", f"{path}/try", body=request) if can_try else None
@@ -247,11 +248,11 @@ class EngineClient(Connection):
 
     def roll_back_stack(self, stack: str, request: Json) -> Json:
         """Roll back a stack to a revision; returns and raises the same as `deploy_stack`."""
-        return self.request("POST", f"/stacks/{percent_encode(stack)}/rollback", body=request)
+        return self.request("POST", f"/stacks/{quote(stack, safe='')}/rollback", body=request)
 
     def remove_from_stack(self, stack: str, ids: Json, *, prune: bool) -> None:
         """Remove all these objects of a stack or none; `prune` names that in the audit log."""
-        path = f"/stacks/{percent_encode(stack)}/remove"
+        path = f"/stacks/{quote(stack, safe='')}/remove"
         self.request("POST", path, {"prune": "true" if prune else None}, ids)
 
     def lease_stack(self, stack: str, holder: str, seconds: int, token: str = "") -> Json:
@@ -261,15 +262,15 @@ class EngineClient(Connection):
             Conflict: another client has the lease.
         """
         request = {"Holder": holder, "Seconds": seconds, "Token": token}
-        return self.request("POST", f"/stacks/{percent_encode(stack)}/lease", body=request)
+        return self.request("POST", f"/stacks/{quote(stack, safe='')}/lease", body=request)
 
     def release_stack(self, stack: str, token: str) -> None:
         """Release the lease of a stack."""
-        self.request("DELETE", f"/stacks/{percent_encode(stack)}/lease", {"token": token})
+        self.request("DELETE", f"/stacks/{quote(stack, safe='')}/lease", {"token": token})
 
     def break_lease(self, stack: str) -> None:
         """Release the lease of a stack even if another client has it."""
-        self.request("DELETE", f"/stacks/{percent_encode(stack)}/lease", {"force": "true"})
+        self.request("DELETE", f"/stacks/{quote(stack, safe='')}/lease", {"force": "true"})
 
     # deploy tokens
 
@@ -283,15 +284,15 @@ class EngineClient(Connection):
 
     def rotate_token(self, name: str, request: Json) -> str:
         """Replace a deploy token and return the new one."""
-        path = f"/stackyard/tokens/{percent_encode(name)}/rotate"
+        path = f"/stackyard/tokens/{quote(name, safe='')}/rotate"
         return self.request("POST", path, body=request)["Token"]
 
     def confirm_token(self, name: str) -> None:
         """Enable a disabled deploy token."""
-        self.request("POST", f"/stackyard/tokens/{percent_encode(name)}/confirm")
+        self.request("POST", f"/stackyard/tokens/{quote(name, safe='')}/confirm")
 
     def remove_token(self, name: str) -> None:
-        self.request("DELETE", f"/stackyard/tokens/{percent_encode(name)}")
+        self.request("DELETE", f"/stackyard/tokens/{quote(name, safe='')}")
 
     def audit(self, *, stack: str, since: str, limit: int) -> list[Json]:
         """List entries of the audit log, newest first.
@@ -313,15 +314,15 @@ class EngineClient(Connection):
         return self._list("/nodes", filters)
 
     def node(self, name: str) -> Node:
-        return self.request("GET", f"/nodes/{percent_encode(name)}")
+        return self.request("GET", f"/nodes/{quote(name, safe='')}")
 
     def remove_node(self, node_id: str, *, force: bool) -> None:
         """Remove a node from the cluster; `force` is required if it is not down."""
         query = {"force": "1" if force else None}
-        self.request("DELETE", f"/nodes/{percent_encode(node_id)}", query)
+        self.request("DELETE", f"/nodes/{quote(node_id, safe='')}", query)
 
     def update_node(self, node_id: str, version: int, spec: Json) -> None:
-        path = f"/nodes/{percent_encode(node_id)}/update"
+        path = f"/nodes/{quote(node_id, safe='')}/update"
         self.request("POST", path, {"version": version}, spec)
 
     # the cluster
@@ -400,22 +401,22 @@ class EngineClient(Connection):
 
     def remove_volume(self, name: str, node_id: str) -> None:
         """Remove a volume from a node."""
-        self.request("DELETE", f"/stackyard/volumes/{percent_encode(name)}", {"node": node_id})
+        self.request("DELETE", f"/stackyard/volumes/{quote(name, safe='')}", {"node": node_id})
 
     def remove_copies(self, name: str, *, only_old: bool) -> list[str]:
         """Remove the copies of a volume, or those that are not renewed; returns their nodes."""
-        path = f"/stackyard/volumes/{percent_encode(name)}/copies"
+        path = f"/stackyard/volumes/{quote(name, safe='')}/copies"
         return self.request("DELETE", path, {"old": "1" if only_old else None})["Nodes"]
 
     def use_volume(self, name: str, node: str) -> None:
         """Let tasks use a volume on another node, as it is there."""
-        self.request("POST", f"/stackyard/volumes/{percent_encode(name)}/use", {"node": node})
+        self.request("POST", f"/stackyard/volumes/{quote(name, safe='')}/use", {"node": node})
 
     def move_volume(
         self, name: str, node: str = "", *, source: str = "", no_mirror: bool = False
     ) -> str:
         """Begin to move a volume to a node, by default the best one; returns the job's ID."""
-        path = f"/stackyard/volumes/{percent_encode(name)}/move"
+        path = f"/stackyard/volumes/{quote(name, safe='')}/move"
         query = {
             "node": node or None,
             "from": source or None,
@@ -425,22 +426,22 @@ class EngineClient(Connection):
 
     def volume_recovery(self, name: str, node: str = "") -> Json:
         """Return which copies would take the place of a lost volume, and what that means."""
-        path = f"/stackyard/volumes/{percent_encode(name)}/recovery"
+        path = f"/stackyard/volumes/{quote(name, safe='')}/recovery"
         return self.request("GET", path, {"node": node or None})
 
     def recover_volume(self, name: str, node: str) -> str:
         """Begin to take a node's copies for a lost volume; returns the job's ID."""
-        path = f"/stackyard/volumes/{percent_encode(name)}/recover"
+        path = f"/stackyard/volumes/{quote(name, safe='')}/recover"
         return self.request("POST", path, {"node": node})["ID"]
 
     def load_volume(self, name: str, node: str = "") -> str:
         """Begin to replace the data of a volume; returns the job's ID."""
-        path = f"/stackyard/volumes/{percent_encode(name)}/load"
+        path = f"/stackyard/volumes/{quote(name, safe='')}/load"
         return self.request("POST", path, {"node": node or None})["ID"]
 
     def send_volume_data(self, job_id: str, offset: int, data: bytes, *, is_end: bool) -> None:
         """Send a chunk of an archive to a job that loads a volume."""
-        path = f"/stackyard/volume-jobs/{percent_encode(job_id)}/data"
+        path = f"/stackyard/volume-jobs/{quote(job_id, safe='')}/data"
         self.request("POST", path, {"offset": offset, "end": "1" if is_end else None}, data)
 
     def volume_job(self, job_id: str) -> Json:
@@ -449,11 +450,11 @@ class EngineClient(Connection):
         Raises:
             NotFound: the leader has changed since, which ended the job.
         """
-        return self.request("GET", f"/stackyard/volume-jobs/{percent_encode(job_id)}")
+        return self.request("GET", f"/stackyard/volume-jobs/{quote(job_id, safe='')}")
 
     def volume_archives(self, names: Sequence[str], query: Mapping[str, object]) -> Iterator[bytes]:
         """Iterate over archives of volumes, one after the other, on a connection of their own."""
-        path = f"/stackyard/volumes/{percent_encode(names[0])}/archive"
+        path = f"/stackyard/volumes/{quote(names[0], safe='')}/archive"
         return self.stream(path, {**query, "with": ",".join(names[1:]) or None})
 
     # managers' keys and backups
@@ -464,8 +465,6 @@ class EngineClient(Connection):
 
     def restore(self, content: bytes, request: Json) -> str:
         """Restore a backup, with the connected node as manager; returns its node ID."""
-        import base64  # no other call needs it
-
         header = base64.urlsafe_b64encode(json.dumps(request).encode()).decode()
         headers = {RESTORE_HEADER: header}
         return self.request("POST", "/stackyard/restore", body=content, headers=headers)

@@ -11,10 +11,12 @@ import os
 import re
 import time
 from collections.abc import Iterable, Iterator, Mapping
+from socket import socket
 from typing import TYPE_CHECKING, Any, Self
+from urllib.parse import quote
 
 from stack.engine.endpoint import DOCKER_SOCKET, STACKD_SOCKET, Endpoint, find_endpoint
-from stack.engine.http_connection import HttpError, Response, exchange, percent_encode
+from stack.engine.http_connection import HttpError, Response, exchange
 from stack.engine.transport import open_socket
 from stack.engine_api.timestamps import unix_time_of_date
 from stack.errors import (
@@ -27,8 +29,6 @@ from stack.errors import (
 )
 
 if TYPE_CHECKING:
-    from _socket import socket
-
     from stack.engine.raw_stream import RawStream
 
 NEWEST_API = (1, 50)
@@ -309,7 +309,7 @@ def _query_string(query: Mapping[str, object] | None) -> str:
         for name, value in (query or {}).items()
         if value is not None
     }
-    pairs = (f"{percent_encode(name)}={percent_encode(text)}" for name, text in texts.items())
+    pairs = (f"{quote(name, safe='')}={quote(text, safe='')}" for name, text in texts.items())
     return f"?{'&'.join(pairs)}" if texts else ""
 
 

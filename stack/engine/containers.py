@@ -6,9 +6,9 @@ import base64
 import json
 from collections.abc import Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Final
+from urllib.parse import quote
 
 from stack.engine.connection import Connection
-from stack.engine.http_connection import percent_encode
 from stack.errors import EngineError, EngineUnreachable
 
 if TYPE_CHECKING:
@@ -41,11 +41,11 @@ class Containers:
         Raises:
             NotFound: it does not exist, or no manager reaches it.
         """
-        return self._connection.request("GET", f"/containers/{percent_encode(container)}/json")
+        return self._connection.request("GET", f"/containers/{quote(container, safe='')}/json")
 
     def create_command(self, container: str, request: Json) -> str:
         """Create a command in a container; returns its ID."""
-        path = f"/containers/{percent_encode(container)}/exec"
+        path = f"/containers/{quote(container, safe='')}/exec"
         return self._connection.request("POST", path, body=request)["Id"]
 
     def start_command(self, exec_id: str, *, tty: bool) -> tuple[RawStream, bytes]:
@@ -65,7 +65,7 @@ class Containers:
 
     def attach(self, container: str, query: Mapping[str, object]) -> tuple[RawStream, bytes]:
         """Attach to a container; returns its input and output, and what has arrived already."""
-        path = f"/containers/{percent_encode(container)}/attach"
+        path = f"/containers/{quote(container, safe='')}/attach"
         response, stream = self._connection.begin("POST", path, query, upgrade="tcp")
         return stream, response.early_data()
 
@@ -76,7 +76,7 @@ class Containers:
     def kill(self, container: str, signal: str) -> None:
         """Send a signal to a container."""
         self._connection.request(
-            "POST", f"/containers/{percent_encode(container)}/kill", {"signal": signal}
+            "POST", f"/containers/{quote(container, safe='')}/kill", {"signal": signal}
         )
 
     def stat(self, container: str, path: str) -> PathStat:
@@ -85,7 +85,7 @@ class Containers:
         Raises:
             NotFound: it does not exist.
         """
-        place = f"/containers/{percent_encode(container)}/archive"
+        place = f"/containers/{quote(container, safe='')}/archive"
         try:
             response, stream = self._connection.begin("HEAD", place, {"path": path})
         except EngineError:
@@ -100,14 +100,14 @@ class Containers:
 
     def archive(self, container: str, path: str) -> Iterator[bytes]:
         """Iterate over a tar archive of a file or directory."""
-        place = f"/containers/{percent_encode(container)}/archive"
+        place = f"/containers/{quote(container, safe='')}/archive"
         return self._connection.stream(place, {"path": path})
 
     def extract(
         self, container: str, path: str, archive: Iterable[bytes], *, keep_owner: bool
     ) -> None:
         """Extract a tar archive into a directory of a container."""
-        place = f"/containers/{percent_encode(container)}/archive"
+        place = f"/containers/{quote(container, safe='')}/archive"
         query = {
             "path": path,
             "noOverwriteDirNonDir": "true",

@@ -9,15 +9,12 @@ import os
 import socket
 import threading
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    import _socket
+from typing import Final
 
 _CHUNK_BYTES: Final = 64 * 1024
 
 
-def connect_streams(source: int, sink: int, opened: _socket.socket) -> None:
+def connect_streams(source: int, sink: int, opened: socket.socket) -> None:
     """Copy between file descriptors and a socket until the server closes the connection.
 
     The end of `source` closes only that direction, so that the last response still arrives. A
@@ -39,7 +36,7 @@ def connect_streams(source: int, sink: int, opened: _socket.socket) -> None:
             return
 
 
-def _send_all(source: int, opened: _socket.socket) -> None:
+def _send_all(source: int, opened: socket.socket) -> None:
     with suppress(OSError):  # the other direction reports errors
         while data := os.read(source, _CHUNK_BYTES):
             opened.sendall(data)

@@ -9,8 +9,10 @@ from __future__ import annotations
 
 import json
 import os
+import pwd
 from collections.abc import Mapping
-from typing import Any
+from pathlib import Path
+from typing import Any, NamedTuple
 
 from stack.errors import UsageError
 
@@ -18,13 +20,12 @@ DEFAULT = "default"
 """The context that stands for DOCKER_HOST or the local API. It is not stored."""
 
 
-class StoredEndpoint:
+class StoredEndpoint(NamedTuple):
     """The endpoint of a context."""
 
-    def __init__(self, host: str, certificates: str, *, skips_verification: bool) -> None:
-        self.host = host  # as a value of -H; "" for the local Docker Engine
-        self.certificates = certificates  # directory of ca.pem, cert.pem and key.pem; "" for none
-        self.skips_verification = skips_verification
+    host: str  # as a value of -H; "" for the local Docker Engine
+    certificates: str  # directory of ca.pem, cert.pem and key.pem; "" for none
+    skips_verification: bool
 
 
 def config_directory(environment: Mapping[str, str]) -> str:
@@ -40,7 +41,7 @@ def current_context(environment: Mapping[str, str]) -> str:
     """
     path = f"{config_directory(environment)}/config.json"
     try:
-        text = _read(path)
+        text = Path(path).read_bytes()
         name = _member(json.loads(text), "currentContext") if text.strip() else None
         if not isinstance(name, str | None):
             raise TypeError("currentContext is not a string")
@@ -66,7 +67,7 @@ def read_context(name: str, environment: Mapping[str, str]) -> StoredEndpoint:
     identity = hashlib.sha256(name.encode(errors="surrogateescape")).hexdigest()
     path = f"{directory}/meta/{identity}/meta.json"
     try:
-        endpoint = _member(_member(json.loads(_read(path)), "Endpoints"), "docker")
+        endpoint = _member(_member(json.loads(Path(path).read_bytes()), "Endpoints"), "docker")
         if endpoint is None:
             raise TypeError("it has no endpoint for Docker")
         host = _member(endpoint, "Host") or ""
@@ -80,7 +81,7 @@ def read_context(name: str, environment: Mapping[str, str]) -> StoredEndpoint:
     except (OSError, ValueError, TypeError, RecursionError) as error:
         raise UsageError(f"context {name!r} is invalid: {path}: {_reason(error)}") from None
     certificates = f"{directory}/tls/{identity}/docker"
-    has_material = os.path.isdir(certificates)  # noqa: PTH112 - pathlib is slow to import
+    has_material = os.path.isdir(certificates)  # noqa: PTH112 - never raises
     return StoredEndpoint(
         host, certificates if has_material else "", skips_verification=skips_verification
     )
@@ -91,9 +92,9 @@ def context_names(environment: Mapping[str, str]) -> list[str]:
     directory = f"{config_directory(environment)}/contexts/meta"
     names = [DEFAULT]
     try:
-        for identity in os.listdir(directory):  # noqa: PTH208 - pathlib is slow to import
+        for context in Path(directory).iterdir():
             try:
-                name = _member(json.loads(_read(f"{directory}/{identity}/meta.json")), "Name")
+                name = _member(json.loads((context / "meta.json").read_bytes()), "Name")
             except (OSError, ValueError, TypeError, RecursionError):
                 continue
             if isinstance(name, str):
@@ -106,17 +107,10 @@ def context_names(environment: Mapping[str, str]) -> list[str]:
 def _home(environment: Mapping[str, str]) -> str:
     if home := environment.get("HOME"):
         return home
-    import pwd  # services often run without HOME
-
     try:
         return pwd.getpwuid(os.getuid()).pw_dir
     except KeyError:
         return ""
-
-
-def _read(path: str) -> bytes:
-    with open(path, "rb") as file:  # noqa: PTH123 - pathlib is slow to import
-        return file.read()
 
 
 def _member(parent: Any, name: str) -> Any:

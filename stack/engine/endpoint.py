@@ -8,8 +8,8 @@ from __future__ import annotations
 import os.path
 import re
 from collections.abc import Mapping
-from types import SimpleNamespace  # importing `typing` takes a tenth of a command's time
-from urllib.parse import SplitResult
+from dataclasses import dataclass, replace
+from urllib.parse import SplitResult, urlsplit
 
 from stack.engine.docker_contexts import DEFAULT, config_directory, current_context, read_context
 from stack.engine.own_cluster import own_cluster
@@ -20,35 +20,19 @@ DOCKER_SOCKET = "/var/run/docker.sock"
 _INSTALLED = ("/etc/stackyard/install.json", "/etc/systemd/system/stackd.service")
 
 
-class Endpoint(SimpleNamespace):
+@dataclass(frozen=True)
+class Endpoint:
     """The address of an Engine API, and the credentials for it."""
 
-    def __init__(  # noqa: PLR0913
-        self,
-        scheme: str,  # "unix", "tcp" or "ssh"
-        address: str,  # socket path, or host
-        port: int = 0,
-        *,
-        tls: bool = False,
-        verify: bool = True,
-        certificates: str = "",  # directory of ca.pem, cert.pem and key.pem; "" for none
-        token: str = "",  # a deploy token
-        user: str = "",  # for SSH; "" for ssh's default
-        path: str = "",  # of the socket on the other host; "" for the default there
-    ) -> None:
-        self.scheme = scheme
-        self.address = address
-        self.port = port
-        self.tls = tls
-        self.verify = verify
-        self.certificates = certificates
-        self.token = token
-        self.user = user
-        self.path = path
-
-    def with_changes(self, **changes: object) -> Endpoint:
-        """Return a copy with other values."""
-        return Endpoint(**{**vars(self), **changes})
+    scheme: str  # "unix", "tcp" or "ssh"
+    address: str  # socket path, or host
+    port: int = 0
+    tls: bool = False
+    verify: bool = True
+    certificates: str = ""  # directory of ca.pem, cert.pem and key.pem; "" for none
+    token: str = ""  # a deploy token
+    user: str = ""  # for SSH; "" for ssh's default
+    path: str = ""  # of the socket on the other host; "" for the default there
 
     @property
     def url(self) -> str:
@@ -65,13 +49,13 @@ class Endpoint(SimpleNamespace):
         return f"Endpoint({self.scheme}, {self.address}, {self.port})"
 
 
-class FollowedContext(SimpleNamespace):
+@dataclass(frozen=True)
+class FollowedContext:
     """A context of Docker's client that decides where to connect, and what chose it."""
 
-    def __init__(self, name: str, chosen_by: str, *, is_current: bool = False) -> None:
-        self.name = name
-        self.chosen_by = chosen_by  # "--context", "DOCKER_CONTEXT" or "currentContext in FILE"
-        self.is_current = is_current  # chosen by ``docker context use``, not for this command
+    name: str
+    chosen_by: str  # "--context", "DOCKER_CONTEXT" or "currentContext in FILE"
+    is_current: bool = False  # chosen by ``docker context use``, not for this command
 
     def __str__(self) -> str:
         """Name both, for messages."""
@@ -115,7 +99,7 @@ def find_endpoint(host: str | None, environment: Mapping[str, str], context: str
         raise UsageError(
             f"deploy tokens are not sent to {endpoint.address} without verified TLS: {remedy}"
         )
-    return endpoint.with_changes(token=token)
+    return replace(endpoint, token=token)
 
 
 def remembered_host(host: str | None, environment: Mapping[str, str], context: str = "") -> str:
@@ -141,7 +125,8 @@ def find_address(host: str | None, environment: Mapping[str, str], context: str 
         return endpoint
     verify = bool(environment.get("DOCKER_TLS_VERIFY"))
     tls = verify or bool(environment.get("DOCKER_TLS")) or endpoint.tls
-    return endpoint.with_changes(
+    return replace(
+        endpoint,
         port=endpoint.port or (2376 if tls else 2375),
         tls=tls,
         verify=verify,
@@ -156,7 +141,7 @@ def is_stackd_installed() -> bool:
 
 def _has_stackd() -> bool:
     """Whether stackd serves this host, also while it restarts and has no socket."""
-    return os.path.exists(STACKD_SOCKET) or is_stackd_installed()  # noqa: PTH110 - slow to import
+    return os.path.exists(STACKD_SOCKET) or is_stackd_installed()  # noqa: PTH110 - never raises
 
 
 def followed_context(
@@ -198,7 +183,8 @@ def _context_endpoint(followed: FollowedContext, environment: Mapping[str, str])
     if endpoint.scheme != "tcp":
         return endpoint
     tls = endpoint.tls or stored.skips_verification or bool(stored.certificates)
-    return endpoint.with_changes(
+    return replace(
+        endpoint,
         port=endpoint.port or (443 if tls else 80),  # other than for -H, as in Docker's client
         tls=tls,
         verify=not stored.skips_verification,
@@ -218,7 +204,7 @@ def add_context_note(error: Exception, followed: FollowedContext | None) -> None
 def _certificates(environment: Mapping[str, str]) -> str:
     """The directory with TLS files if DOCKER_CERT_PATH does not name it."""
     directory = config_directory(environment)
-    if os.path.exists(f"{directory}/ca.pem"):  # noqa: PTH110 - pathlib is slow to import
+    if os.path.exists(f"{directory}/ca.pem"):  # noqa: PTH110 - never raises
         return directory
     return f"{environment.get('HOME', '')}/.docker"
 
@@ -227,8 +213,6 @@ def _parse(host: str) -> Endpoint:
     """Parse a value of -H. The port is 0 if none is given; only https:// sets `tls`."""
     if host.startswith("unix://"):
         return Endpoint("unix", host.removeprefix("unix://"))
-    from urllib.parse import urlsplit  # most addresses are those of sockets
-
     shown = re.sub(r"^((?:[^:]|://)*+):.*@", r"\1@", host)  # without a password
     try:
         parts = urlsplit(host if "://" in host else f"tcp://{host}")

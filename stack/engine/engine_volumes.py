@@ -8,10 +8,10 @@ from __future__ import annotations
 import contextlib
 import os
 from collections.abc import Iterator, Sequence
+from urllib.parse import quote
 
 from stack.engine.connection import Connection
 from stack.engine.containers import Containers
-from stack.engine.http_connection import percent_encode
 from stack.engine_api.volume_archive import END_OF_TAR, ArchiveWriter
 from stack.errors import NotFound, StackError
 
@@ -26,7 +26,7 @@ def engine_archives(engine: Connection, names: Sequence[str], *, is_live: bool) 
     """
     for name in names:
         try:
-            engine.request("GET", f"/volumes/{percent_encode(name)}")
+            engine.request("GET", f"/volumes/{quote(name, safe='')}")
         except NotFound:
             raise StackError(
                 f"volume {name} not found on the Docker Engine at {engine.endpoint.url}: run the "

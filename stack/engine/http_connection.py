@@ -7,11 +7,10 @@ command's time.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from socket import socket
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from _socket import socket  # the base class of `socket.socket`
-
     from stack.engine.raw_stream import RawStream
 
     Stream = socket | RawStream
@@ -171,15 +170,3 @@ class Response:
         line = bytes(self._received[:end])
         del self._received[: end + 1]
         return line.removesuffix(b"\r")
-
-
-_UNRESERVED = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789_.-~"
-
-
-def percent_encode(text: str, safe: str = "") -> str:
-    """Encode a part of a URL (RFC 3986): all but unreserved characters and those in `safe`.
-
-    `urllib.parse` does the same, and takes a tenth of the time of ``stack ls`` to import.
-    """
-    kept = frozenset((_UNRESERVED + safe).encode())
-    return "".join(chr(byte) if byte in kept else f"%{byte:02X}" for byte in text.encode())

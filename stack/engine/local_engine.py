@@ -8,10 +8,10 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Iterator, Mapping
+from urllib.parse import quote
 
 from stack.engine.connection import Connection
 from stack.engine.endpoint import DOCKER_SOCKET, STACKD_SOCKET, Endpoint, find_address
-from stack.engine.http_connection import percent_encode
 from stack.engine.payloads import Json
 from stack.engine_api.well_known import REGISTRY_AUTH_HEADER
 from stack.errors import NotFound, UsageError
@@ -36,7 +36,7 @@ def find_local_engine(environment: Mapping[str, str]) -> Endpoint:
         usual = Endpoint("unix", DOCKER_SOCKET)
     if usual.scheme == "unix" and usual.address != STACKD_SOCKET:
         return usual
-    if not os.path.exists(DOCKER_SOCKET):  # noqa: PTH110 - pathlib is slow to import
+    if not os.path.exists(DOCKER_SOCKET):  # noqa: PTH110 - never raises
         raise UsageError(
             f"no Docker Engine at {DOCKER_SOCKET} to build with: start it, or set {VARIABLE} to "
             "the socket of another one (a rootless engine can push images from release 29.5 on)"
@@ -50,28 +50,28 @@ class LocalEngine(Connection):
     def has(self, image: str) -> bool:
         """Whether the engine has an image."""
         try:
-            self.request("GET", f"/images/{percent_encode(image, '/:@')}/json")
+            self.request("GET", f"/images/{quote(image, safe='/:@')}/json")
         except NotFound:
             return False
         return True
 
     def platform(self, image: str) -> tuple[str, str]:
         """Return the architecture and the operating system that an image is made for."""
-        shown = self.request("GET", f"/images/{percent_encode(image, '/:@')}/json")
+        shown = self.request("GET", f"/images/{quote(image, safe='/:@')}/json")
         return shown.get("Architecture", ""), shown.get("Os", "")
 
     def tag(self, image: str, repository: str, tag: str) -> None:
         """Give an image a further name."""
-        path = f"/images/{percent_encode(image, '/:@')}/tag"
+        path = f"/images/{quote(image, safe='/:@')}/tag"
         self.request("POST", path, {"repo": repository, "tag": tag})
 
     def untag(self, name: str) -> None:
         """Remove a name, and the image if that was its last one."""
-        self.request("DELETE", f"/images/{percent_encode(name, '/:@')}", {"noprune": "1"})
+        self.request("DELETE", f"/images/{quote(name, safe='/:@')}", {"noprune": "1"})
 
     def push(self, repository: str, tag: str, login: str) -> Iterator[Json]:
         """Push an image, and iterate over the engine's progress messages."""
-        path = f"/images/{percent_encode(repository, '/:@')}/push"
+        path = f"/images/{quote(repository, safe='/:@')}/push"
         headers = {REGISTRY_AUTH_HEADER: login}
         rest = b""
         # without a timeout: the engine is silent while a large layer is on its way

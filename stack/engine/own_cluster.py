@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Mapping
+from pathlib import Path
 
 from stack.engine.docker_contexts import config_directory, current_context
 from stack.errors import UsageError
@@ -26,11 +27,10 @@ def own_cluster(environment: Mapping[str, str]) -> str:
         UsageError: the file is invalid.
     """
     path = cluster_file(environment)
-    if not os.path.exists(path):  # noqa: PTH110 - pathlib is slow to import
+    if not os.path.exists(path):  # noqa: PTH110 - never raises
         return ""
     try:
-        with open(path, "rb") as file:  # noqa: PTH123
-            found = json.load(file)
+        found = json.loads(Path(path).read_bytes())
         return "" + found["host"] if found["context"] == _context(environment) else ""
     except (OSError, ValueError, TypeError, KeyError, RecursionError):
         raise UsageError(f"{path}: cannot be read: remove it, or name a manager with -H") from None
@@ -42,8 +42,6 @@ def remember_cluster(url: str, environment: Mapping[str, str]) -> None:
     Raises:
         UsageError: the file cannot be written.
     """
-    from pathlib import Path
-
     path = Path(cluster_file(environment))
     try:
         if not url:

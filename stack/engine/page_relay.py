@@ -16,7 +16,6 @@ Responses pass as they arrive, so events and logs can be followed.
 
 from __future__ import annotations
 
-import _socket
 import errno
 import hmac
 import json
@@ -145,14 +144,14 @@ class _Upstream:
 
     def __init__(self, endpoint: Endpoint) -> None:
         self.endpoint = endpoint
-        self._idle: list[_socket.socket] = []
+        self._idle: list[socket.socket] = []
         self._is_opening = False
         self._failure = ""  # of the last attempt to open one
         self._changed = threading.Condition()
 
     def request(
         self, method: str, target: str, headers: Mapping[str, str], body: bytes
-    ) -> tuple[Response, _socket.socket]:
+    ) -> tuple[Response, socket.socket]:
         """Send a request; returns the head of its response, and the connection for `take_back`.
 
         Raises:
@@ -164,7 +163,7 @@ class _Upstream:
         payload = None if method == "GET" else body
         return exchange(opened, method, target, {**self._headers(), **headers}, payload), opened
 
-    def take_back(self, response: Response, opened: _socket.socket) -> None:
+    def take_back(self, response: Response, opened: socket.socket) -> None:
         """Keep the connection of a response that was read to its end, or close it."""
         if not (response.is_kept_open and response.is_over):
             opened.close()
@@ -185,7 +184,7 @@ class _Upstream:
             headers["Authorization"] = f"Bearer {self.endpoint.token}"
         return headers
 
-    def _idle_connection(self) -> _socket.socket | None:
+    def _idle_connection(self) -> socket.socket | None:
         """Return an idle connection, None if the caller is to open one.
 
         Raises:
@@ -205,7 +204,7 @@ class _Upstream:
                 if self._failure:
                     raise OSError(errno.ECONNRESET, self._failure)
 
-    def _open(self) -> _socket.socket:
+    def _open(self) -> socket.socket:
         failure = ""
         try:
             opened = open_socket(self.endpoint)
@@ -221,7 +220,7 @@ class _Upstream:
                 self._changed.notify_all()
 
 
-def _has_ended(idle: _socket.socket) -> bool:
+def _has_ended(idle: socket.socket) -> bool:
     """Whether the server has closed it: there is something to read, but no response is due."""
     waiting = select.poll()
     waiting.register(idle, select.POLLIN | select.POLLHUP)
@@ -229,7 +228,7 @@ def _has_ended(idle: _socket.socket) -> bool:
 
 
 @contextmanager
-def _ended_with(browser: socket.socket, opened: _socket.socket) -> Iterator[None]:
+def _ended_with(browser: socket.socket, opened: socket.socket) -> Iterator[None]:
     """End the connection `opened` when the browser disconnects.
 
     A stream such as that of events may be silent for hours, so nothing else would notice.
@@ -240,7 +239,7 @@ def _ended_with(browser: socket.socket, opened: _socket.socket) -> Iterator[None
         with suppress(OSError):
             if not browser.recv(1, socket.MSG_PEEK) and not is_done.is_set():
                 # not the method of a TLS socket, which another thread is reading
-                _socket.socket.shutdown(opened, socket.SHUT_RDWR)
+                socket.socket.shutdown(opened, socket.SHUT_RDWR)
 
     threading.Thread(target=wait, daemon=True).start()
     try:
@@ -381,7 +380,7 @@ class _Handler(BaseHTTPRequestHandler):
             content = json.dumps({**user, "CsrfToken": self.server.csrf_token}).encode()
         self._send(HTTPStatus(response.status), _JSON, content)
 
-    def _pass_on(self, response: Response, opened: _socket.socket) -> None:
+    def _pass_on(self, response: Response, opened: socket.socket) -> None:
         """Send a response as it arrives."""
         self.send_response_only(response.status)
         for name, value in response.headers.items():

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Literal, TypeVar
+from typing import Any, Literal, NotRequired, TypedDict, TypeVar
 
 Json = dict[str, Any]
 """A JSON object without a type of its own, such as a service's spec."""
@@ -24,97 +24,100 @@ FileKind = Literal["secret", "config"]
 """The kinds of objects that services get as files."""
 
 
-if TYPE_CHECKING:
-    from typing import NotRequired, TypedDict
+class Version(TypedDict):
+    """The version of an object, which an update must send back."""
 
-    class Version(TypedDict):
-        """The version of an object, which an update must send back."""
+    Index: int
 
-        Index: int
 
-    class UpdateStatus(TypedDict, total=False):
-        """The state of a service's update."""
+class UpdateStatus(TypedDict, total=False):
+    """The state of a service's update."""
 
-        State: str
-        StartedAt: str
-        Message: str
+    State: str
+    StartedAt: str
+    Message: str
 
-    class ServiceStatus(TypedDict):
-        """The counts of tasks that ``GET /services?status=true`` adds."""
 
-        RunningTasks: int
-        DesiredTasks: int
-        CompletedTasks: NotRequired[int]  # of jobs
+class ServiceStatus(TypedDict):
+    """The counts of tasks that ``GET /services?status=true`` adds."""
 
-    class JobStatus(TypedDict, total=False):
-        """The current iteration of a job."""
+    RunningTasks: int
+    DesiredTasks: int
+    CompletedTasks: NotRequired[int]  # of jobs
 
-        JobIteration: Json
 
-    class Service(TypedDict, total=False):
-        """A service as listed."""
+class JobStatus(TypedDict, total=False):
+    """The current iteration of a job."""
 
-        ID: str
-        Version: Version
-        Spec: Json
-        PreviousSpec: Json
-        Endpoint: Json
-        UpdateStatus: UpdateStatus
-        ServiceStatus: ServiceStatus
-        JobStatus: JobStatus
-        Schedule: Json
+    JobIteration: Json
 
-    class TaskStatus(TypedDict, total=False):
-        """The observed status of a task."""
 
-        State: str
-        Message: str
-        Err: str
-        Timestamp: str
-        PortStatus: Json
-        ContainerStatus: Json
+class Service(TypedDict, total=False):
+    """A service as listed."""
 
-    class Task(TypedDict, total=False):
-        """A task as listed."""
+    ID: str
+    Version: Version
+    Spec: Json
+    PreviousSpec: Json
+    Endpoint: Json
+    UpdateStatus: UpdateStatus
+    ServiceStatus: ServiceStatus
+    JobStatus: JobStatus
+    Schedule: Json
 
-        ID: str
-        Name: str
-        Spec: Json
-        ServiceID: str
-        Slot: int
-        NodeID: str
-        Status: TaskStatus
-        DesiredState: str
-        CreatedAt: str
-        JobIteration: Json
 
-    class Node(TypedDict, total=False):
-        """A node as listed."""
+class TaskStatus(TypedDict, total=False):
+    """The observed status of a task."""
 
-        ID: str
-        Version: Version
-        Spec: Json
-        Description: Json
-        Status: Json
-        ManagerStatus: Json
+    State: str
+    Message: str
+    Err: str
+    Timestamp: str
+    PortStatus: Json
+    ContainerStatus: Json
 
-    class Network(TypedDict, total=False):
-        """A network as listed."""
 
-        Id: str
-        Name: str
-        Driver: str
-        Scope: str
-        Labels: dict[str, str]
+class Task(TypedDict, total=False):
+    """A task as listed."""
 
-    class Named(TypedDict, total=False):
-        """A secret or config as listed."""
+    ID: str
+    Name: str
+    Spec: Json
+    ServiceID: str
+    Slot: int
+    NodeID: str
+    Status: TaskStatus
+    DesiredState: str
+    CreatedAt: str
+    JobIteration: Json
 
-        ID: str
-        Version: Version
-        CreatedAt: str
-        UpdatedAt: str
-        Spec: Json
-else:  # `typing` takes as long for each of them as for the import of a module
-    Version = UpdateStatus = ServiceStatus = JobStatus = TaskStatus = dict
-    Service = Task = Node = Network = Named = dict
+
+class Node(TypedDict, total=False):
+    """A node as listed."""
+
+    ID: str
+    Version: Version
+    Spec: Json
+    Description: Json
+    Status: Json
+    ManagerStatus: Json
+
+
+class Network(TypedDict, total=False):
+    """A network as listed."""
+
+    Id: str
+    Name: str
+    Driver: str
+    Scope: str
+    Labels: dict[str, str]
+
+
+class Named(TypedDict, total=False):
+    """A secret or config as listed."""
+
+    ID: str
+    Version: Version
+    CreatedAt: str
+    UpdatedAt: str
+    Spec: Json

@@ -10,13 +10,11 @@ import select
 import socket
 import ssl
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from dataclasses import replace
+from typing import Final
 
 from stack.engine.endpoint import Endpoint
 from stack.engine.transport import open_socket, tls_context
-
-if TYPE_CHECKING:
-    import _socket
 
 _CHUNK_BYTES: Final = 64 * 1024
 
@@ -24,7 +22,7 @@ _CHUNK_BYTES: Final = 64 * 1024
 class RawStream:
     """A connection that never blocks once `begin` was called; before, it is like a socket."""
 
-    def __init__(self, opened: _socket.socket) -> None:
+    def __init__(self, opened: socket.socket) -> None:
         self._socket = opened
         self._outgoing = bytearray()
         self._has_ended = False
@@ -89,7 +87,7 @@ class RawStream:
 class TlsStream(RawStream):
     """The same over TLS."""
 
-    def __init__(self, opened: _socket.socket, context: ssl.SSLContext, host: str) -> None:
+    def __init__(self, opened: socket.socket, context: ssl.SSLContext, host: str) -> None:
         """Shake hands.
 
         Raises:
@@ -166,7 +164,7 @@ def open_stream(endpoint: Endpoint) -> RawStream:
         OSError: the connection failed.
         UsageError: the TLS files are invalid.
     """
-    opened = open_socket(endpoint.with_changes(tls=False))
+    opened = open_socket(replace(endpoint, tls=False))
     if not endpoint.tls:
         return RawStream(opened)
     try:

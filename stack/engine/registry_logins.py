@@ -6,6 +6,7 @@ DOCKER_AUTH_CONFIG, for pipelines, overrides both for the registries in it.
 
 from __future__ import annotations
 
+import base64
 import functools
 import json
 from collections.abc import Callable, Mapping
@@ -77,8 +78,6 @@ class RegistryLogins:
         login = self._login(registry_of(image))
         if not login:
             return ""
-        import base64  # many images need no login
-
         return base64.urlsafe_b64encode(json.dumps(login).encode()).decode()
 
     def _login(self, registry: str) -> dict[str, str]:
@@ -117,7 +116,7 @@ class RegistryLogins:
 
     def _read(self) -> _Config:
         try:
-            with open(self._path, "rb") as file:  # noqa: PTH123 - pathlib is slow to import
+            with open(self._path, "rb") as file:  # noqa: PTH123
                 return msgspec.json.decode(file.read().strip() or b"{}", type=_Config)
         except FileNotFoundError:
             return _Config()
@@ -191,8 +190,6 @@ def _user_and_password(auth: str) -> tuple[str, str | None]:
     Raises:
         ValueError: invalid base64 or UTF-8.
     """
-    import base64  # many users have no logins
-
     user, colon, password = base64.b64decode(auth, validate=True).decode().partition(":")
     return user, password.rstrip("\0") if colon else None
 

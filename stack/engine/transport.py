@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import socket
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from stack.engine.endpoint import Endpoint
@@ -9,12 +11,11 @@ from stack.errors import UsageError
 
 if TYPE_CHECKING:  # slow to import, and most connections have no TLS
     import ssl
-    from _socket import socket
 
 _TIMEOUT_S = 60.0
 
 
-def open_socket(endpoint: Endpoint) -> socket:
+def open_socket(endpoint: Endpoint) -> socket.socket:
     """Connect to the API; each read and write has a timeout of a minute.
 
     A ``stackd`` of this host that is starting is waited for.
@@ -41,10 +42,8 @@ def open_socket(endpoint: Endpoint) -> socket:
     return _tcp_socket(endpoint, tls_context(endpoint) if endpoint.tls else None)
 
 
-def _unix_socket(path: str) -> socket:
-    import _socket  # the core of `socket`, which takes a sixth of the time of `stack ls` to import
-
-    opened = _socket.socket(_socket.AF_UNIX, _socket.SOCK_STREAM)
+def _unix_socket(path: str) -> socket.socket:
+    opened = socket.socket(socket.AF_UNIX)
     try:
         opened.settimeout(_TIMEOUT_S)
         opened.connect(path)
@@ -54,9 +53,7 @@ def _unix_socket(path: str) -> socket:
     return opened
 
 
-def _tcp_socket(endpoint: Endpoint, context: ssl.SSLContext | None) -> socket:
-    import socket
-
+def _tcp_socket(endpoint: Endpoint, context: ssl.SSLContext | None) -> socket.socket:
     opened = socket.create_connection((endpoint.address, endpoint.port), _TIMEOUT_S)
     opened.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     if context is None:
@@ -75,7 +72,6 @@ def tls_context(endpoint: Endpoint) -> ssl.SSLContext:
         UsageError: its files are invalid.
     """
     import ssl
-    from pathlib import Path
 
     directory = Path(endpoint.certificates or "/nonexistent")  # "" must not be the current one
     authority, certificate = directory / "ca.pem", directory / "cert.pem"

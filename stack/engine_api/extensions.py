@@ -10,6 +10,7 @@ names follow the Compose Specification where that has one.
 from __future__ import annotations
 
 import functools
+import json
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, Literal
@@ -229,8 +230,6 @@ def label_text(document: Extensions) -> str:
     members = _written(document)
     if not members:
         return ""
-    import json  # many services have no such settings
-
     return json.dumps(members, sort_keys=True, separators=(",", ":"), ensure_ascii=False)
 
 

@@ -5,6 +5,7 @@ A reference needs the ID of the object, which `stack.deploy.apply` fills in.
 
 from __future__ import annotations
 
+import base64
 from collections.abc import Mapping
 
 from stack.compose.types import Compose, FileObject, FileReference, Service
@@ -19,8 +20,6 @@ def object_request(stack: str, item: FileObject) -> Json:
     """The body of ``POST /secrets/create`` or ``/configs/create``."""
     request: Json = {"Name": full_name(stack, item), "Labels": labelled(stack, item.labels)}
     if item.content is not None:
-        import base64  # many stacks have no such objects
-
         request["Data"] = base64.b64encode(item.content).decode()
     if item.driver:
         request["Driver"] = {"Name": item.driver, "Options": dict(item.driver_opts or {})}

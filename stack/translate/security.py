@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 from collections.abc import Iterable
 
 from stack.engine.payloads import Json
@@ -63,8 +64,6 @@ def _seccomp(service: str, value: str) -> Json:
     if value in {"", "builtin", "default"}:
         return {}
     if value.lstrip().startswith("{"):
-        import base64  # few services have a profile of their own
-
         profile = base64.b64encode(value.encode()).decode()
         return {"Mode": "custom", "Profile": profile}
     raise ComposeError(

@@ -9,6 +9,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from datetime import UTC, datetime
 
 import click
 import msgspec
@@ -200,8 +201,6 @@ class JsonLines(Output):
 
     def show(self, event: AnyEvent) -> None:
         """Print an event with its timestamp."""
-        from datetime import UTC, datetime  # other output has no times
-
         moment = datetime.fromtimestamp(now_s(), UTC).isoformat(timespec="milliseconds")
         document = {"time": moment, **msgspec.to_builtins(event)}
         say(json.dumps(document, ensure_ascii=False))

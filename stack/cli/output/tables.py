@@ -5,13 +5,15 @@ from __future__ import annotations
 import json
 import sys
 from collections.abc import Callable, Mapping, Sequence
+from datetime import datetime
 from typing import Any
 
 import click
 
 from stack.cli.option_groups import option_group
 from stack.cli.output.rows import WORDS, Columns, Row, is_table
-from stack.cli.terminal import ellipsis, harmless, one_line, padded, say, text_width, width
+from stack.cli.output.terminal_table import terminal_table
+from stack.cli.terminal import ellipsis, harmless, one_line, say, text_width, width
 from stack.errors import UsageError
 
 
@@ -72,8 +74,6 @@ class Listing:
             if self.form == "markdown":
                 say(markdown_table(cells, headings))
             elif sys.stdout.isatty():
-                from stack.cli.output.terminal_table import terminal_table  # pipes do not need it
-
                 say(terminal_table(cells, headings, None if self._is_whole else width()))
             else:
                 say(table(cells, headings))
@@ -163,15 +163,19 @@ def _cell(text: str) -> str:
 
 
 def table(rows: Sequence[Sequence[str]], headings: Sequence[str]) -> str:
-    """A table with three blanks between columns and no lines."""
+    """A table with three blanks between columns and no lines, for files and pipes."""
     lines = [[cell.strip() for cell in line] for line in (headings, *rows)]
-    widths = [max(map(text_width, column)) for column in zip(*lines, strict=True)]
-    return "\n".join("   ".join(map(padded, line, widths)).rstrip() for line in lines)
+    if any(text_width(cell) != len(cell) for line in lines for cell in line):
+        # tabulate needs wcwidth for wide characters, whose import would slow every listing
+        return terminal_table(lines[1:], lines[0], None)
+    from tabulate import simple_separated_format, tabulate  # slow to import
+
+    return tabulate(lines, tablefmt=simple_separated_format("   "), disable_numparse=True)
 
 
 def markdown_table(rows: Sequence[Sequence[str]], headings: Sequence[str]) -> str:
     """A table for issues and the summaries of pipelines."""
-    import tabulate  # slow to import, and few lists are for Markdown
+    import tabulate  # slow to import
 
     cells = [[" ".join(cell.replace("|", "\\|").split()) for cell in row] for row in rows]
     return tabulate.tabulate(cells, headings, tablefmt="github", disable_numparse=True)
@@ -196,8 +200,6 @@ def age(timestamp: str, now_s: float) -> str:
         return ""
     whole, _, rest = timestamp.partition(".")
     zone = rest.lstrip("0123456789") if rest else ""
-    from datetime import datetime  # not every list has ages
-
     moment = datetime.fromisoformat(whole + zone)
     seconds = max(0, int(now_s - moment.timestamp()))
     if seconds < 1:

@@ -1,6 +1,6 @@
 """Lays out tables for a terminal: with colours, and no wider than it.
 
-`stack.cli.output.tables` prints them, and lays out those for files and pipes itself.
+`stack.cli.output.tables` prints them, and has tabulate lay out those for files and pipes.
 """
 
 from __future__ import annotations

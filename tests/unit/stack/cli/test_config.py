@@ -158,7 +158,6 @@ def test_the_schema_is_printed_without_a_project(capsys: pytest.CaptureFixture[s
         (
             ["config"],
             {
-                "json",
                 "jsonschema",
                 "stack.engine.client",
                 "fractions",
@@ -168,7 +167,7 @@ def test_the_schema_is_printed_without_a_project(capsys: pytest.CaptureFixture[s
                 "cluster.model.task_templates",
             },
         ),
-        (["config", "--services"], {"json", "jsonschema", "stack.translate", "difflib"}),
+        (["config", "--services"], {"jsonschema", "stack.translate", "difflib"}),
     ],
 )
 def test_config_imports_only_what_it_needs(command: list[str], unneeded: set[str]) -> None:

@@ -164,7 +164,7 @@ def test_an_upload_continues_after_a_lost_connection() -> None:
     sender.send(digest_of(content), len(content), io.BytesIO(content))
     assert cluster.content == content
     assert cluster.offsets == [5, 5, CHUNK_BYTES + 5]  # the second continues at the returned offset
-    assert lines == [f"{digest_of(content)[7:19]}: continuing at 0.0 kB"]
+    assert lines == [f"{digest_of(content)[7:19]}: continuing at 5 B"]
     sender.send(digest_of(content), len(content), io.BytesIO(content))
     assert len(cluster.offsets) == 3
 

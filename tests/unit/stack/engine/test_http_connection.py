@@ -6,13 +6,10 @@ import socket
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
-from urllib.parse import quote
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
-from stack.engine.http_connection import HttpError, Response, exchange, percent_encode
+from stack.engine.http_connection import HttpError, Response, exchange
 
 
 @contextmanager
@@ -122,8 +119,3 @@ def test_chunks_are_returned_as_they_arrive() -> None:
 def test_an_incomplete_response_is_an_error(sent: bytes, said: str) -> None:
     with server(sent) as (connection, _), pytest.raises(HttpError, match=said):
         ask(connection).read()
-
-
-@given(st.text(), st.sampled_from(["", "/:@"]))
-def test_parts_of_urls_are_encoded_as_by_urllib(text: str, safe: str) -> None:
-    assert percent_encode(text, safe) == quote(text, safe=safe)

@@ -3,6 +3,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from stack.cli.output.tables import markdown_table, table
+from stack.cli.output.terminal_table import terminal_table
 from tests.unit.stack.cli.command_line import DEPLOY, Cli
 
 CELLS = st.text(st.characters(min_codepoint=32, max_codepoint=126), max_size=8)
@@ -20,6 +21,17 @@ def test_columns_are_as_wide_as_their_longest_cell() -> None:
 def test_non_ascii_letters_are_aligned_like_others(rows: list[tuple[str, str, str]]) -> None:
     plain = table([*rows, ("e", "", "")], ["A", "B", "C"])
     assert table([*rows, ("é", "", "")], ["A", "B", "C"]) == plain[:-1] + "é"
+
+
+@given(ROWS)
+def test_a_pipe_gets_the_layout_of_a_wide_terminal(rows: list[tuple[str, str, str]]) -> None:
+    stripped = [[cell.strip() for cell in row] for row in rows]
+    assert table(rows, ["A", "B", "C"]) == terminal_table(stripped, ["A", "B", "C"], None)
+
+
+def test_cells_that_look_like_numbers_stay_as_they_are() -> None:
+    shown = table([["1e3", "1.50", "True"], ["007", "10", "False"]], ["1", "2", "3"])
+    assert shown == "1     2      3\n1e3   1.50   True\n007   10     False"
 
 
 def test_a_wide_character_takes_two_columns() -> None:
