@@ -73,11 +73,10 @@ def _refuse_options(ctx: click.Context, command: str) -> None:
 
 async def _run(config: DaemonConfig) -> None:
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
-    # --help needs neither, and the first deployment is not to wait for the SDK
-    import docker  # noqa: F401
+    from cluster.daemon.process import NodeProcess  # --help does not need these
+    from cluster.engine.sdk_calls import load_sdk
 
-    from cluster.daemon.process import NodeProcess
-
+    load_sdk()
     gc.freeze()  # or each full collection would visit all modules
     async with TaskGroup() as group:
         trimming = group.create_task(return_free_memory(TRIM_INTERVAL_S))

@@ -162,7 +162,6 @@ def test_the_schema_is_printed_without_a_project(capsys: pytest.CaptureFixture[s
                 "stack.engine.client",
                 "fractions",
                 "difflib",
-                "ipaddress",
                 "cluster.store",
                 "cluster.model.task_templates",
             },
