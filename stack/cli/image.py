@@ -12,7 +12,6 @@ from stack.cli.output.tables import Listing, age, list_options
 from stack.cli.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
-from stack.engine_api.wording import format_size
 
 _COLUMNS = {
     "Name": "IMAGE",
@@ -95,7 +94,7 @@ def prune(client: EngineClient, *, yes: bool) -> None:
         for name in node.get("Spare") or ():
             say(f"{node['Node']}: kept for a rollback, as its registry does not offer it: {name}")
     freed = found["FreedBytes"] + sum(node["FreedBytes"] for node in found["Nodes"])
-    say(f"{format_size(freed)} freed")
+    say(f"{_size(freed)} freed")
     print_warnings(_problems(found["Nodes"]))
 
 
@@ -103,7 +102,7 @@ def _row(pushed: Json, now_s: float) -> Json:
     return {
         "Name": pushed["Name"],
         "Digest": pushed["Digest"][7:19],
-        "Size": format_size(pushed["Size"]),
+        "Size": _size(pushed["Size"]),
         "Pushed": age(pushed["PushedAt"], now_s),
         "Author": pushed["Author"],
         "Stacks": ", ".join(pushed.get("Stacks") or "*"),
@@ -116,9 +115,16 @@ def _node_row(node: Json) -> Json:
         "Node": node["Node"],
         "Images": node["Images"] if is_known else "-",
         "Unused": node["Unused"] if is_known else "-",
-        "Free": format_size(node["FreeBytes"]) if node["FreeBytes"] else "-",
+        "Free": _size(node["FreeBytes"]) if node["FreeBytes"] else "-",
     }
 
 
 def _problems(nodes: list[Json]) -> list[str]:
     return [f"{node['Node']}: {node['Error']}" for node in nodes if node["Error"]]
+
+
+def _size(size_bytes: int) -> str:
+    """Unlike `format_size`, always in MB or GB: scripts read this text in the JSON output."""
+    if size_bytes >= 1_000_000_000:
+        return f"{size_bytes / 1_000_000_000:.1f} GB"
+    return f"{size_bytes / 1_000_000:.1f} MB"
