@@ -7,11 +7,11 @@ import os
 import pytest
 from hypothesis import HealthCheck, settings
 
-from cluster.daemon.old_python import mend_timeouts
+from cluster.daemon.old_python import fix_timeouts
 from cluster.daemon.process_settings import raise_file_limit
 from tests.support.random_cases import cases
 
-mend_timeouts()
+fix_timeouts()
 raise_file_limit()  # as the daemons do, of which tests run parts; shells begin with 1024
 
 # A run that decides about a change gives the same answer each time; at a desk a few new cases are

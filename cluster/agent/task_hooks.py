@@ -12,6 +12,7 @@ from collections.abc import Callable
 
 from cluster.agent.executor import TaskController
 from cluster.errors import ClusterError, Unavailable
+from cluster.features.backups.rules.lost_volumes import policies_of
 from cluster.log import log
 from cluster.model.hooks import (
     IS_RUNNING,
@@ -23,7 +24,6 @@ from cluster.model.hooks import (
 )
 from cluster.model.task import Task
 from cluster.model.units import SECOND_NS
-from cluster.store.lost_volumes import policies_of
 
 _RESTORE = "the restore of the dump"
 

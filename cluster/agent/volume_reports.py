@@ -15,7 +15,7 @@ from typing import Final, Protocol
 from cluster.agent.former_volume_orders import refuse_orders
 from cluster.agent.session import Session
 from cluster.errors import ClusterError, Unimplemented
-from cluster.model.volume import NodeVolume, VolumeCopy
+from cluster.model.volume import NodeVolume, VolumeBackup
 from cluster.rpc import methods
 from cluster.rpc.messages import VolumesReport
 from cluster.task_group import TaskGroup
@@ -57,7 +57,7 @@ class VolumeReports:
         self,
         session: Session,
         volumes: Volumes,
-        copies: Callable[[], Awaitable[tuple[VolumeCopy, ...]]],
+        copies: Callable[[], Awaitable[tuple[VolumeBackup, ...]]],
     ) -> None:
         """Report `volumes`, and the `copies` of those of other nodes, through `session`."""
         self._copies = copies
@@ -110,7 +110,7 @@ class VolumeReports:
             removed = tuple(sorted(self._removed))
             try:
                 volumes, copies = await self._volumes.list(), await self._copies()
-                request = VolumesReport(volumes=volumes, removed=removed, copies=copies)
+                request = VolumesReport(volumes=volumes, removed=removed, backups=copies)
                 await self._session.call(methods.REPORT_VOLUMES, request, timeout_s=CALL_TIMEOUT_S)
             except ClusterError as error:
                 self._is_due.set()

@@ -1,18 +1,18 @@
-"""The `Protocol` by which the API works on copies elsewhere; `cluster.daemon.elsewhere` has it."""
+"""The `Protocol` by which the API works on copies elsewhere; `cluster.features.backups.leader.offsite` has it."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from typing import Protocol
 
-from cluster.model.elsewhere import Destination, Elsewhere, Generation
 from cluster.model.node import Node
+from cluster.model.offsite import Destination, Offsite, OffsiteSnapshot
 
 
-class ElsewhereControl(Protocol):
+class OffsiteControl(Protocol):
     """What the leader does at the destination; all raise a `ClusterError` with the reason."""
 
-    async def prepare(self, destination: Destination, keep: Mapping[str, int]) -> Elsewhere:
+    async def prepare(self, destination: Destination, keep: Mapping[str, int]) -> Offsite:
         """Open or create a destination that no other cluster has used; return the new setting."""
         ...
 
@@ -24,14 +24,14 @@ class ElsewhereControl(Protocol):
         """Save volumes with their companions; without names all, and then the cluster's backup."""
         ...
 
-    async def generations(self, name: str) -> list[Generation]:
+    async def generations(self, name: str) -> list[OffsiteSnapshot]:
         """Return the generations of a volume or of `CLUSTER`, the newest last."""
         ...
 
-    async def choose(self, names: Sequence[str], wanted: str) -> dict[str, Generation]:
+    async def choose(self, names: Sequence[str], wanted: str) -> dict[str, OffsiteSnapshot]:
         """Return generations of one moment: the `wanted` one of the first volume, or the newest."""
         ...
 
-    def restore(self, chosen: Mapping[str, Generation], node: Node) -> str:
+    def restore(self, chosen: Mapping[str, OffsiteSnapshot], node: Node) -> str:
         """Begin to replace the data of volumes by generations, and return the ID of the job."""
         ...

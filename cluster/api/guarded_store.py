@@ -25,10 +25,10 @@ from typing import NamedTuple, TypeVar
 
 from cluster.api.write_rates import WriteRates
 from cluster.commands.leases import check_leased_changes
-from cluster.commands.schedules import take_over_schedules
 from cluster.commands.token_quota import Sizes, check_quota
 from cluster.commands.token_scope import check_changes, denied, visible
 from cluster.errors import Unauthenticated
+from cluster.features.cron.admission import take_over_schedules
 from cluster.model.audit import Author
 from cluster.model.token import DeployToken
 from cluster.model.units import Timestamp

@@ -10,7 +10,7 @@ from collections.abc import AsyncGenerator, AsyncIterable, Iterable, Mapping, Se
 from contextlib import AbstractContextManager
 from typing import Literal, Protocol
 
-from cluster.api.elsewhere_control import ElsewhereControl
+from cluster.api.elsewhere_control import OffsiteControl
 from cluster.api.remote_containers import RemoteContainers
 from cluster.api.volume_control import VolumeControl
 from cluster.errors import NotLeader, NotManager, Unavailable
@@ -19,7 +19,6 @@ from cluster.model.attachment import PlainAttachment
 from cluster.model.audit import CLUSTER_ITSELF, Author
 from cluster.model.cluster import ClusterSpec
 from cluster.model.diagnosis import Finding
-from cluster.model.elsewhere import Destination
 from cluster.model.ids import NetworkId, NodeId, TaskId
 from cluster.model.logs import LogLine, LogOptions, LogSelection
 from cluster.model.manager_lag import ManagerLag
@@ -27,6 +26,7 @@ from cluster.model.network_counters import NetworkCount
 from cluster.model.network_view import NodeView
 from cluster.model.node import Availability, Node
 from cluster.model.node_images import ImagesOnNode, UsedImages
+from cluster.model.offsite import Destination
 from cluster.model.pushed_image import BlobState, ImageCopies, PushedImage
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.task import Task
@@ -360,7 +360,7 @@ class LocalManager(Protocol):
 class RetainedState(ObjectStruct, frozen=True, kw_only=True):
     """Where a node keeps the state of a cluster that its last manager has left, and until when."""
 
-    folder: str
+    directory: str
     until: Timestamp
 
 
@@ -448,7 +448,7 @@ class LocalNode(Protocol):
         """Return the queries to all nodes; errors as with `store`."""
         ...
 
-    def elsewhere(self) -> ElsewhereControl:
+    def offsite(self) -> OffsiteControl:
         """Return the control of copies outside the cluster; errors as with `store`."""
         ...
 

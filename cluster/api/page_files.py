@@ -24,7 +24,7 @@ ROOT: Final = "/ui/"
 SESSION: Final = "/ui/session"
 """The one path below it that is no file (`cluster.api.routes.page`)."""
 
-_FOLDER: Final = Path(__file__).parent / "page"
+_DIRECTORY: Final = Path(__file__).parent / "page"
 _TYPES: Final = {
     ".html": "text/html; charset=utf-8",
     ".js": "text/javascript; charset=utf-8",
@@ -69,10 +69,10 @@ class PageFile:
 class PageFiles:
     """The files of the page by their paths below ``/ui/``."""
 
-    def __init__(self, folder: Path = _FOLDER) -> None:
+    def __init__(self, directory: Path = _DIRECTORY) -> None:
         self._files = {
-            path.relative_to(folder).as_posix(): PageFile(path)
-            for path in sorted(folder.rglob("*"))
+            path.relative_to(directory).as_posix(): PageFile(path)
+            for path in sorted(directory.rglob("*"))
             if path.is_file() and path.suffix in _TYPES
         }
 

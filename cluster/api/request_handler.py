@@ -59,15 +59,11 @@ from cluster.api.routes import (
     audit,
     changes,
     containers,
-    diagnosis,
-    elsewhere,
-    entry,
     images,
     networks,
     nodes,
     page,
     pruning,
-    pushed_images,
     secrets_configs,
     service_actions,
     services,
@@ -77,8 +73,6 @@ from cluster.api.routes import (
     task_containers,
     tasks,
     tokens,
-    usage,
-    volumes,
 )
 from cluster.api.routing import Handler, Match, RouteTable
 from cluster.api.tls_protocol import UNAUTHENTICATED_CLIENT
@@ -102,6 +96,12 @@ from cluster.errors import (
     PermissionDenied,
     Unauthenticated,
 )
+from cluster.features.backups.routes import offsite as elsewhere
+from cluster.features.doctor import routes as diagnosis
+from cluster.features.proxy import routes as entry
+from cluster.features.registry import routes as pushed_images
+from cluster.features.usage import routes as usage
+from cluster.features.volumes import routes as volumes
 from cluster.log import log
 from cluster.model.token import DeployToken
 

@@ -1,14 +1,14 @@
-"""The `Protocol` by which the API works on volumes; `cluster.dispatcher.volume_control` has it."""
+"""The `Protocol` by which the API works on volumes; `cluster.features.volumes.leader.control` has it."""
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Protocol
 
+from cluster.features.backups.rules.groups import BackupSet
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.volume import SaveOptions, VolumeJob
-from cluster.store.copy_groups import CopySet
 
 
 class VolumeControl(Protocol):
@@ -61,7 +61,7 @@ class VolumeControl(Protocol):
         """
         ...
 
-    def plan_recovery(self, name: str, node: Node | None) -> tuple[CopySet, list[str]]:
+    def plan_recovery(self, name: str, node: Node | None) -> tuple[BackupSet, list[str]]:
         """Return the newest copies of a lost volume, or those on `node`, and the consequences.
 
         Raises:

@@ -25,7 +25,7 @@ from cluster.model.service import ServiceSpec
 from cluster.model.stack import plain_name, stack_of
 from cluster.model.token import DeployToken
 from cluster.store.state import ClusterState
-from stack.engine_api.entry import STACK as ENTRY
+from stack.engine_api.proxy import STACK as ENTRY
 
 Named = Callable[[str], Iterable[PushedImage]]
 """Returns the images that were pushed under a name."""

@@ -10,12 +10,12 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from cluster.commands.entry_names import check_names
 from cluster.commands.files import FILE_KINDS, files_of_kind, is_name_of, references_to
 from cluster.commands.ipv6 import with_named_addresses
 from cluster.commands.lookup import find_network
-from cluster.commands.schedules import check_managers
 from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
+from cluster.features.cron.admission import check_managers
+from cluster.features.proxy.admission import check_names
 from cluster.model.container import ContainerSpec
 from cluster.model.endpoint import EndpointSpec
 from cluster.model.hooks import FEATURE, extensions_of, has_hooks

@@ -11,9 +11,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from cluster.commands.entry_names import entry_warnings
 from cluster.commands.ipv6 import unused_addresses
-from cluster.commands.schedules import why_not_followed
+from cluster.features.cron.admission import why_not_followed
+from cluster.features.proxy.admission import domain_warnings
+from cluster.locality.mount_conflicts import other_writers
 from cluster.model.constraint import node_fits
 from cluster.model.container import Mount
 from cluster.model.engine_version import HAS_START_INTERVAL, release
@@ -22,7 +23,6 @@ from cluster.model.service import ServiceSpec
 from cluster.model.stack import stack_of
 from cluster.rules.extensions import decode_extensions
 from cluster.rules.services import fixed_address_problem, service_problems
-from cluster.store.mount_conflicts import other_writers
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import NetworkExtensions, port_settings_of
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
@@ -38,7 +38,7 @@ def service_warnings(state: ClusterState, spec: ServiceSpec) -> tuple[str, ...]:
         *_unsupported_by_engines(state, spec),
         *_ports_on_older_nodes(state, spec),
         *_missing_volumes(state, spec),
-        *entry_warnings(state, spec),
+        *domain_warnings(state, spec),
         *([f"service {spec.name}: {why}"] if (why := why_not_followed(state, spec)) else ()),
         *(f"{text}: {remedy}" for _, text, remedy in other_writers(state, spec)),
     )

@@ -13,7 +13,6 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.allocator.ports import waiting_services, with_ports
-from cluster.commands.entry_names import check_names
 from cluster.commands.files import with_references
 from cluster.commands.lookup import find_service
 from cluster.commands.service_names import name_from_id
@@ -21,6 +20,9 @@ from cluster.commands.service_validation import check_references, validate_servi
 from cluster.commands.service_warnings import failure_warnings, service_warnings
 from cluster.commands.stack_revisions import archive_if_empty
 from cluster.errors import ClusterError, FailedPrecondition, Unimplemented
+from cluster.features.backups.rules.groups import check_backups
+from cluster.features.proxy.admission import check_names
+from cluster.locality.mount_conflicts import asked_by, other_options
 from cluster.model.ids import NewId, ServiceId
 from cluster.model.meta import Meta
 from cluster.model.registry_login import RegistryAuth
@@ -33,12 +35,10 @@ from cluster.orchestrator.update_failures import (
     monitor_ns,
     policy_in_force,
 )
-from cluster.store.copy_groups import check_copies
 from cluster.store.formats import use_format
-from cluster.store.mount_conflicts import asked_by, other_options
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
-from stack.engine_api.entry import SERVICE as ENTRY
+from stack.engine_api.proxy import SERVICE as ENTRY
 from stack.engine_api.rollout_rules import REQUESTED_ROLLBACK
 from stack.engine_api.volume_options import way_out
 
@@ -94,7 +94,7 @@ def create_service(
     _check_volumes(tx.state, spec, None)
     if spec.name == ENTRY:  # an older leader would not serve it
         use_format(tx, 2, "the entry")
-    check_copies(tx, spec)
+    check_backups(tx, spec)
     service = Service(
         id=service_id,
         meta=Meta(),
@@ -140,7 +140,7 @@ def update_service(
     if spec.mode_name != service.spec.mode_name:
         raise Unimplemented("service mode change is not allowed").at("Mode")
     _check_volumes(tx.state, spec, service.spec)
-    check_copies(tx, spec)
+    check_backups(tx, spec)
     auth = _auth_for(service, credentials)
     # An unchanged spec changes only the version: deploying a file twice keeps the previous spec.
     if spec != service.spec:

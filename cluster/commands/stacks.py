@@ -13,7 +13,6 @@ from msgspec.structs import replace
 
 from cluster.allocator.ports import release_ports, with_ports
 from cluster.allocator.subnets import restored
-from cluster.commands.entry_names import check_names
 from cluster.commands.files import FileKind, FileSpec, files_of_kind, kind_of, with_references
 from cluster.commands.leases import check_lease, release_lease
 from cluster.commands.lookup import find_each, find_network, find_service
@@ -42,6 +41,7 @@ from cluster.commands.stack_revisions import (
     stack_object,
 )
 from cluster.errors import ClusterError, InvalidArgument, NotFound
+from cluster.features.proxy.admission import check_names
 from cluster.model.ids import ConfigId, NetworkId, NewId, SecretId, ServiceId
 from cluster.model.meta import Meta
 from cluster.model.network import Network, NetworkSpec

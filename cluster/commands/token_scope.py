@@ -26,7 +26,7 @@ from cluster.orchestrator.update_failures import is_paused
 from cluster.rules.containers import CONTAINER
 from cluster.rules.extensions import PLACE
 from cluster.store.change import Change, Created, Deleted, StoredObject
-from cluster.store.entry import stored_folders
+from cluster.store.proxy import stored_directories
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.extensions import dependencies_of
@@ -219,7 +219,11 @@ def _check_entry_ports(state: ClusterState, run: Run, token: DeployToken) -> Non
     """Keep a token from answering for all names while the cluster's entry is down."""
     ports = run.spec.endpoint_spec.ports if run.spec.endpoint_spec else ()
     for number, port in enumerate(ports if "ports" not in token.allowed else ()):
-        if port.published_port in {80, 443} and port.protocol != "udp" and stored_folders(state):
+        if (
+            port.published_port in {80, 443}
+            and port.protocol != "udp"
+            and stored_directories(state)
+        ):
             raise denied(
                 token,
                 f"give {run.name} port {port.published_port}, which is the entry's",

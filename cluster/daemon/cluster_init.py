@@ -24,6 +24,7 @@ from cluster.commands.tokens import disable_tokens
 from cluster.daemon.addresses import NodeAddresses
 from cluster.daemon.state_dir import Membership
 from cluster.errors import ClusterError, InvalidArgument
+from cluster.features.backups.rules.offsite import after_restore
 from cluster.model.cluster import Cluster
 from cluster.model.generation import FIRST_RAFT_ID, first_id, next_generation
 from cluster.model.ids import ClusterId, NetworkId, NewId, NodeId
@@ -33,7 +34,6 @@ from cluster.model.node import Availability, ManagerStatus, Node, NodeSpec, Node
 from cluster.orchestrator.node_removal import drop_node
 from cluster.rpc.join_client import fetch_root_ca, request_certificate
 from cluster.store.audit_log import record
-from cluster.store.elsewhere import after_restore
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 

@@ -17,7 +17,7 @@ from stack.version import package_version
 Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
 
 
-FOLDER: Final = click.Path(path_type=Path, readable=False, file_okay=False)
+DIRECTORY: Final = click.Path(path_type=Path, readable=False, file_okay=False)
 SOCKET: Final = click.Path(path_type=Path, readable=False, dir_okay=False)
 """Types of options; a path that cannot be read fails when it is opened, which says more."""
 

@@ -12,15 +12,15 @@ from cluster.commands.removed_stacks import RemovedStacks
 from cluster.commands.rollouts import Rollouts
 from cluster.control.controller import Controller, Reconciler
 from cluster.errors import NotLeader
+from cluster.features.cron.leader import Schedules
+from cluster.features.volumes.leader.holds import VolumeHolds
 from cluster.log import log
 from cluster.model.ids import NewId
 from cluster.orchestrator.constraint_enforcer import ConstraintEnforcer
 from cluster.orchestrator.global_services import GlobalServices
 from cluster.orchestrator.jobs import Jobs
 from cluster.orchestrator.replicated_services import ReplicatedServices
-from cluster.orchestrator.schedules import Schedules
 from cluster.orchestrator.task_reaper import TaskReaper
-from cluster.orchestrator.volume_holds import VolumeHolds
 from cluster.replication.replicated_store import ReplicatedStore
 from cluster.replication.role_manager import RoleManager
 from cluster.scheduler.rebalancer import Rebalancer

@@ -1,6 +1,6 @@
 """Diagnoses the managers from one of them, while there is no leader to diagnose the cluster.
 
-`cluster.dispatcher.diagnosis` does it for the whole cluster.
+`cluster.features.doctor.findings.cluster` does it for the whole cluster.
 """
 
 from __future__ import annotations

@@ -28,7 +28,6 @@ from cluster.ca.root_rotation import accepted_roots
 from cluster.control.change_counts import ChangeCounts
 from cluster.daemon.addresses import listening_place
 from cluster.daemon.autolock import Autolock
-from cluster.daemon.elsewhere import ElsewhereCopies
 from cluster.daemon.leader_duties import leader_duties, run_duties
 from cluster.daemon.leaderless_diagnosis import check_majority_lost
 from cluster.daemon.leave import (
@@ -45,10 +44,8 @@ from cluster.daemon.worker_role import RoleContext
 from cluster.daemon.wrong_clocks import hand_over_if_wrong, with_clocks
 from cluster.dispatcher.attachments import Attachments
 from cluster.dispatcher.dispatcher import Dispatcher
-from cluster.dispatcher.entry_keeper import EntryKeeper
 from cluster.dispatcher.host_check import host_responds
 from cluster.dispatcher.log_broker import LogBroker
-from cluster.dispatcher.volume_control import VolumeControl
 from cluster.errors import (
     ClusterError,
     FailedPrecondition,
@@ -56,8 +53,11 @@ from cluster.errors import (
     PermissionDenied,
     Unavailable,
 )
-from cluster.images.image_store import ImageStore
-from cluster.images.replication import ImageReplication
+from cluster.features.backups.leader.offsite import OffsiteBackups
+from cluster.features.proxy.leader import ProxyKeeper
+from cluster.features.registry.storage.image_store import ImageStore
+from cluster.features.registry.storage.replication import ImageReplication
+from cluster.features.volumes.leader.control import VolumeControl
 from cluster.model.cluster import Cluster
 from cluster.model.diagnosis import Finding
 from cluster.model.generation import FIRST_RAFT_ID
@@ -173,7 +173,7 @@ class ManagerRole:
         self.volumes = VolumeControl(self.store, self.containers.requests, clock, new_id)
         self.volumes.serve_on(self.server)
         images = ImageStore(state_dir.images, clock)
-        self.elsewhere = ElsewhereCopies(
+        self.offsite = OffsiteBackups(
             self.store, self.containers.requests, self.volumes, images, state_dir, clock
         )
         self.server.handle(
@@ -186,13 +186,13 @@ class ManagerRole:
         ForwardedRequests(context.config.socket, lambda: self.store.is_leader).serve_on(self.server)
         roles = RoleManager(self.store, self.raft, next_raft_id)
         hand_over = partial(hand_over_if_wrong, clock, self.store, self.raft, itertools.count())
-        entry = EntryKeeper(self.store, self.containers.requests, clock, new_id)
+        entry = ProxyKeeper(self.store, self.containers.requests, clock, new_id)
         streams = (
             entry.run,
             self.dispatcher.run,
             self.logs.run,
             self.volumes.run,
-            self.elsewhere.run,
+            self.offsite.run,
             hand_over,
         )
         self._duties = leader_duties(self.store, streams, roles, clock, new_id)

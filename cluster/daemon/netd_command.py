@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 
 from cluster.daemon.command_line import (
-    FOLDER,
+    DIRECTORY,
     LOG_LEVEL,
     SOCKET,
     errors_printed,
@@ -19,7 +19,7 @@ from cluster.daemon.command_line import (
 )
 from cluster.daemon.config import DEFAULT_ENGINE, DEFAULT_NETWORK_SOCKET
 from cluster.daemon.ending import Ending
-from cluster.daemon.old_python import mend_timeouts
+from cluster.daemon.old_python import fix_timeouts
 from cluster.daemon.process_settings import raise_file_limit, return_free_memory, share_heap
 from cluster.log import configure_logging
 from cluster.task_group import TaskGroup
@@ -34,9 +34,9 @@ _option = partial(option_of, "stack-netd")
 @click.command("stack-netd", context_settings={"help_option_names": ["-h", "--help"]})
 @_option(
     "--state-dir",
-    type=FOLDER,
+    type=DIRECTORY,
     default=DEFAULT_STATE_DIR,
-    help="Folder in which the wanted networks are kept for the next start.",
+    help="Directory in which the wanted networks are kept for the next start.",
 )
 @_option(
     "--socket",
@@ -74,7 +74,7 @@ def netd(
     configure_logging(log_level)
     raise_file_limit()
     share_heap()
-    mend_timeouts()
+    fix_timeouts()
     from cluster.network.netd_process import NetworkProcess  # --help does not need it
 
     gc.freeze()  # or each full collection would visit all modules

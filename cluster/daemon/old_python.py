@@ -1,4 +1,4 @@
-"""Mends `asyncio.timeout` of Python before 3.11.4, such as that of Debian 12.
+"""Fixes `asyncio.timeout` of Python before 3.11.4, such as that of Debian 12.
 
 In a task that counts as cancelled, its timeout raises `CancelledError` instead of `TimeoutError`.
 A task that cleans up after a cancellation is such a one, and would skip the rest of its work.
@@ -36,7 +36,7 @@ class ReliableTimeout(timeouts.Timeout):  # type: ignore[misc] # it is final for
             raise TimeoutError from error
 
 
-def mend_timeouts() -> None:
+def fix_timeouts() -> None:
     """Have `asyncio.timeout` and `asyncio.timeout_at` work in this process."""
     if sys.version_info < FIXED_IN:
         timeouts.Timeout = ReliableTimeout  # type: ignore[misc]

@@ -11,7 +11,7 @@ from typing import Any, Final
 import click
 from click.core import ParameterSource
 
-from cluster.daemon.command_line import FOLDER, LOG_LEVEL, SOCKET, Decorator, option_of
+from cluster.daemon.command_line import DIRECTORY, LOG_LEVEL, SOCKET, Decorator, option_of
 from cluster.daemon.config import (
     DEFAULT_ENGINE,
     DEFAULT_NETWORK_SOCKET,
@@ -34,9 +34,9 @@ _PEM_FILE = click.Path(path_type=Path, dir_okay=False)
 _OPTIONS: Final[tuple[Decorator, ...]] = (
     _option(
         "--state-dir",
-        type=FOLDER,
+        type=DIRECTORY,
         default=DEFAULT_STATE_DIR,
-        help="Folder for certificates, the replicated log and what the agent remembers.",
+        help="Directory for certificates, the replicated log and what the agent remembers.",
     ),
     _option(
         "--socket",
@@ -81,9 +81,9 @@ _OPTIONS: Final[tuple[Decorator, ...]] = (
     ),
     _option(
         "--run-dir",
-        type=FOLDER,
+        type=DIRECTORY,
         default=DEFAULT_RUN_DIR,
-        help="Folder below which secrets and configs of tasks are mounted, in memory only.",
+        help="Directory below which secrets and configs of tasks are mounted, in memory only.",
     ),
     _option("--engine", default=DEFAULT_ENGINE, help="The local Docker Engine, as unix://PATH."),
     _option(

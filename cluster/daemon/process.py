@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from cluster.api.elsewhere_control import ElsewhereControl
+from cluster.api.elsewhere_control import OffsiteControl
 from cluster.api.local_node import (
     LOCKED_LEAVES,
     NOT_PART_OF_SWARM,
@@ -265,8 +265,8 @@ class NodeProcess:
     def queries(self) -> NodeQueries:
         return self._leader().dispatcher
 
-    def elsewhere(self) -> ElsewhereControl:
-        return self._leader().elsewhere
+    def offsite(self) -> OffsiteControl:
+        return self._leader().offsite
 
     def volumes(self) -> VolumeControl:
         return self._leader().volumes
@@ -353,7 +353,7 @@ class NodeProcess:
         return await asyncio.to_thread(encrypt_backup, state, passphrase, self.now())
 
     async def restore(self, request: RestoreRequest, content: bytes) -> NodeId:
-        from cluster.daemon.elsewhere import fetch_cluster
+        from cluster.features.backups.leader.offsite import fetch_cluster
         from cluster.replication.backup_file import decrypt_backup
 
         async with self._changing:
@@ -548,8 +548,8 @@ class NodeProcess:
         await self._end_membership()
         if place is None:
             return None
-        log.warning("archived the state of the last manager", folder=str(place))
-        return RetainedState(folder=str(place), until=self._former.ends_at(place))
+        log.warning("archived the state of the last manager", directory=str(place))
+        return RetainedState(directory=str(place), until=self._former.ends_at(place))
 
     async def _remove_from_engine(self, locked: Membership) -> None:
         """Remove the tasks of a locked manager, which has no agent."""

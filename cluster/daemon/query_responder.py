@@ -19,7 +19,7 @@ from cluster.engine.engine import Engine
 from cluster.engine.network_process import NetworkProcessClient
 from cluster.errors import ClusterError
 from cluster.executor.disks import engine_directories, measure, nearly_full
-from cluster.executor.task_limits import task_limits
+from cluster.features.doctor.node.task_limits import task_limits
 from cluster.log import log
 from cluster.model.diagnosis import DiagnosisOrder, NetworkDiagnosis, NodeDiagnosis
 from cluster.model.network_counters import CountersOrder, CountersReport

@@ -15,7 +15,7 @@ from cluster.daemon.command_line import errors_printed, version_option
 from cluster.daemon.config import DaemonConfig
 from cluster.daemon.ending import Ending
 from cluster.daemon.install.commands import install, uninstall
-from cluster.daemon.old_python import mend_timeouts
+from cluster.daemon.old_python import fix_timeouts
 from cluster.daemon.options import daemon_config, daemon_options
 from cluster.daemon.process_settings import (
     raise_file_limit,
@@ -42,7 +42,7 @@ def stackd(ctx: click.Context, /, *, log_level: str, **options: Any) -> None:
 
     A new node belongs to no cluster and serves the engine's own API; `stack cluster init` or
     `stack cluster join` (or `docker swarm init` and `join`) on its socket make it a member.  It
-    remembers that in the state folder.  SIGTERM and SIGINT stop the process and leave the
+    remembers that in the state directory.  SIGTERM and SIGINT stop the process and leave the
     containers running; when the whole machine shuts down, their tasks move to other nodes.
 
     `stackd install` makes it a service that starts with the machine.
@@ -57,7 +57,7 @@ def stackd(ctx: click.Context, /, *, log_level: str, **options: Any) -> None:
     raise_file_limit()
     share_heap()
     return_large_blocks()
-    mend_timeouts()
+    fix_timeouts()
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     with errors_printed("stackd"):
         asyncio.run(_run(config))

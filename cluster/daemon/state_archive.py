@@ -78,7 +78,7 @@ class StateArchiver:
         place, self._filled = self._filled, None
         if place is not None:
             self._former.complete(place)
-            log.warning("archived the state of the former manager", folder=str(place))
+            log.warning("archived the state of the former manager", directory=str(place))
 
 
 class StateArchive:

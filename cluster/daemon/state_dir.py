@@ -86,7 +86,7 @@ class StateDir:
             handle = os.fdopen(os.open(self.root / "lock", os.O_WRONLY | os.O_CREAT, 0o600), "w")
         except OSError as error:
             raise FatalStorageError(
-                f"{self.root}: cannot be used as state folder: {error.strerror};"
+                f"{self.root}: cannot be used as state directory: {error.strerror};"
                 " run as root or choose another with --state-dir"
             ) from error
         with handle:

@@ -15,7 +15,6 @@ from pathlib import Path
 
 import msgspec
 
-from cluster.agent.direct_links import DirectLinks
 from cluster.agent.local_state import LocalState
 from cluster.agent.node_lines import NodeLines
 from cluster.agent.node_networks import NodeNetworks
@@ -42,12 +41,13 @@ from cluster.executor.disks import measure, nearly_full
 from cluster.executor.engine_networks import EngineNetworks
 from cluster.executor.executor import DockerExecutor, follow_settings
 from cluster.executor.node_volumes import NodeVolumes
-from cluster.executor.usage_reader import UsageReader
-from cluster.executor.usage_sampler import UsageSampler
-from cluster.executor.volume_fences import ASK_TIMEOUT_S
-from cluster.executor.volume_steps import VolumeSteps
-from cluster.images.blob_source import BlobSource
-from cluster.images.pull_registry import PullRegistry
+from cluster.features.backups.node.fences import ASK_TIMEOUT_S
+from cluster.features.registry.blob_source import BlobSource
+from cluster.features.registry.node import PullRegistry
+from cluster.features.usage.node.reader import UsageReader
+from cluster.features.usage.node.sampler import UsageSampler
+from cluster.features.volumes.node.direct_links import DirectLinks
+from cluster.features.volumes.node.steps import VolumeSteps
 from cluster.log import log
 from cluster.model.ids import NewId
 from cluster.model.node import NETWORK_PLUGIN, Node, NodeDescription
@@ -172,8 +172,8 @@ class WorkerRole:
             self.usage.respond,
         )
         self._volume_steps = VolumeSteps(self._engine, tasks_dir, config.forbidden)
-        self._volume_steps.actions |= self._executor.proofs.actions(self._volume_steps.folders)
-        copies = self._volume_steps.folders
+        self._volume_steps.actions |= self._executor.proofs.actions(self._volume_steps.directories)
+        copies = self._volume_steps.directories
         self._volumes = VolumeReports(self.session, NodeVolumes(self._engine), copies.list)
         copies.on_change = self._volumes.report_soon
         links = DirectLinks(

@@ -44,7 +44,7 @@ import msgspec
 from cluster.ca.identity import NodeIdentity
 from cluster.ca.revocation import not_a_member
 from cluster.clock import Clock
-from cluster.dispatcher import diagnosis, network_stats, restarts
+from cluster.dispatcher import restarts
 from cluster.dispatcher.assignments import Assignments
 from cluster.dispatcher.connection_draining import ConnectionDraining
 from cluster.dispatcher.heartbeats import GRACE_FACTOR, RETURN_FACTOR, Heartbeats, beat_period_s
@@ -66,8 +66,10 @@ from cluster.dispatcher.node_status import (
 from cluster.dispatcher.session import Session, has_changed, session_message
 from cluster.dispatcher.size_limits import check_description
 from cluster.dispatcher.status_writer import StatusWriter, in_leaders_time
-from cluster.dispatcher.usage import UsageQueries, times_of
 from cluster.errors import ClusterError, NotFound, NotLeader, PermissionDenied, Unavailable
+from cluster.features.doctor.findings import cluster as diagnosis
+from cluster.features.doctor.leader import network_stats
+from cluster.features.usage.leader import UsageQueries, times_of
 from cluster.log import log
 from cluster.model.cluster import DEFAULT_HEARTBEAT_PERIOD_NS, Cluster
 from cluster.model.diagnosis import Finding, NodeDiagnosis

@@ -40,7 +40,7 @@ from cluster.model.stack import stack_of
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.store.change import Change, Deleted
-from cluster.store.entry import entry_tasks
+from cluster.store.proxy import proxy_tasks
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import EVERY_ADDRESS, PortExtensions, port_settings_of, routes_of
 
@@ -267,7 +267,7 @@ class NetworkViews:
             self._ports = tuple(published_ports(state))
         if not self._ports and not state.tasks.count("network", network.id):
             return None
-        entry = next((t.service_id for t in entry_tasks(state) if t.node_id == node.id), "")
+        entry = next((t.service_id for t in proxy_tasks(state) if t.node_id == node.id), "")
         if entry and self._behind is None:
             routes = (
                 (one.id, r.port) for one in state.services for r in routes_of(one.spec.labels)
@@ -278,8 +278,8 @@ class NetworkViews:
             own_address=node.ingress_address,
             node_addresses=self._all_node_addresses(state),
             ports=self._ports,
-            entry_id=ServiceId(entry),
-            behind_entry=(entry and self._behind) or (),
+            proxy_id=ServiceId(entry),
+            behind_proxy=(entry and self._behind) or (),
         )
 
     def _all_node_addresses(self, state: ClusterState) -> Mapping[int, str]:

@@ -20,8 +20,8 @@ from typing import Final, TypeVar
 import msgspec
 
 from cluster.ca.identity import NodeIdentity
-from cluster.dispatcher.volume_plans import check_release
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
+from cluster.features.volumes.rules import check_release
 from cluster.model.container_request import FEATURE as CONTAINERS
 from cluster.model.container_request import ContainerRequest
 from cluster.model.ids import NewId, NodeId

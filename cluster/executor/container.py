@@ -60,8 +60,8 @@ from cluster.executor.node_policy import check_policy
 from cluster.executor.node_volumes import check_volumes
 from cluster.executor.observed_container import failed_check, without_secrets
 from cluster.executor.task_files import TaskFiles
-from cluster.executor.volume_dumps import has_dump, prepare_restore, restore
-from cluster.executor.volume_fences import VolumeFences
+from cluster.features.backups.node.dumps import has_dump, prepare_restore, restore
+from cluster.features.backups.node.fences import VolumeFences
 from cluster.log import log
 from cluster.model.hooks import HookResult, extensions_of, step_task
 from cluster.model.ids import ClusterId, SecretId

@@ -32,7 +32,7 @@ from cluster.model.resources import ResourceRequirements
 from cluster.model.service import DEFAULT_STOP_GRACE_PERIOD_NS
 from cluster.model.task import Task
 from cluster.model.units import SECOND_NS
-from stack.engine_api.copy_policy import without_policy
+from stack.engine_api.backup_policy import without_policy
 from stack.engine_api.well_known import (
     NODE_ID_LABEL,
     PREDEFINED_NETWORKS,

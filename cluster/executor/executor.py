@@ -22,7 +22,6 @@ from cluster.engine.network_process import NetworkProcessClient
 from cluster.errors import ClusterError
 from cluster.executor.container import ContainerController, NodeParts, remove_container
 from cluster.executor.container_monitor import ContainerMonitor
-from cluster.executor.copy_proofs import CopyProofs
 from cluster.executor.create_payload import CLUSTER_LABEL
 from cluster.executor.disks import engine_directories
 from cluster.executor.engine_networks import EngineNetworks, NetworkSource
@@ -32,11 +31,11 @@ from cluster.executor.mounted_files import TaskSource
 from cluster.executor.node_description import node_description
 from cluster.executor.node_volumes import compared_since_s
 from cluster.executor.task_files import TaskFiles, file_rules
-from cluster.executor.usage_reader import RunningContainer
-from cluster.executor.volume_fences import AskLease, VolumeFences, no_lease
+from cluster.features.backups.node.fences import AskLease, VolumeFences, no_lease
+from cluster.features.backups.node.restore_tests import RestoreTests
+from cluster.features.usage.node.reader import RunningContainer
 from cluster.log import log
 from cluster.model.container_request import FEATURE as CONTAINERS
-from cluster.model.elsewhere import FEATURE as ELSEWHERE
 from cluster.model.encryption import FEATURE as ENCRYPTION
 from cluster.model.hooks import FEATURE as HOOKS
 from cluster.model.hooks import owner_of, step_task
@@ -46,14 +45,15 @@ from cluster.model.logs import LogLine, LogOptions
 from cluster.model.network_view import NodeView
 from cluster.model.node import ANNOUNCES_RESTART, NodeDescription
 from cluster.model.node_images import ImagesOrder, ImagesReport
+from cluster.model.offsite import FEATURE as ELSEWHERE
 from cluster.model.port_guard import FEATURE as PORTS
 from cluster.model.task import Task
 from cluster.model.usage import FEATURE as USAGE
-from cluster.model.volume import COPIES_FEATURE
+from cluster.model.volume import BACKUPS_FEATURE
 from cluster.model.volume import FEATURE as VOLUMES
 from cluster.model.volume_recovery import FEATURE as RECOVERY
 from cluster.task_group import run_beside
-from stack.engine_api.entry import FEATURE as ENTRY
+from stack.engine_api.proxy import FEATURE as ENTRY
 
 STEP_PAUSE_S: Final = 0.5
 """Before a followed log looks again whether the next step, or the container, has started."""
@@ -105,7 +105,7 @@ class DockerExecutor:
             describe=self._known_description,
             fences=VolumeFences(files_dir.with_name(f"{files_dir.name}.leases"), ask_lease),
         )
-        self.proofs = CopyProofs(self._parts)
+        self.proofs = RestoreTests(self._parts)
         self.engine_directory = ""  # the engine's own directory, once it was described
         self.directories: tuple[str, ...] = ()  # that one, and others with its data
         self._description: NodeDescription | None = None
@@ -132,7 +132,7 @@ class DockerExecutor:
                 CONTAINERS,
                 VOLUMES,
                 ELSEWHERE,
-                COPIES_FEATURE,
+                BACKUPS_FEATURE,
                 RECOVERY,
                 IPV6,
                 ENCRYPTION,

@@ -29,34 +29,34 @@ VOLUME_AVAILABLE: Final = gauge(
     "volume",
     *_NODE,
 )
-VOLUME_PROVEN: Final = gauge(
+VOLUME_VERIFIED: Final = gauge(
     "stackyard_volume_last_proof_timestamp_seconds",
     "When a proof of a volume's copies last worked; 0 for never.",
     "volume",
 )
-VOLUME_PROOF_FAILED: Final = gauge(
+RESTORE_TEST_FAILED: Final = gauge(
     "stackyard_volume_proof_failed", "Whether the last proof of a volume's copies failed.", "volume"
 )
-COPY_TIME: Final = gauge(
+BACKUP_TIME: Final = gauge(
     "stackyard_volume_copy_timestamp_seconds",
     "The moment that the newest copy of a volume on another node shows; 0 without one.",
     "volume",
 )
-COPY_MAX_AGE: Final = gauge(
+BACKUP_MAX_AGE: Final = gauge(
     "stackyard_volume_copy_max_age_seconds", "The age beyond which that copy is too old.", "volume"
 )
-COPIES_MISSING: Final = gauge(
+BACKUPS_MISSING: Final = gauge(
     "stackyard_volume_copies_missing", "Copies that a volume asks for and does not have.", "volume"
 )
-ELSEWHERE_TIME: Final = gauge(
+OFFSITE_TIME: Final = gauge(
     "stackyard_elsewhere_timestamp_seconds",
     "The moment that the newest generation of a volume, or of `(cluster)`, shows; 0 without one.",
     "volume",
 )
-ELSEWHERE_MAX_AGE: Final = gauge(
+OFFSITE_MAX_AGE: Final = gauge(
     "stackyard_elsewhere_max_age_seconds", "The age beyond which it is too old.", "volume"
 )
-ELSEWHERE_FAILING: Final = gauge(
+OFFSITE_FAILING: Final = gauge(
     "stackyard_elsewhere_failing",
     "Whether saving it has failed, is paused, or has no destination.",
     "volume",

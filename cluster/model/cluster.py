@@ -8,11 +8,11 @@ from typing import Literal
 import msgspec
 
 from cluster.model.container import Driver
-from cluster.model.elsewhere import Elsewhere
 from cluster.model.generation import first_id, generation_of
 from cluster.model.ids import ClusterId, NodeId
 from cluster.model.meta import Meta
 from cluster.model.network_view import DEFAULT_DATA_PORT
+from cluster.model.offsite import Offsite
 from cluster.model.spec_struct import Labels, ObjectStruct, SpecStruct, always
 from cluster.model.units import SECOND_NS, DurationNs, Timestamp, Uint64
 from cluster.model.volume import VolumeHome
@@ -163,7 +163,7 @@ class Cluster(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="cluster", 
     address_pools: tuple[str, ...] = ()  # for networks without a subnet; empty for the default pool
     subnet_size: int = DEFAULT_SUBNET_SIZE  # their prefix length
     data_port: int = DEFAULT_DATA_PORT  # UDP port of the traffic between nodes
-    elsewhere: Elsewhere | None = None  # with secrets; written by `store.elsewhere`
+    offsite: Offsite | None = msgspec.field(default=None, name="elsewhere")  # has secrets
     volume_homes: Mapping[str, VolumeHome] = {}  # by name; written by `store.volume_homes`
     left_volumes: tuple[LeftVolume, ...] = ()  # written by `dispatcher.volume_recovery`
     stored_format: int = 1  # written by `store.formats`, and never lowered

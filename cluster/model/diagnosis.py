@@ -1,7 +1,7 @@
 """Messages and results of a diagnosis of the cluster.
 
-The leader requests a diagnosis from all nodes (`cluster.dispatcher.diagnosis`) and derives findings
-from their reports.
+The leader requests a diagnosis from all nodes (`cluster.features.doctor.findings.cluster`) and
+derives findings from their reports.
 """
 
 from __future__ import annotations

@@ -63,8 +63,8 @@ def image_origin(shown: Json, source: OriginSource) -> ImageOrigin:
 
 def repository(image: str) -> str:
     """Return an image's name without tag and digest, and without Docker Hub's default prefixes."""
-    folder, slash, last = image.partition("@")[0].rpartition("/")
-    name = f"{folder}{slash}{last.partition(':')[0]}"
+    directory, slash, last = image.partition("@")[0].rpartition("/")
+    name = f"{directory}{slash}{last.partition(':')[0]}"
     for prefix in ("index.docker.io/", "docker.io/", "library/"):
         name = name.removeprefix(prefix)
     return name

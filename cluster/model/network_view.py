@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final, Literal
 
+import msgspec
 from msgspec.structs import replace
 
 from cluster.model.endpoint import Protocol
@@ -190,16 +191,16 @@ class IngressView(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The ingress network, for published ports; every node has an address in it.
 
     `node_addresses` are by node index and include the receiving node; ports are sorted by protocol
-    and published port. On a node that runs the service `entry_id`, its tasks may connect to the
-    virtual addresses of the services `behind_entry`, each with a port.
+    and published port. On a node that runs the service `proxy_id`, its tasks may connect to the
+    virtual addresses of the services `behind_proxy`, each with a port.
     """
 
     network: NetworkView
     own_address: str
     node_addresses: Mapping[int, str] = {}
     ports: tuple[PublishedPort, ...] = ()
-    entry_id: ServiceId = ServiceId("")
-    behind_entry: tuple[tuple[ServiceId, int], ...] = ()
+    proxy_id: ServiceId = msgspec.field(default=ServiceId(""), name="entry_id")
+    behind_proxy: tuple[tuple[ServiceId, int], ...] = msgspec.field(default=(), name="behind_entry")
 
 
 class NodeView(ObjectStruct, frozen=True, kw_only=True, gc=False):

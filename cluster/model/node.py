@@ -14,7 +14,7 @@ from cluster.model.placement import Platform
 from cluster.model.resources import Resources
 from cluster.model.spec_struct import Labels, ObjectStruct, SpecStruct, always
 from cluster.model.units import Timestamp
-from cluster.model.volume import NodeVolume, VolumeCopy
+from cluster.model.volume import NodeVolume, VolumeBackup
 
 Role = Literal["worker", "manager"]
 Availability = Literal["active", "pause", "drain"]
@@ -124,7 +124,8 @@ class Node(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="node", tag_fi
     network_index: int = 0  # from 1, unique among the members; 0 until it has one
     ingress_address: str = ""  # its address in the ingress network
     volumes: tuple[NodeVolume, ...] | None = None  # None until it has reported them
-    copies: tuple[VolumeCopy, ...] = ()  # of volumes of other nodes; reported with `volumes`
+    # Of volumes of other nodes; reported with `volumes`.
+    backups: tuple[VolumeBackup, ...] = msgspec.field(default=(), name="copies")
 
     @property
     def hostname(self) -> str:

@@ -1,6 +1,6 @@
 """The schedule that the labels of a service ask for, and the stored record of its runs.
 
-`cluster.orchestrator.schedules` starts the runs; `cron` calculates their times.
+`cluster.features.cron.leader` starts the runs; `cron` calculates their times.
 """
 
 from __future__ import annotations

@@ -15,7 +15,7 @@ from cluster.model.ids import TokenId
 from cluster.model.meta import Meta
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.units import Timestamp
-from stack.engine_api.entry import STACK as ENTRY
+from stack.engine_api.proxy import STACK as ENTRY
 
 GRANTABLE: Final[Mapping[str, str]] = {
     "privileged": "privileged containers",

@@ -1,7 +1,7 @@
 """Named volumes: what nodes report about them, and which node has the data of each.
 
 A volume with the local driver exists on each node separately. `volume_mounts` says which tasks need
-the data of one, and `cluster.store.volume_places` where they may run.
+the data of one, and `cluster.locality.places` where they may run.
 """
 
 from __future__ import annotations
@@ -11,8 +11,8 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
-from cluster.model.elsewhere import Destination, Generation
 from cluster.model.ids import NodeId
+from cluster.model.offsite import Destination, OffsiteSnapshot
 from cluster.model.spec_struct import Labels, ObjectStruct
 from cluster.model.units import Timestamp
 from stack.engine_api.well_known import SCRATCH, VOLUME_LABEL
@@ -21,7 +21,7 @@ LOCAL_DRIVERS: Final = frozenset({"", "local"})
 FEATURE: Final = "volumes"
 """What a node reports if it accepts steps on its volumes."""
 
-COPIES_FEATURE: Final = "copies"
+BACKUPS_FEATURE: Final = "copies"
 """What a node reports if it makes and keeps copies."""
 
 DUMP_FILE: Final = "dump"
@@ -29,7 +29,7 @@ DUMP_FILE: Final = "dump"
 LINK_PORT: Final = 2378
 LISTEN: Final = "listen"
 LINKED: Final = b"+"
-"""The TCP port and the words of `cluster.agent.direct_links`."""
+"""The TCP port and the words of `cluster.features.volumes.node.direct_links`."""
 
 MAX_PAUSE_S: Final = 30.0
 MAX_PAUSE_WITHOUT_MIRROR_S: Final = 3600.0
@@ -76,11 +76,11 @@ class VolumeHold(ObjectStruct, frozen=True, kw_only=True, gc=False):
         return not self.node_id
 
 
-class VolumeCopy(ObjectStruct, frozen=True, kw_only=True, gc=False):
+class VolumeBackup(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """A whole copy of a volume that a node keeps: the data from `same_since` to `taken_at`.
 
     The leader lets `taken_at` only grow, whatever its clock does. Volumes of one round get the
-    same. `digest` is that of `cluster.executor.checksums`.
+    same. `digest` is that of `cluster.features.backups.node.checksums`.
     """
 
     volume: str
@@ -99,7 +99,7 @@ class VolumeCopy(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
 
 class FrozenVolume(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """What a node has in the mirror of a volume; see `VolumeHome` and `VolumeCopy`."""
+    """What a node has in the mirror of a volume; see `VolumeHome` and `VolumeBackup`."""
 
     mark: Annotated[str, msgspec.Meta(max_length=64)]
     digest: Annotated[str, msgspec.Meta(max_length=64)]
@@ -107,7 +107,7 @@ class FrozenVolume(ObjectStruct, frozen=True, kw_only=True, gc=False):
     is_empty: bool
 
 
-class Proof(ObjectStruct, frozen=True, kw_only=True, gc=False):
+class RestoreTest(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The last proof of a volume's copies; from `worked_at` on, the last one that worked."""
 
     at: Timestamp = Timestamp(0)
@@ -126,9 +126,9 @@ class Proof(ObjectStruct, frozen=True, kw_only=True, gc=False):
 class VolumeHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The node that has the data of a volume; volumes of that name on other nodes are not used.
 
-    With `may_create` the volume may begin empty there, as a user has chosen the node. `copies` are
-    the nodes where the data was before. The members after that are written by
-    `cluster.dispatcher.copy_rounds`, and `origin` by a recovery.
+    With `may_create` the volume may begin empty there, as a user has chosen the node.
+    `former_nodes` are the nodes where the data was before. The members after that are written by
+    `cluster.features.backups.leader.runs`, and `origin` by a recovery.
     """
 
     node_id: NodeId
@@ -136,18 +136,21 @@ class VolumeHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
     may_create: bool = False
     is_awaited: bool = False  # on no node: a restored cluster fetches it from elsewhere
     hold: VolumeHold | None = None
-    copies: tuple[NodeId, ...] = ()
-    generation: int = 0  # when this data was first copied; see `cluster.store.copy_groups`
-    mark: str = ""  # tells the volume's folder from one that was made anew
-    origin: VolumeCopy | None = None  # the copy that the data was recovered from
+    former_nodes: tuple[NodeId, ...] = msgspec.field(default=(), name="copies")
+    generation: int = (
+        0  # when this data was first copied; see `cluster.features.backups.rules.groups`
+    )
+    mark: str = ""  # tells the volume's directory from one that was made anew
+    origin: VolumeBackup | None = None  # the copy that the data was recovered from
     keepers: tuple[NodeId, ...] = ()  # the nodes that copies were sent to
-    copy_error: str = ""  # why the last round has failed
-    recovery_error: str = ""  # why the leader has not recovered it, until its node is back
-    proof: Proof | None = None  # written by `cluster.store.proofs`
+    backup_error: str = msgspec.field(default="", name="copy_error")  # of the last backup run
+    # Why the failover has not happened, until the node is back.
+    failover_error: str = msgspec.field(default="", name="recovery_error")
+    restore_test: RestoreTest | None = msgspec.field(default=None, name="proof")  # the last one
 
 
 class VolumeStep(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """One step on a node's volumes; `cluster.executor.volume_steps` lists the actions.
+    """One step on a node's volumes; `cluster.features.volumes.node.steps` lists the actions.
 
     Steps with the same `copy` belong together.  Some work on `volume`, others on all `volumes`.
     """
@@ -158,19 +161,21 @@ class VolumeStep(ObjectStruct, frozen=True, kw_only=True, gc=False):
     copy: str = ""
     labels: Labels = {}
     repository: Destination | None = None  # elsewhere
-    saved: Generation = Generation()  # what is saved to it, or fetched
+    saved: OffsiteSnapshot = OffsiteSnapshot()  # what is saved to it, or fetched
     is_move: bool = False
     is_mirrored: bool = False  # the step reads the volume's mirror, not the volume
     pause_s: float = 0.0  # containers are paused, at most for so long
     is_final: bool = False  # no container may run with the volume
     keep_s: float = 0.0  # the mirror stays so long, for the next copy
-    record: VolumeCopy | None = None  # the copy that the step is about
+    record: VolumeBackup | None = None  # the copy that the step is about
     replaces: tuple[str, ...] = ()  # the ID of a copy that it may build on
     attempt: int = 0  # of a transfer: each trusts less in what the target has
     task_id: str = ""  # in whose container `command` runs
     command: tuple[str, ...] = ()
     service: str = ""  # the name of the one that restores a dump
-    link: str = ""  # the data goes from node to node; see `cluster.agent.direct_links`
+    link: str = (
+        ""  # the data goes from node to node; see `cluster.features.volumes.node.direct_links`
+    )
 
 
 class Measures(ObjectStruct, frozen=True, kw_only=True, gc=False):

@@ -1,4 +1,4 @@
-"""Values of the recovery of volumes from copies; `cluster.dispatcher.volume_recovery` does it."""
+"""Values of the recovery of volumes from copies; `cluster.features.backups.leader.recovery` does it."""
 
 from __future__ import annotations
 

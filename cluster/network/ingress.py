@@ -239,7 +239,7 @@ class Ingress:
     def _delete_stale(self, ingress: IngressView, ports: Mapping[str, PortRule]) -> None:
         """Delete connections to tasks that ended, and UDP flows that must lead elsewhere now."""
         own = {*ingress.node_addresses.values(), ingress.own_address}
-        vips = {one.vip for one in ingress.network.services} if ingress.entry_id else set()
+        vips = {one.vip for one in ingress.network.services} if ingress.proxy_id else set()
 
         def is_stale(connection: Connection) -> bool:
             task = connection.reply_source

@@ -78,14 +78,14 @@ class PortRule(msgspec.Struct, frozen=True, kw_only=True):
 class IngressRules(msgspec.Struct, frozen=True, kw_only=True):
     """The input of the rules in the ingress namespace, with ports by key.
 
-    The tasks with the addresses `entry` may use the chains `behind_entry`, and no others may.
+    The tasks with the addresses `entry` may use the chains `behind_proxy`, and no others may.
     """
 
     own_address: str
     peers: tuple[int, ...] = ()
     ports: Mapping[str, PortRule] = {}
     entry: tuple[str, ...] = ()
-    behind_entry: Chains = {}
+    behind_proxy: Chains = {}
 
 
 def plan_ports(ingress: IngressView) -> dict[str, PortRule]:
@@ -124,19 +124,19 @@ def unserved_ports(ingress: IngressView) -> list[str]:
 def plan_rules(ingress: IngressView, view: NodeView, ports: Mapping[str, PortRule]) -> IngressRules:
     """Return the input of the rules in the ingress namespace."""
     vips = {one.service_id: one.vip for one in ingress.network.services if one.vip}
-    serving = _serving(ingress) if ingress.behind_entry else {}
-    tasks = ingress.network.tasks if ingress.entry_id else ()
+    serving = _serving(ingress) if ingress.behind_proxy else {}
+    tasks = ingress.network.tasks if ingress.proxy_id else ()
     return IngressRules(
         own_address=ingress.own_address,
         peers=tuple(sorted(n.index for n in view.nodes if n.index != view.own_index)),
         ports=dict(ports),
-        entry=tuple(task.address for task in tasks if task.service_id == ingress.entry_id),
-        behind_entry={
+        entry=tuple(task.address for task in tasks if task.service_id == ingress.proxy_id),
+        behind_proxy={
             f"e_{service}_{port}": Chain(
                 entries=(("behind", f"{vips[service]} . {port}"),),
                 backends=tuple(sorted(serving.get(service, ()))),
             )
-            for service, port in ingress.behind_entry
+            for service, port in ingress.behind_proxy
             if service in vips
         },
     )
@@ -348,7 +348,7 @@ def chain_name(key: str) -> str:
 def _chains(rules: IngressRules) -> Chains:
     return {
         **{chain_name(k): _chain(rule) for k, rule in rules.ports.items()},
-        **rules.behind_entry,
+        **rules.behind_proxy,
     }
 
 

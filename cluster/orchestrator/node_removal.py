@@ -9,6 +9,7 @@ from typing import Final
 
 import msgspec
 
+from cluster.locality.homes import inherit_homes
 from cluster.model.audit import Author
 from cluster.model.cluster import RemovedNode
 from cluster.model.node import Node
@@ -17,7 +18,6 @@ from cluster.model.task_state import TaskState, Writer, may_move
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.store.audit_log import record
 from cluster.store.transaction import Transaction
-from cluster.store.volume_homes import inherit_homes
 
 GRACE_NS: Final = 24 * 3600 * SECOND_NS
 """A removed node stays in the list this long after its last certificate has expired, as clocks

@@ -12,6 +12,7 @@ from collections.abc import Collection
 
 from msgspec.structs import replace
 
+from cluster.locality.places import VolumePlaces
 from cluster.model.constraint import node_fits
 from cluster.model.ids import NodeId, TaskId
 from cluster.model.placement import Placement
@@ -22,7 +23,6 @@ from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from cluster.orchestrator.slots import Slot, SlotKey, group, with_desired_state
 from cluster.store.state import ClusterState, carried_key, place_key
 from cluster.store.transaction import Transaction
-from cluster.store.volume_places import VolumePlaces
 
 
 def keep_tasks(tx: Transaction, node_id: NodeId, running: Collection[TaskId]) -> int:

@@ -21,7 +21,7 @@ from cluster.model.service import Service
 from cluster.model.task import Task
 from cluster.model.units import Timestamp
 from cluster.store.state import ClusterState
-from stack.engine_api.copy_policy import COPIES_LABEL, policy_in
+from stack.engine_api.backup_policy import BACKUPS_LABEL, policy_in
 from stack.engine_api.extensions import dependencies_of
 
 
@@ -124,11 +124,11 @@ def _without_empty(value: Any) -> Any:
     match value:
         case dict():
             named = {"SecretID": "SecretName", "ConfigID": "ConfigName"}
-            names = {name for key, name in named.items() if value.get(key)} | {COPIES_LABEL}
+            names = {name for key, name in named.items() if value.get(key)} | {BACKUPS_LABEL}
             kept = {k: _without_empty(member) for k, member in value.items() if k not in names}
-            if COPIES_LABEL in value:
+            if BACKUPS_LABEL in value:
                 with contextlib.suppress(msgspec.DecodeError):  # no mount's label
-                    kept[COPIES_LABEL] = policy_in(value).recover_after_s or None
+                    kept[BACKUPS_LABEL] = policy_in(value).failover_after_s or None
             return {key: member for key, member in kept.items() if member is not None} or None
         case list() | tuple():
             return [_without_empty(member) for member in value] or None

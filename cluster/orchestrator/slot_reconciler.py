@@ -27,6 +27,7 @@ from __future__ import annotations
 import functools
 from collections.abc import Iterable
 
+from cluster.locality.places import VolumePlaces
 from cluster.model.hooks import PRE_STOP_TIMEOUT_NS, extensions_of
 from cluster.model.ids import NewId, NodeId, TaskId
 from cluster.model.meta import Meta
@@ -46,7 +47,6 @@ from cluster.orchestrator.restart_policy import (
 from cluster.orchestrator.slots import Slot, SlotKey
 from cluster.orchestrator.update_failures import is_paused, policy_in_force
 from cluster.store.state import ClusterState
-from cluster.store.volume_places import VolumePlaces
 
 STOP_TIMEOUT_NS = 60 * SECOND_NS
 """Let the replacement run this long after the old task's grace period, even if the old task has not

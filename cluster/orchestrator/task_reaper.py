@@ -21,6 +21,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
+from cluster.locality.places import VolumePlaces
 from cluster.model.cluster import DEFAULT_TASK_HISTORY, Cluster
 from cluster.model.ids import NewId, NodeId, ServiceId
 from cluster.model.node import Node
@@ -34,7 +35,6 @@ from cluster.orchestrator.restart_policy import is_attempt, policy_of
 from cluster.orchestrator.slots import TASK_WRITES, Slot, group, with_desired_state
 from cluster.store.change import Change, Created, Deleted, Plan, StoredObject
 from cluster.store.state import ClusterState
-from cluster.store.volume_places import VolumePlaces
 
 ORPHANED_AFTER_NS = 24 * 3600 * SECOND_NS
 """Replaced tasks of a node that has been down for this long become ORPHANED."""

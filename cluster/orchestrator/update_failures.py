@@ -36,7 +36,7 @@ from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, DurationNs, Timestamp, after
 from cluster.orchestrator.restart_policy import ended_by_itself, policy_of
 from cluster.orchestrator.slots import Slot
-from cluster.store.entry import claimed_routes, owner_of
+from cluster.store.proxy import claimed_routes, owner_of
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import routes_of
 from stack.engine_api.well_known import PREDEFINED_NETWORKS

@@ -18,6 +18,8 @@ from __future__ import annotations
 
 from typing import Generic, TypeVar
 
+import msgspec
+
 from cluster.model.attachment import PlainEndpoint
 from cluster.model.audit import AuditedChange, Author
 from cluster.model.container_request import ContainerRequest
@@ -36,7 +38,7 @@ from cluster.model.spec_struct import ObjectStruct
 from cluster.model.task import Task, TaskStatus
 from cluster.model.units import DurationNs, Timestamp
 from cluster.model.usage import UsageOrder
-from cluster.model.volume import NodeVolume, VolumeCopy, VolumeStep
+from cluster.model.volume import NodeVolume, VolumeBackup, VolumeStep
 from cluster.raft.messages import InstallSnapshot, Message
 
 Report = TypeVar("Report")
@@ -248,7 +250,7 @@ class VolumesReport(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     volumes: tuple[NodeVolume, ...] = ()
     removed: tuple[str, ...] = ()
-    copies: tuple[VolumeCopy, ...] = ()
+    backups: tuple[VolumeBackup, ...] = msgspec.field(default=(), name="copies")
 
 
 class LineRequest(ObjectStruct, frozen=True, kw_only=True, gc=False):

@@ -25,7 +25,7 @@ from cluster.model.resources import GenericResource, Limits, ResourceRequirement
 from cluster.model.units import MILLISECOND_NS
 from cluster.rules.images import image_problems
 from cluster.rules.problem import Problem, of_error, unplaced
-from stack.engine_api.copy_policy import without_policy
+from stack.engine_api.backup_policy import without_policy
 
 CONTAINER: Final = "TaskTemplate.ContainerSpec"
 

@@ -167,8 +167,10 @@ def _of_paths(container: ContainerSpec) -> _Found:
     ]
     for kind, place, _, file in files_of(container):
         if file is not None:
-            folder = "/run/secrets/" if kind == "secret" and not file.name.startswith("/") else ""
-            paths.append((f"{place}.File.Name", f"{folder}{file.name}", f"a {kind}"))
+            directory = (
+                "/run/secrets/" if kind == "secret" and not file.name.startswith("/") else ""
+            )
+            paths.append((f"{place}.File.Name", f"{directory}{file.name}", f"a {kind}"))
     taken = {"/": "the image"}
     for place, path, what in paths:
         cleaned = "/" + "/".join(part for part in path.split("/") if part not in {"", "."})

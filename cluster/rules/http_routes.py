@@ -1,4 +1,4 @@
-"""The rules of a service's names at the entry; `cluster.commands.entry_names` adds whose they are.
+"""The rules of a service's names at the entry; `cluster.features.proxy.admission` adds whose they are.
 
 A name has one spelling only, so that equal names are equal texts, and is harmless as a file's name.
 """
@@ -12,8 +12,8 @@ from typing import Final
 from cluster.model.service import ServiceSpec
 from cluster.rules.extensions import PLACE
 from cluster.rules.problem import Problem, shown
-from stack.engine_api.entry import MAX_LABELS, MAX_PATH_PARTS, PATH_PART, SERVICE
 from stack.engine_api.extensions import HttpRoute
+from stack.engine_api.proxy import MAX_LABELS, MAX_PATH_PARTS, PATH_PART, SERVICE
 
 _LABEL: Final = r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?"
 _NAME: Final = rf"(?=.{{,128}}$)(?:{_LABEL}\.){{1,{MAX_LABELS - 1}}}(?=[a-z]){_LABEL}"

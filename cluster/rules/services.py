@@ -29,6 +29,7 @@ from cluster.model.service import (
     UpdateConfig,
     numbers_of,
 )
+from cluster.rules.backups import backup_problems
 from cluster.rules.containers import (
     container_problems,
     file_problems,
@@ -36,7 +37,6 @@ from cluster.rules.containers import (
     negative_numbers,
     resource_problems,
 )
-from cluster.rules.copies import copy_problems
 from cluster.rules.engine_limits import engine_problems
 from cluster.rules.extensions import PLACE, decode_extensions
 from cluster.rules.http_routes import route_problems
@@ -103,7 +103,7 @@ def _problems(spec: ServiceSpec, former: ServiceSpec | None) -> Iterator[Problem
         yield Problem("TaskTemplate.ContainerSpec", "it is required")
         return
     yield from container_problems(container)
-    yield from copy_problems(spec)
+    yield from backup_problems(spec)
     yield from resource_problems(template.resources)
     if template.restart_policy is not None:
         yield from negative_numbers("TaskTemplate.RestartPolicy", template.restart_policy)

@@ -24,7 +24,7 @@ from cluster.model.resources import GenericResource
 from cluster.model.task import Task
 from cluster.scheduler.node_load import NodeLoad
 from cluster.scheduler.requirements import Requirements, SlotId, reservations_of, slot_id_of
-from stack.engine_api.entry import FEATURE as ENTRY
+from stack.engine_api.proxy import FEATURE as ENTRY
 
 NO_SUITABLE_NODE = "no suitable node"
 _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
@@ -212,7 +212,7 @@ FILTERS = (
     ),
     Filter("IPv6", lambda r: r.node.needs_ipv6, _has_ipv6, "stackd is too old for IPv6 on {}"),
     Filter(
-        "entry", lambda r: r.node.is_entry, _takes_entry, "stackd is too old or forbids exec on {}"
+        "entry", lambda r: r.node.is_proxy, _takes_entry, "stackd is too old or forbids exec on {}"
     ),
     Filter(
         "constraints",

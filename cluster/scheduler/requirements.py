@@ -18,7 +18,7 @@ from cluster.model.placement import Placement, Platform
 from cluster.model.resources import Resources
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.task import Task
-from cluster.store.entry import entry_service
+from cluster.store.proxy import proxy_service
 from cluster.store.state import ClusterState
 
 Port = tuple[str, int]
@@ -48,7 +48,7 @@ class NodeRequirements(ObjectStruct, frozen=True, kw_only=True, gc=False):
     needs_encryption: bool = False
     needs_hooks: bool = False
     needs_ipv6: bool = False
-    is_entry: bool = False
+    is_proxy: bool = False
     needs_disk: bool = True  # False for a task that is no new data there
 
 
@@ -96,7 +96,7 @@ def requirements_of(task: Task, state: ClusterState) -> Requirements:
                 (network := state.network(one.network_id)) and network.is_encrypted
                 for one in task.networks
             ),
-            is_entry=(entry := entry_service(state)) is not None and entry.id == task.service_id,
+            is_proxy=(entry := proxy_service(state)) is not None and entry.id == task.service_id,
             needs_hooks=has_hooks(task.spec),
             needs_ipv6=any(
                 (network := state.network(one.network_id)) and has_ipv6(network)

@@ -14,7 +14,7 @@ A pass decides in this order, and each decision counts for the following ones:
    other node is tried.
 2. All others in groups of one service and spec version, the oldest group first. The tasks of a
    group have the same requirements. Those with named volumes go where their data is, as
-   `cluster.store.volume_places` finds it.
+   `cluster.locality.places` finds it.
 
 For a group `requirements` holds what its tasks need, `filters` exclude nodes, `preferences` spread
 the tasks over labels, and `ranking` picks the node with the fewest tasks of the service. `node_set`
@@ -40,6 +40,8 @@ from itertools import chain
 from msgspec.structs import replace
 
 from cluster.errors import InvalidArgument
+from cluster.features.backups.rules.lost_volumes import offer_for
+from cluster.locality.places import Place, VolumePlaces
 from cluster.model.cluster import Cluster
 from cluster.model.ids import NewId, NodeId, ServiceId
 from cluster.model.node import Node
@@ -60,9 +62,7 @@ from cluster.scheduler.preferences import GroupPicker, Tree
 from cluster.scheduler.ranking import Accepts, Group, RecentFailures
 from cluster.scheduler.requirements import NodeRequirements, Requirements, requirements_of
 from cluster.store.change import NOTHING, Change, Deleted, Plan
-from cluster.store.lost_volumes import offer_for
 from cluster.store.state import ClusterState
-from cluster.store.volume_places import Place, VolumePlaces
 
 PENDING_TASKS = "pending"
 """The only key: all pending tasks are decided together."""

@@ -15,20 +15,20 @@ import msgspec
 from cluster.store.change import StoredObject
 
 ADDED: Final[Mapping[str, tuple[int, str]]] = {
-    "Cluster.elsewhere": (2, "copies elsewhere"),
+    "Cluster.offsite": (2, "off-site backups"),
     "Cluster.format_reason": (2, "its format"),
     "Cluster.left_volumes": (2, "recoveries"),
     "Cluster.stored_format": (2, "its format"),
     "Service.timetable": (2, "schedules"),
-    "VolumeHome.copy_error": (2, "copies of volumes"),
-    "VolumeHome.generation": (2, "copies of volumes"),
-    "VolumeHome.keepers": (2, "copies of volumes"),
-    "VolumeHome.is_awaited": (2, "copies elsewhere"),
-    "VolumeHome.mark": (2, "copies of volumes"),
-    "VolumeHome.origin": (2, "copies of volumes"),
-    "VolumeHome.proof": (2, "copies of volumes"),
-    "VolumeHome.recovery_error": (2, "recoveries"),
-    "TaskExtensions.has_http": (2, "names of services"),
+    "VolumeHome.backup_error": (2, "backups of volumes"),
+    "VolumeHome.generation": (2, "backups of volumes"),
+    "VolumeHome.keepers": (2, "backups of volumes"),
+    "VolumeHome.is_awaited": (2, "off-site backups"),
+    "VolumeHome.mark": (2, "backups of volumes"),
+    "VolumeHome.origin": (2, "backups of volumes"),
+    "VolumeHome.restore_test": (2, "backups of volumes"),
+    "VolumeHome.failover_error": (2, "recoveries"),
+    "TaskExtensions.has_http": (2, "domains"),
 }
 """Kinds ("Class") and members ("Class.member") with their format, and the feature's name in errors.
 
@@ -37,7 +37,7 @@ A member needs its format once it differs from its default. What it contains nee
 
 PASSED_OVER: Final = frozenset(
     {
-        "Node.copies",
+        "Node.backups",
         "NodeDescription.wireguard",
         "NodeVolume.writers",
         "PlainEndpoint.address6",

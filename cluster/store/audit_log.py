@@ -291,7 +291,7 @@ def _of_cluster(deed: Deed, cluster: Cluster, former: Cluster | None) -> Iterato
         return
     if cluster.spec != former.spec:
         yield AuditedChange(deed="updated", kind="cluster", name=_cut(cluster.spec.name))
-    there, was = (one and replace(one, saved={}) for one in (cluster.elsewhere, former.elsewhere))
+    there, was = (one and replace(one, saved={}) for one in (cluster.offsite, former.offsite))
     if there != was:
         note = _cut(there.destination.url) if there else ""
         deed = "updated" if there else "removed"

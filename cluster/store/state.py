@@ -113,7 +113,7 @@ class ClusterState(ObjectStruct, frozen=True, kw_only=True, gc=False, eq=False):
 
     revision: int = 0
     clusters: Table[Cluster] = Table({})  # has the only cluster object
-    nodes: Table[Node] = Table({"copy": lambda node: _distinct(one.volume for one in node.copies)})
+    nodes: Table[Node] = Table({"copy": lambda node: _distinct(one.volume for one in node.backups)})
     services: Table[Service] = Table(
         {
             "name": _name_keys,

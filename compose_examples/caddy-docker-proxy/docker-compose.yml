@@ -9,7 +9,7 @@ services:
       CADDY_DOCKER_PROXY_SERVICE_TASKS: "false" # the virtual address, which follows updates at once
     ports: ["80:80", "443:443"]
     volumes:
-      - /run/stackyard:/run/stackyard:ro # the folder: the socket is new after each start of stackd
+      - /run/stackyard:/run/stackyard:ro # the directory: the socket is new after each start of stackd
       - certificates:/data
     networks: [caddy]
     deploy:

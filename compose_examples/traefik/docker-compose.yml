@@ -14,7 +14,7 @@ services:
       - --global.checkNewVersion=false
     ports: ["80:80", "443:443"]
     volumes:
-      - /run/stackyard:/run/stackyard:ro # the folder: the socket is new after each start of stackd
+      - /run/stackyard:/run/stackyard:ro # the directory: the socket is new after each start of stackd
     networks: [traefik]
     deploy:
       placement:

@@ -27,7 +27,7 @@ from stack.compose.tree import (
     text_of,
 )
 from stack.engine.payloads import Json
-from stack.engine_api.copy_policy import COPIES_LABEL
+from stack.engine_api.backup_policy import BACKUPS_LABEL
 from stack.engine_api.well_known import EXTENSION_LABEL
 
 _LABEL: Final = f'Labels["{EXTENSION_LABEL}"]'
@@ -302,7 +302,7 @@ def _of_mount(top: _At, service: _At, number: int, rest: str) -> _At | None:
     volume = top.below("volumes", text_at(mount.node, "source"))
     for start, key in (
         (".Source", "name"),
-        (f".VolumeOptions.Labels.{COPIES_LABEL}", "x-stack"),
+        (f".VolumeOptions.Labels.{BACKUPS_LABEL}", "x-stack"),
         (".VolumeOptions.Labels", "labels"),
         (".VolumeOptions.DriverConfig.Options", "driver_opts"),
     ):

@@ -14,7 +14,7 @@ from stack.errors import ComposeError
 _OF_THE_SYSTEM = ("/etc/localtime", "/etc/timezone", "/proc", "/sys", "/dev", "/run/udev")
 _ENGINE_SOCKETS = ("/var/run/docker.sock", "/run/docker.sock")
 _ON_MANAGERS = (
-    f"mount the folder {OF_STACKD}:{OF_STACKD}, keep the service on managers "
+    f"mount the directory {OF_STACKD}:{OF_STACKD}, keep the service on managers "
     "(deploy.placement.constraints: [node.role == manager]), and"
 )
 _OF_ONE_TASK = (".Task.", ".Node.")  # in templates, such as {{.Task.Slot}}
@@ -45,21 +45,21 @@ def _bind_relative(project: Project) -> Found:
 
 
 def _instead_of_path(project: Project, source: str, mount: Part) -> str:
-    """Return what takes the place of a mounted file, or else of a folder."""
+    """Return what takes the place of a mounted file, or else of a directory."""
     target = mount.text("target")
     try:
         content = project.read_file(source)
-    except ComposeError:  # a folder, or too large for a config
+    except ComposeError:  # a directory, or too large for a config
         content = None
     is_code = not _OF_CODE.isdisjoint(path.rpartition("/")[2] for path in (source, target))
     if not content and (is_code or mount.is_true("read_only")):
         return (
-            f"copy it into the image (COPY FOLDER {target} in a Dockerfile), or make a config of "
+            f"copy it into the image (COPY DIRECTORY {target} in a Dockerfile), or make a config of "
             "each file; only data that tasks write needs a named volume"
         )
     if not content:
         return (
-            "for data use a named volume, and fill it: tar -C FOLDER -c . | stack volume load "
+            "for data use a named volume, and fill it: tar -C DIRECTORY -c . | stack volume load "
             "--plain --node NODE STACK_VOLUME; copy code into the image, and make a config of "
             "each file with settings"
         )

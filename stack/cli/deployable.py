@@ -37,7 +37,7 @@ def apply_rules(wanted: StackSpec, connect: Callable[[], EngineClient]) -> None:
     """Raise a `ComposeError` with all that the server would refuse; warn of what it lets pass."""
     found = refused = refusals(wanted)
     if found:
-        with contextlib.suppress(StackError):  # the files have to be mended all the same
+        with contextlib.suppress(StackError):  # the files have to be fixed all the same
             refused = _refused_there(connect(), wanted, found)
     ending = set(refused)
     report((str(one) for one in found if one not in ending), strict=False)

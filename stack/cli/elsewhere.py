@@ -59,7 +59,7 @@ def elsewhere() -> None:
     """Keep encrypted copies outside the cluster.
 
     The cluster's backup, the pushed images, and volumes with 'x-stack: {elsewhere: true}' go to an
-    S3 bucket, a folder or another host. 'stack cluster restore --from' brings all back.
+    S3 bucket, a directory or another host. 'stack cluster restore --from' brings all back.
     """
 
 
@@ -85,8 +85,8 @@ def set_destination(
     """Set the DESTINATION, its credentials, and the generations to keep.
 
     It is s3:https://HOST/BUCKET with keys in $AWS_ACCESS_KEY_ID and $AWS_SECRET_ACCESS_KEY,
-    sftp:USER@HOST:/FOLDER, or a /FOLDER that all nodes share. Keep the passphrase, of at least 16
-    characters, outside the cluster: nothing comes back without it.
+    sftp:USER@HOST:/DIRECTORY, or a /DIRECTORY that all nodes share. Keep the passphrase, of at
+    least 16 characters, outside the cluster: nothing comes back without it.
     """
     try:
         rules = {k: int(n) for k, n in (one.split("=") for one in keep.split(",") if one)}

@@ -29,9 +29,9 @@ from stack.deploy.deployment import Deployment, DeployOptions
 from stack.deploy.entry_probe import problems_of
 from stack.deploy.options import WaitOptions
 from stack.engine.client import EngineClient
-from stack.engine_api.entry import STACK
+from stack.engine_api.proxy import STACK
 from stack.errors import StackError, UsageError
-from stack.translate.entry_stack import IMAGE, LETS_ENCRYPT, LOCAL_CA, EntryOptions, entry_project
+from stack.translate.entry_stack import IMAGE, LETS_ENCRYPT, LOCAL_CA, ProxyOptions, proxy_project
 
 _COLUMNS = {"Address": "ADDRESS", "Target": "LEADS TO", "Issuer": "ISSUER", "Expires": "EXPIRES"}
 
@@ -47,7 +47,7 @@ def entry() -> None:
 @entry.command("up")
 @option_group(
     "options",
-    EntryOptions,
+    ProxyOptions,
     click.option("--email", default="", metavar="ADDRESS", help="Contact for the authority."),
     click.option(
         "--ca",
@@ -87,7 +87,7 @@ def entry() -> None:
 def up(
     client: EngineClient,
     *,
-    options: EntryOptions,
+    options: ProxyOptions,
     waiting: WaitOptions,
     images: ImageOptions,
     output: Output,
@@ -98,7 +98,7 @@ def up(
     """
     with output.showing_errors():
         _check(options)
-        content = json.dumps(entry_project(options, client.entry()["ClusterID"])).encode()
+        content = json.dumps(proxy_project(options, client.entry()["ClusterID"])).encode()
         source = Source((SourceFile("stack entry up", content),), str(Path.cwd()), {})
         wanted = translated(load(source, STACK, ()))
         choices = DeployOptions(images=images, waiting=waiting)
@@ -106,7 +106,7 @@ def up(
     output.end(is_detached=waiting.is_detached)
 
 
-def _check(options: EntryOptions) -> None:
+def _check(options: ProxyOptions) -> None:
     """Refuse what Caddy would fail with; it would also fill in placeholders in braces."""
     if options.ca != LOCAL_CA and not options.ca.startswith("https://"):
         raise UsageError(f"--ca {options.ca}: give a URL with https://, or {LOCAL_CA}")

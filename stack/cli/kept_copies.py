@@ -12,7 +12,7 @@ from stack.cli.output.tables import age
 from stack.cli.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
-from stack.engine_api.copy_policy import RATE_LABEL, rate_of
+from stack.engine_api.backup_policy import RATE_LABEL, rate_of
 from stack.engine_api.wording import format_size
 from stack.errors import NotFound, StackError
 
@@ -30,7 +30,7 @@ def rate(client: EngineClient, megabytes: int | None) -> None:
     say(f"{rate_of(labels) // 1_000_000} MB/s")
 
 
-def add_copies(
+def add_backups(
     rows: list[Json], listed: Sequence[Json], members: Sequence[str], node: str, now_s: float
 ) -> None:
     """Give the first row of each volume its copies; one that is gone gets a row of `members`."""

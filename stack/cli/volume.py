@@ -9,7 +9,7 @@ import click
 from stack.cli.command_context import pass_client, print_warnings
 from stack.cli.confirmation import confirm, yes_option
 from stack.cli.elsewhere import restore_volumes
-from stack.cli.kept_copies import add_copies, copy_warnings, rate, remove_copies, size_text
+from stack.cli.kept_copies import add_backups, copy_warnings, rate, remove_copies, size_text
 from stack.cli.output.tables import (
     Listing,
     label_list,
@@ -68,7 +68,7 @@ def ls(client: EngineClient, *, size: bool, node: str, listing: Listing) -> None
     copies = [] if listing.quiet else answer.get("Copies", [])
     if copies:
         columns = {**columns, "Copies": "COPIES"}
-        add_copies(rows, copies, (*columns, "Size", "Labels"), node, client.now_s())
+        add_backups(rows, copies, (*columns, "Size", "Labels"), node, client.now_s())
     listing.show(rows, columns)
     if not listing.quiet:
         print_warnings(copy_warnings(copies))

@@ -218,7 +218,7 @@ def _written(output: str | None) -> Iterator[IO[bytes]]:
 @click.option(
     "--plain",
     is_flag=True,
-    help="Take a tar archive without a checksum, also with gzip, as from 'tar -C FOLDER -c .'.",
+    help="Take a tar archive without a checksum, also with gzip, as from 'tar -C DIRECTORY -c .'.",
 )
 @yes_option
 @pass_client

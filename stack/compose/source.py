@@ -158,8 +158,8 @@ def read_source(
     environment = first = _environment(first_files, shell, notices.append)
     names = names or _named_files(first) or _default_names(start, notices.append)
     files = tuple(_read(name) for name in names)
-    folders = (os.path.dirname(os.path.abspath(name)) for name in names if name != STDIN)
-    project = start if directory else next(folders, start)
+    directories = (os.path.dirname(os.path.abspath(name)) for name in names if name != STDIN)
+    project = start if directory else next(directories, start)
     is_elsewhere = project != start and not os.path.samefile(project, start)
     if not env_files and (is_elsewhere or not first_files):
         environment = _environment(_default_env_file(project, shell), first, notices.append)

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 
 import msgspec
 
-from stack.engine_api.copy_policy import CopyPolicy
+from stack.engine_api.backup_policy import BackupPolicy
 from stack.engine_api.extensions import (
     ContainerExtensions,
     Dependency,
@@ -301,7 +301,7 @@ class Volume(DeclaredObject, frozen=True, kw_only=True):
     """A named volume."""
 
     is_scratch: bool = False  # x-stack.scratch: tasks may begin with an empty one
-    policy: CopyPolicy = CopyPolicy()  # the other keys of x-stack
+    policy: BackupPolicy = BackupPolicy()  # the other keys of x-stack
 
 
 class FileObject(DeclaredObject, frozen=True, kw_only=True):

@@ -99,7 +99,7 @@ def _wrong_line(read: list[tuple[int, str]], problem: str, before: str) -> tuple
         if key and key["next"].strip() and not line.startswith("- "):
             return number, "no space after the colon: write 'key: value'"
         if not key and not line.startswith("- "):
-            return number, "the line is neither 'key: value' nor '- item': mend it, or add #"
+            return number, "the line is neither 'key: value' nor '- item': fix it, or add #"
     return None
 
 

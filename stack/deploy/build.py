@@ -81,10 +81,10 @@ def pin_images(wanted: StackSpec, pushed: Mapping[str, Distribution]) -> StackSp
 
 
 def _build(build: Build, engine: Endpoint, *, has_buildx: bool) -> None:
-    with tempfile.TemporaryDirectory(prefix="stack-build-") as folder:
+    with tempfile.TemporaryDirectory(prefix="stack-build-") as directory:
         dockerfile = ""
         if build.dockerfile_inline:
-            path = Path(folder) / "Dockerfile"
+            path = Path(directory) / "Dockerfile"
             path.write_text(build.dockerfile_inline)
             dockerfile = str(path)
         arguments = build_arguments(build, has_buildx=has_buildx, dockerfile=dockerfile)

@@ -13,7 +13,7 @@ from typing import Final
 
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
-from stack.engine_api.entry import PROBE_PATH, SERVICE
+from stack.engine_api.proxy import PROBE_PATH, SERVICE
 from stack.errors import EngineError
 
 _CONNECT_S: Final = 3.0

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final
 
 from stack.engine.payloads import Json, Network, Service
-from stack.engine_api.copy_policy import without_policy
+from stack.engine_api.backup_policy import without_policy
 from stack.engine_api.volume_options import VolumeSettings, changed_values, difference, way_out
 from stack.engine_api.well_known import NAMESPACE_LABEL, VOLUME_LABEL
 

@@ -303,8 +303,8 @@ def _digest_of(spec: Json, image: str) -> str:
 def _short(image: str) -> str:
     """The image's name without tag and digest, as engines show it."""
     name = image.partition("@")[0]
-    folder, slash, last = name.rpartition("/")
-    name = f"{folder}{slash}{last.partition(':')[0]}"
+    directory, slash, last = name.rpartition("/")
+    name = f"{directory}{slash}{last.partition(':')[0]}"
     return name.removeprefix("docker.io/").removeprefix("library/")
 
 

@@ -190,10 +190,10 @@ def _digest(manifest: bytes) -> str:
 
 def _push(engine: LocalEngine, registry: PushRegistry, image: str) -> bytes:
     """Have the engine push an image; returns its manifest."""
-    folder, slash, last = image.rpartition("/")
+    directory, slash, last = image.rpartition("/")
     name, _, tag = last.partition(":")
     tag = tag or "latest"
-    path = _NOT_IN_PATHS.sub("-", f"{folder}{slash}{name}".lower()).strip("-")
+    path = _NOT_IN_PATHS.sub("-", f"{directory}{slash}{name}".lower()).strip("-")
     repository = f"{registry.address}/{path}"
     engine.tag(image, repository, tag)
     try:

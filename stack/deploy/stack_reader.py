@@ -20,7 +20,7 @@ from stack.deploy.plan import ObservedStack, Step
 from stack.deploy.progress import is_given_up
 from stack.engine.client import EngineClient
 from stack.engine.payloads import FileKind, Json, Named, Service, Task
-from stack.engine_api.copy_policy import COPIES_LABEL
+from stack.engine_api.backup_policy import BACKUPS_LABEL
 from stack.engine_api.well_known import CONTENT_LABEL, taken_by_local_network
 from stack.errors import EngineError, NotConverged, NotFound, StackError
 from stack.translate.object_names import is_predefined, stack_label
@@ -129,7 +129,7 @@ def _check_copies(client: EngineClient, wanted: StackSpec) -> None:
     """Refuse to deploy where the keys for copies would be stored, and no copy made."""
     containers = (spec["TaskTemplate"]["ContainerSpec"] for spec in wanted.services)
     for mount in (one for container in containers for one in container.get("Mounts") or ()):
-        if COPIES_LABEL in (mount.get("VolumeOptions") or {}).get("Labels", ()):
+        if BACKUPS_LABEL in (mount.get("VolumeOptions") or {}).get("Labels", ()):
             with contextlib.suppress(NotFound):
                 if "Copies" in client.volumes():
                     return

@@ -45,7 +45,7 @@ def wait_for_daemon(path: str, timeout_s: float = START_TIMEOUT_S) -> bool:
 
 
 def _daemons_of(path: str) -> list[Path]:
-    """Return the processes of this host that run stackd with a socket, as folders of /proc."""
+    """Return the processes of this host that run stackd with a socket, as directories of /proc."""
     return [one for one in Path("/proc").glob("[0-9]*") if _runs_daemon(one, path)]
 
 

@@ -15,7 +15,7 @@ from stack.engine.containers import Containers
 from stack.engine_api.volume_archive import END_OF_TAR, ArchiveWriter
 from stack.errors import NotFound, StackError
 
-_FOLDER = "/volume"
+_DIRECTORY = "/volume"
 
 
 def engine_archives(engine: Connection, names: Sequence[str], *, is_live: bool) -> Iterator[bytes]:
@@ -37,7 +37,7 @@ def engine_archives(engine: Connection, names: Sequence[str], *, is_live: bool) 
     with _reader(engine, names) as container:
         for number in range(len(names)):
             written = ArchiveWriter()
-            for chunk in Containers(engine).archive(container, f"{_FOLDER}{number}/."):
+            for chunk in Containers(engine).archive(container, f"{_DIRECTORY}{number}/."):
                 written.add(chunk)
                 yield chunk
             _check_unwritten(engine, quiet)
@@ -66,7 +66,7 @@ def _reader(engine: Connection, names: Sequence[str]) -> Iterator[str]:
         {
             "Type": "volume",
             "Source": name,
-            "Target": f"{_FOLDER}{number}",
+            "Target": f"{_DIRECTORY}{number}",
             "ReadOnly": True,
             "VolumeOptions": {"NoCopy": True},
         }

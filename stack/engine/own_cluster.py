@@ -52,7 +52,9 @@ def remember_cluster(url: str, environment: Mapping[str, str]) -> None:
         fresh.write_text(json.dumps({"host": url, "context": _context(environment)}) + "\n")
         fresh.replace(path)
     except OSError as error:
-        raise UsageError(f"{path}: {error.strerror}: set DOCKER_CONFIG to another folder") from None
+        raise UsageError(
+            f"{path}: {error.strerror}: set DOCKER_CONFIG to another directory"
+        ) from None
 
 
 def _context(environment: Mapping[str, str]) -> str:

@@ -135,8 +135,8 @@ class Addition:
 
     def _try_ports(self, *, is_founding: bool) -> None:
         fleet = self._fleet
-        for host, folder in fleet.each(self._newcomers(), self._packages.bring).items():
-            self._peers[host].folder = folder
+        for host, directory in fleet.each(self._newcomers(), self._packages.bring).items():
+            self._peers[host].directory = directory
         fleet.each(self._peers, self._open_firewall)
         newcomers = [self._peers[host] for host in self._newcomers()]
         if not newcomers:
@@ -187,7 +187,7 @@ class Addition:
                     raise
                 host.say(f"warning: going on without them: {error}")
         host.say("starting stackd")
-        for warning in step(host, "install_node", self._peers[host].folder).splitlines()[:10]:
+        for warning in step(host, "install_node", self._peers[host].directory).splitlines()[:10]:
             host.say(warning)
 
     def _found(self, host: Host) -> None:
@@ -207,8 +207,8 @@ class Addition:
         addresses = {peer.address for peer in gone.values()} - {*self._addresses}
         for host, peer in self._peers.items() if gone else ():
             with contextlib.suppress(HostError):  # 'stack node uninstall' does the rest
-                if host in gone and peer.folder:
-                    step(host, "withdraw", peer.folder)
+                if host in gone and peer.directory:
+                    step(host, "withdraw", peer.directory)
                 elif addresses:
                     step(host, "close_firewall", *addresses)
 

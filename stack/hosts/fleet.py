@@ -45,14 +45,14 @@ class Fleet:
         self._may_ask = may_ask
         self._hosts: dict[Destination, Host] = {}
         self._printing = threading.Lock()
-        self._folder = tempfile.TemporaryDirectory(dir="/tmp")  # paths of sockets must be short
+        self._directory = tempfile.TemporaryDirectory(dir="/tmp")  # paths of sockets must be short
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
         self._close()
-        self._folder.cleanup()
+        self._directory.cleanup()
 
     def connect(self, destinations: Iterable[Destination]) -> list[Host]:
         """Log in and become root; return a host for each destination, failed ones too.
@@ -115,9 +115,9 @@ class Fleet:
         host.say(f"failed: {error}")
 
     def _add(self, destination: Destination) -> Host:
-        folder = Path(self._folder.name, str(len(self._hosts)))
-        folder.mkdir()
-        self._hosts[destination] = Host(destination, folder, self._say)
+        directory = Path(self._directory.name, str(len(self._hosts)))
+        directory.mkdir()
+        self._hosts[destination] = Host(destination, directory, self._say)
         return self._hosts[destination]
 
     def _say(self, host: Host, text: str) -> None:

@@ -59,13 +59,13 @@ class Host:
     """A host, and the connection to it."""
 
     def __init__(
-        self, destination: Destination, folder: Path, report: Callable[[Host, str], None]
+        self, destination: Destination, directory: Path, report: Callable[[Host, str], None]
     ) -> None:
-        """Keep the files of the connection in `folder`, and give lines of progress to `report`."""
+        """Keep the files of the connection in `directory`, and give lines of progress to `report`."""
         self.destination = destination
         self.name = str(destination) or "this host"
         self.reached_at = ""  # the host's own address at which ssh has arrived
-        self._folder = folder
+        self._directory = directory
         self._report = report
         self._connection: subprocess.Popen[bytes] | None = None
         self._sudo = ""
@@ -89,12 +89,12 @@ class Host:
         if self.destination == THIS_HOST:
             return
         self.close()
-        log = self._folder / "log"  # apart from banners, which the host writes
+        log = self._directory / "log"  # apart from banners, which the host writes
         log.write_text("")
         settings = self._call(["ssh", "-G", *self._target()], b"", None, 60)[1]
         is_strict = "\nstricthostkeychecking true\n" in settings
         options = (
-            *("-M", "-S", f"{self._folder}/ssh", "-oControlPersist=no", "-E", str(log)),
+            *("-M", "-S", f"{self._directory}/ssh", "-oControlPersist=no", "-E", str(log)),
             *("-oLogLevel=DEBUG1", f"-oStrictHostKeyChecking={is_strict or 'accept-new'}"),
             *(f"-oConnectTimeout={CONNECT_TIMEOUT_S}", f"-oBatchMode={not may_ask}"),
             *("-oServerAliveInterval=5", "-oServerAliveCountMax=4"),
@@ -188,7 +188,7 @@ class Host:
         if self.destination == THIS_HOST:
             return self._call(["sh", "-c", command], head, data, timeout_s)
         # Without the connection ssh would make another, by other rules for host keys.
-        shared = ("-S", f"{self._folder}/ssh", "-oControlMaster=no", "-oProxyCommand=false")
+        shared = ("-S", f"{self._directory}/ssh", "-oControlMaster=no", "-oProxyCommand=false")
         done = self._call(
             ["ssh", *_ALWAYS, *shared, *self._target(), command], head, data, timeout_s
         )

@@ -38,28 +38,28 @@ for name in stack-netd stackd; do
 done
 """
 _REMOVE_OTHERS: Final = """
-for folder in /opt/stackyard-*; do
-    case " $* " in *" $folder "*) continue ;; esac
-    [ -e "$folder/release.json" ] && [ -e "$folder/CONTENTS" ] || continue
-    readlink /proc/[0-9]*/exe | grep -qF "$folder/" || rm -rf "$folder"
+for directory in /opt/stackyard-*; do
+    case " $* " in *" $directory "*) continue ;; esac
+    [ -e "$directory/release.json" ] && [ -e "$directory/CONTENTS" ] || continue
+    readlink /proc/[0-9]*/exe | grep -qF "$directory/" || rm -rf "$directory"
 done
 """
 
 
 class Installed(NamedTuple):
-    """What a host had before its upgrade: the folder of the programs, and the API's socket."""
+    """What a host had before its upgrade: the directory of the programs, and the API's socket."""
 
     host: Host
     programs: str
     socket: str
 
-    def replace_by(self, folder: str) -> None:
-        """Restart both services from the package in `folder`, with the options that they had.
+    def replace_by(self, directory: str) -> None:
+        """Restart both services from the package in `directory`, with the options that they had.
 
         Raises:
             HostError: the host does not suit that release, or it does not start.
         """
-        self.host.run(_INSTALL, folder, timeout_s=600)
+        self.host.run(_INSTALL, directory, timeout_s=600)
 
     def ask_manager(self, unlock_key: str) -> None:
         """Read the cluster's state through this manager, which is unlocked if there is a key.
@@ -87,11 +87,11 @@ class Installed(NamedTuple):
         except HostError:
             return ""
 
-    def remove_older_packages(self, folder: str) -> None:
-        """Remove unpacked packages but the one in `folder`, the one before, and those in use."""
+    def remove_older_packages(self, directory: str) -> None:
+        """Remove unpacked packages but the one in `directory`, the one before, and those in use."""
         before = str(PurePosixPath(self.programs).parent)
-        if before != folder:  # else an earlier run was here, and the one before is not known
-            self.host.run(_REMOVE_OTHERS, folder, before)
+        if before != directory:  # else an earlier run was here, and the one before is not known
+            self.host.run(_REMOVE_OTHERS, directory, before)
 
 
 def installed_on(host: Host, node_id: str) -> Installed:

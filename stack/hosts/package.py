@@ -39,7 +39,7 @@ sync -f "$new"; rm -rf "$1"; mv "$new" "$1"
 
 
 class Package(NamedTuple):
-    """An archive, or the folder that this command runs from."""
+    """An archive, or the directory that this command runs from."""
 
     path: Path
     version: str
@@ -50,7 +50,7 @@ class Package(NamedTuple):
     stored_format: int  # the newest format of a cluster's state that it reads
 
     @property
-    def folder(self) -> str:
+    def directory(self) -> str:
         """Its place on a host; another build of the same version has another."""
         return f"/opt/stackyard-{self.version}-{self.digest[:8]}"
 
@@ -98,16 +98,16 @@ class Packages:
         return found
 
     def bring(self, host: Host) -> str:
-        """Unpack the package on a host, unless it is there and whole; return its folder.
+        """Unpack the package on a host, unless it is there and whole; return its directory.
 
         Raises:
             HostError: none fits, or that failed. No part of it stays then.
         """
         package = self.fitting(host)
-        if "whole" not in host.run(_IS_WHOLE, package.folder, package.digest):
+        if "whole" not in host.run(_IS_WHOLE, package.directory, package.digest):
             host.say(f"copying Stackyard {package.version}")
-            host.run(_UNPACK, package.folder, data=self._archive(package), timeout_s=3600)
-        return package.folder
+            host.run(_UNPACK, package.directory, data=self._archive(package), timeout_s=3600)
+        return package.directory
 
     def _archive(self, package: Package) -> Path:
         if not package.path.is_dir():

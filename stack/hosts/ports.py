@@ -37,7 +37,7 @@ class Peer:
     host: Host | None = None  # None if ssh does not reach it
     node_id: str = ""
     control: str = CONTROL
-    folder: str = ""  # of the package that was brought
+    directory: str = ""  # of the package that was brought
 
 
 class Ports(NamedTuple):
@@ -88,7 +88,7 @@ class Trial:
             "seconds": _SECONDS,
         }
         program = Path(__file__).with_name("port_probe.py").read_text()
-        printed = step(peer.host, "python", peer.folder, program, json.dumps(order))
+        printed = step(peer.host, "python", peer.directory, program, json.dumps(order))
         try:
             found = json.loads(printed)
             arrivals = Arrivals(

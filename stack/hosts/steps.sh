@@ -189,7 +189,7 @@ install_packages() {
 
 # ---- the node
 
-# $1: the folder of the package.
+# $1: the directory of the package.
 install_node() {
     systemctl reset-failed docker.service docker.socket 2>/dev/null || true
     systemctl -q enable --now docker.service || fail "the Docker Engine does not start: see 'journalctl -u docker'"
@@ -213,32 +213,32 @@ volumes() {
     for name in $(docker volume ls -q --filter driver=local 2>/dev/null); do
         docker volume inspect --format '{{.Name}} {{index .Labels "com.docker.stack.namespace" | len}} {{.Mountpoint}}' "$name" 2>/dev/null ||
             docker volume inspect --format '{{.Name}} 0 {{.Mountpoint}}' "$name"
-    done | while read -r name of_stack folder; do
-        [ -n "$(ls -A "$folder")" ] || continue
-        echo "$name $(du -sk "$folder" | cut -f 1) $((of_stack > 0))"
+    done | while read -r name of_stack directory; do
+        [ -n "$(ls -A "$directory")" ] || continue
+        echo "$name $(du -sk "$directory" | cut -f 1) $((of_stack > 0))"
     done
 }
 
-copies_folder() {
+copies_directory() {
     root=$(docker info --format '{{.DockerRootDir}}' 2>/dev/null) || root=
     echo "${root:-$ENGINE_DATA}/stackyard-copies"
 }
 
 # Prints the volumes of other nodes of which the host has a whole copy.
 copies() {
-    for copy in "$(copies_folder)"/*/*; do [ ! -d "$copy" ] || basename "${copy%/*}"; done
+    for copy in "$(copies_directory)"/*/*; do [ ! -d "$copy" ] || basename "${copy%/*}"; done
 }
 
 # Removes the copies of some volumes, and with the last one what is left of unfinished ones.
 remove_copies() {
-    top=$(copies_folder)
+    top=$(copies_directory)
     for name; do
         case $name in '' | .* | */*) ;; *) rm -rf --one-file-system "$top/$name" ;; esac
     done
     [ -n "$(copies)" ] || rm -rf --one-file-system "$top"
 }
 
-# Takes back what was done for a host that has not joined: $1 is the folder of the package.
+# Takes back what was done for a host that has not joined: $1 is the directory of the package.
 withdraw() {
     close_firewall
     grep -qsF "$1/" /etc/systemd/system/stackd.service || rm -rf "$1"
@@ -252,7 +252,7 @@ uninstall() {
     fi
     close_firewall
     rm -rf $SUDOERS /opt/.stackyard-new.*
-    for folder in /opt/stackyard-*; do [ ! -e "$folder/release.json" ] || rm -rf "$folder"; done
+    for directory in /opt/stackyard-*; do [ ! -e "$directory/release.json" ] || rm -rf "$directory"; done
     rmdir /run/netns 2>/dev/null || true
     # Files are looked at too, as the engine may not answer.
     if { [ -e $RECORD/engine ] || grep -qsx docker.io $RECORD/packages; } && {

@@ -60,7 +60,7 @@ class Upgrade:
         self._managers: list[Member] = []  # those whose hosts are asked
         self._broken: set[str] = set()  # managers that did not answer at the start
         self._skipped: Collection[str] = ()
-        self._folders: dict[str, str] = {}
+        self._directories: dict[str, str] = {}
         self._unlock_key = ""
 
     def survey(self, nodes: list[Node], skipped: Collection[str], user: str) -> list[list[Member]]:
@@ -115,7 +115,7 @@ class Upgrade:
         """
 
         def unpack(one: Member) -> None:
-            self._folders[one.id] = self._packages.bring(self._hosts[one.id].host)
+            self._directories[one.id] = self._packages.bring(self._hosts[one.id].host)
 
         if failed := self._each(list(self._due.values()), unpack):
             raise StackError(f"no node was restarted, as {_names(failed)} did not get the package")
@@ -135,7 +135,7 @@ class Upgrade:
             if failed:
                 before = self._hosts[failed[0].id].programs
                 back = f". 'sudo {before}/stackd install' on {failed[0].name} puts back what it ran"
-                is_same = before == f"{self._folders[failed[0].id]}/bin"
+                is_same = before == f"{self._directories[failed[0].id]}/bin"
                 raise StackError(
                     f"stopped at {_names(failed)}; once that is repaired, {_AGAIN}"
                     + ("" if is_same else back)
@@ -197,7 +197,7 @@ class Upgrade:
     def _restart(self, one: Member) -> None:
         """Install the package on a node, and wait until it is steadily well."""
         installed, version = self._hosts[one.id], self._packages.version
-        installed.replace_by(self._folders[one.id])
+        installed.replace_by(self._directories[one.id])
         well_since: dict[str, float] = {}  # by what `processes` returns
 
         def why_not() -> str:
@@ -219,7 +219,7 @@ class Upgrade:
                 f"not back after {self._timeout_s:g} s: {reason}"
                 + (f"; its last log line: {logged}" if logged else "")
             )
-        installed.remove_older_packages(self._folders[one.id])
+        installed.remove_older_packages(self._directories[one.id])
         installed.host.say(f"{one.name} runs {version}")
         if installed.programs.startswith("/usr/lib/stackyard/"):
             installed.host.say("the .deb stays as it is, and is no longer used")

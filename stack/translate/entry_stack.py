@@ -1,8 +1,8 @@
 """Makes the compose project of the entry: Caddy, with a configuration that never changes.
 
 Caddy closes kept connections whenever it loads a configuration. So this one has no names: each
-request looks its route up among files (`stack.engine_api.entry`), and certificates are obtained on
-demand for the names that have a folder there.
+request looks its route up among files (`stack.engine_api.proxy`), and certificates are obtained on
+demand for the names that have a directory there.
 """
 
 from __future__ import annotations
@@ -11,8 +11,8 @@ import ipaddress
 import json
 from typing import Any, Final, NamedTuple
 
-from stack.engine_api.entry import (
-    FOLDER,
+from stack.engine_api.proxy import (
+    DIRECTORY,
     LOCAL_ADDRESS,
     MAX_LABELS,
     MAX_PATH_PARTS,
@@ -30,13 +30,13 @@ _ADDRESSES: Final = ("0.0.0.0", "[::]")  # noqa: S104
 _HOST: Final = "{http.regexp.name.1}"
 _DOMAIN: Final = "{http.request.uri.query.domain}"
 _START: Final = (
-    f"for n in $$(seq 600); do [ -e {FOLDER}/routes ] && exec caddy run --config /entry.json; "
+    f"for n in $$(seq 600); do [ -e {DIRECTORY}/routes ] && exec caddy run --config /entry.json; "
     "sleep 0.1; done; echo the leader has not sent names and certificates: "
     "this node must allow exec, and have the newest stackd; exit 1"
 )
 
 
-class EntryOptions(NamedTuple):
+class ProxyOptions(NamedTuple):
     """The options of ``stack entry up``; `ca_root` and `certificates` are paths."""
 
     image: str
@@ -48,7 +48,7 @@ class EntryOptions(NamedTuple):
     constraints: tuple[str, ...]
 
 
-def entry_project(options: EntryOptions, cluster_id: str) -> Json:
+def proxy_project(options: ProxyOptions, cluster_id: str) -> Json:
     """Return the content of the entry's compose file."""
     files = {f"own-{number}": path for number, path in enumerate(options.certificates)}
     config = json.dumps(_config(options, cluster_id, [f"/run/secrets/{name}" for name in files]))
@@ -60,8 +60,8 @@ def entry_project(options: EntryOptions, cluster_id: str) -> Json:
         # With an IPv6 address of its own it sees those of clients.
         "ports": [f"{at}:{port}:{port}" for port in (80, 443) for at in _ADDRESSES],
         "read_only": True,
-        "tmpfs": [FOLDER],
-        "environment": {"XDG_DATA_HOME": FOLDER, "XDG_CONFIG_HOME": FOLDER},
+        "tmpfs": [DIRECTORY],
+        "environment": {"XDG_DATA_HOME": DIRECTORY, "XDG_CONFIG_HOME": DIRECTORY},
         "mem_limit": "1g",
         "memswap_limit": "1g",  # no swap, which would take keys to a disk
         "cap_drop": ["ALL"],
@@ -92,7 +92,7 @@ def _text(value: str) -> str:
     return value.replace("$", "$$")
 
 
-def _config(options: EntryOptions, cluster_id: str, own: list[str]) -> Json:
+def _config(options: ProxyOptions, cluster_id: str, own: list[str]) -> Json:
     issuer: Json = {"module": "acme", "ca": options.ca, "email": options.email}
     if options.ca_root:
         issuer["trusted_roots_pem_files"] = ["/run/secrets/ca-root"]
@@ -113,7 +113,7 @@ def _config(options: EntryOptions, cluster_id: str, own: list[str]) -> Json:
     }
     return {
         "admin": {"disabled": True, "config": {"persist": False}},
-        "storage": {"module": "file_system", "root": f"{FOLDER}/storage"},
+        "storage": {"module": "file_system", "root": f"{DIRECTORY}/storage"},
         "apps": {name: app for name, app in apps.items() if is_local or name != "pki"},
     }
 
@@ -155,7 +155,7 @@ def _named() -> Json:
         "".join(f",{{http.regexp.path.{number + 1}}}" for number in range(length))
         for length in range(MAX_PATH_PARTS, -1, -1)
     ]
-    files = {"root": f"{FOLDER}/routes", "try_files": [f"/{_HOST}/{path}=*" for path in paths]}
+    files = {"root": f"{DIRECTORY}/routes", "try_files": [f"/{_HOST}/{path}=*" for path in paths]}
     found = "{http.matchers.file.relative}"
     proxy = {
         "handler": "reverse_proxy",
@@ -207,10 +207,10 @@ def _then(*routes: Json) -> Json:
 
 
 def _if_known(variable: str, handler: Json) -> Json:
-    """Return a route for a name with a folder; only what the pattern admits gets into a path."""
+    """Return a route for a name with a directory; only what the pattern admits gets into a path."""
     is_name = _matches(variable, "name", r"^\.*([a-z0-9][a-z0-9.-]*[a-z0-9])\.?$")
-    has_folder = {"file": {"root": f"{FOLDER}/routes", "try_files": [f"/{_HOST}/"]}}
-    return _route(is_name, _then(_route(has_folder, handler)))
+    has_directory = {"file": {"root": f"{DIRECTORY}/routes", "try_files": [f"/{_HOST}/"]}}
+    return _route(is_name, _then(_route(has_directory, handler)))
 
 
 def _matches(variable: str, name: str, pattern: str) -> Json:

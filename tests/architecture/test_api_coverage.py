@@ -7,7 +7,7 @@ import pytest
 from cluster.api.request_handler import ROUTES
 from tests.compat.api_coverage import FIELDS, OPERATIONS, OWN_OPERATIONS, Row
 from tests.compat.swarm_parity import PARITY
-from tests.support.lab_host import ROOT
+from tools.lab.host import ROOT
 
 MEMBERS = (ROOT / "tests/compat/traces/service-members-1.50.txt").read_text().split()
 ALL_OPERATIONS = OPERATIONS | OWN_OPERATIONS

@@ -14,7 +14,9 @@ def test_the_matrix_names_the_tests_that_there_are() -> None:
     page = (ROOT / "docs/testing.md").read_text()
     section = page.partition("\n## The matrix of networks\n")[2].partition("\n## ")[0]
     named = set(re.findall(r"`(test_\w+)`", section))
-    folders = (ROOT / "tests/e2e", ROOT / "tests/integration")
-    defined = {name for one in folders for path in one.rglob("*.py") for name in defined_in(path)}
+    directories = (ROOT / "tests/e2e", ROOT / "tests/integration")
+    defined = {
+        name for one in directories for path in one.rglob("*.py") for name in defined_in(path)
+    }
     assert named - defined == set()
     assert defined_in(ROOT / "tests/integration/network/test_matrix.py") - named == set()

@@ -33,7 +33,7 @@ def tracked() -> set[str]:
 
 
 def build(kind: str, source: Path, target: Path) -> Path:
-    """Build one package from a folder."""
+    """Build one package from a directory."""
     subprocess.run(
         [sys.executable, "-m", "hatchling", "build", "-t", kind, "-d", target],
         cwd=source, check=True, capture_output=True,
@@ -45,18 +45,18 @@ def build(kind: str, source: Path, target: Path) -> Path:
 @pytest.fixture(scope="module")
 def packages(tmp_path_factory: pytest.TempPathFactory) -> tuple[set[str], set[str], str]:
     """What is in the sdist of a clone with untracked files, in the wheel made of it, and its name."""
-    folder = tmp_path_factory.mktemp("packages")
+    directory = tmp_path_factory.mktemp("packages")
     for name in tracked():
-        (folder / "clone" / name).parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy(ROOT / name, folder / "clone" / name)
+        (directory / "clone" / name).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(ROOT / name, directory / "clone" / name)
     for name in UNTRACKED:
-        (folder / "clone" / name).write_text("open sesame")
-    with tarfile.open(build("sdist", folder / "clone", folder / "sdist")) as sdist:
+        (directory / "clone" / name).write_text("open sesame")
+    with tarfile.open(build("sdist", directory / "clone", directory / "sdist")) as sdist:
         sdist.extraction_filter = lambda member, _: member  # where Python has filters
-        sdist.extractall(folder / "unpacked")
-    [unpacked] = (folder / "unpacked").iterdir()
+        sdist.extractall(directory / "unpacked")
+    [unpacked] = (directory / "unpacked").iterdir()
     files = (path for path in unpacked.rglob("*") if path.is_file())
-    wheel = build("wheel", unpacked, folder / "wheel")
+    wheel = build("wheel", unpacked, directory / "wheel")
     with zipfile.ZipFile(wheel) as content:
         return {str(one.relative_to(unpacked)) for one in files}, {*content.namelist()}, wheel.name
 

@@ -13,7 +13,7 @@ FORBIDDEN_NAMES = {"utils", "helpers", "common", "misc", "base", "manager"}
 
 
 def _packages() -> list[Path]:
-    """Return every folder of the two root packages that holds Python modules."""
+    """Return every directory of the two root packages that holds Python modules."""
     found = {path.parent for name in SOURCES for path in (ROOT / name).rglob("*.py")}
     return sorted(found)
 

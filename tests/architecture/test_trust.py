@@ -35,7 +35,7 @@ CANNOT = {
         "write to another node's disk with a volume that moves there": (
             f"{UNIT}executor/test_volume_files.py::test_a_second_archive_does_not_write_through_a_link_of_the_first",
             f"{UNIT}executor/test_volume_files.py::test_programs_see_nothing_of_the_host_but_its_programs",
-            f"{UNIT}executor/test_volume_mirror.py::test_patches_of_another_node_stay_in_their_folder",
+            f"{UNIT}executor/test_volume_mirror.py::test_patches_of_another_node_stay_in_their_directory",
             f"{UNIT}executor/test_recovery_steps.py::test_no_link_beside_a_dump_is_followed",
             f"{UNIT}executor/test_volume_files.py::test_devices_that_give_access_to_the_host_are_not_copied",
         ),

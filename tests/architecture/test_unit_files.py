@@ -12,14 +12,14 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-FOLDER = ROOT / "cluster/daemon/install/files"
-UNITS = sorted(FOLDER.glob("*.service"))
+DIRECTORY = ROOT / "cluster/daemon/install/files"
+UNITS = sorted(DIRECTORY.glob("*.service"))
 
 
 def unit(name: str) -> RawConfigParser:
     parser = RawConfigParser(strict=False)
     parser.optionxform = str  # names as they are written
-    parser.read(FOLDER / name)
+    parser.read(DIRECTORY / name)
     return parser
 
 

@@ -1,6 +1,6 @@
 """Runs the real docker-compose on the files in tests/compat/compose, and records its output.
 
-A case is a file ``NAME.yml``, or a folder NAME with ``compose.yml`` and what else it needs; lines
+A case is a file ``NAME.yml``, or a directory NAME with ``compose.yml`` and what else it needs; lines
 at its top say how it is loaded::
 
     #: env A=1 B=two       variables of the shell
@@ -26,9 +26,9 @@ from typing import Any
 
 import msgspec
 
-FOLDER = Path(__file__).parent / "compose"
-PLACE = "/FOLDER"  # stands for FOLDER in recordings
-ABOVE = "/ABOVE"  # and this for the folder above it
+DIRECTORY = Path(__file__).parent / "compose"
+PLACE = "/FOLDER"  # stands for DIRECTORY in recordings
+ABOVE = "/ABOVE"  # and this for the directory above it
 SHELL = {"HOME": "/home/user", "PATH": "/bin"}
 
 
@@ -44,9 +44,9 @@ class Case(msgspec.Struct, frozen=True):
 @cache
 def cases() -> dict[str, Case]:
     """All cases by name."""
-    files = {path.stem: path for path in sorted(FOLDER.glob("*.yml"))}
-    folders = {path.parent.name: path for path in sorted(FOLDER.glob("*/compose.yml"))}
-    return {name: _case(name, path) for name, path in {**files, **folders}.items()}
+    files = {path.stem: path for path in sorted(DIRECTORY.glob("*.yml"))}
+    directories = {path.parent.name: path for path in sorted(DIRECTORY.glob("*/compose.yml"))}
+    return {name: _case(name, path) for name, path in {**files, **directories}.items()}
 
 
 def _case(name: str, path: Path) -> Case:
@@ -91,12 +91,12 @@ def ask(program: str, case: Case) -> dict[str, Any]:
 
 def placed(text: str) -> str:
     """Return the text without this checkout's own place."""
-    return text.replace(str(FOLDER), PLACE).replace(str(FOLDER.parent), ABOVE)
+    return text.replace(str(DIRECTORY), PLACE).replace(str(DIRECTORY.parent), ABOVE)
 
 
 def recorded(case: Case) -> dict[str, Any]:
     """The recording of a case."""
-    answer: dict[str, Any] = json.loads((FOLDER / f"{case.name}.json").read_text())
+    answer: dict[str, Any] = json.loads((DIRECTORY / f"{case.name}.json").read_text())
     return answer
 
 
@@ -109,12 +109,12 @@ def main() -> None:
     different = 0
     for case in cases().values():
         answer = ask(program, case)
-        has_recording = (FOLDER / f"{case.name}.json").exists()
+        has_recording = (DIRECTORY / f"{case.name}.json").exists()
         if has_recording and "error" in answer and "error" in recorded(case):
             continue  # the words of some errors change from run to run
         if "--rewrite" in sys.argv:
             text = json.dumps(answer, indent=1, sort_keys=True, ensure_ascii=False)
-            (FOLDER / f"{case.name}.json").write_text(text + "\n")
+            (DIRECTORY / f"{case.name}.json").write_text(text + "\n")
         elif answer != recorded(case):
             different += 1
             print(f"{case.name}: differs from the recording")

@@ -17,9 +17,9 @@ import pytest
 from cluster.api.server import ApiServer
 from cluster.clock import SystemClock
 from tests.compat.memory_node import MemoryNode, counting_ids
-from tests.support.lab_host import LabError
-from tests.support.lab_release import releases, search_path, store_options
 from tests.support.small_image import busybox_archive
+from tools.lab.docker_release import releases, search_path, store_options
+from tools.lab.host import LabError
 
 IMAGE = "busybox:latest"
 _START_S = 60

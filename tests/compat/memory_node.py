@@ -11,7 +11,7 @@ from pathlib import Path
 import msgspec
 
 from cluster.allocator.address_allocator import AddressCursors
-from cluster.api.elsewhere_control import ElsewhereControl
+from cluster.api.elsewhere_control import OffsiteControl
 from cluster.api.local_node import (
     LAST_MANAGER_LEAVES,
     InitRequest,
@@ -32,7 +32,6 @@ from cluster.clock import Clock, SystemClock
 from cluster.commands.networks import create_network
 from cluster.dispatcher.attachments import attach
 from cluster.dispatcher.node_requests import NodeRequests
-from cluster.dispatcher.volume_control import VolumeControl
 from cluster.errors import (
     FailedPrecondition,
     InvalidArgument,
@@ -40,8 +39,9 @@ from cluster.errors import (
     NotManager,
     Unavailable,
 )
-from cluster.images.image_store import ImageStore
-from cluster.images.replication import ImageReplication
+from cluster.features.registry.storage.image_store import ImageStore
+from cluster.features.registry.storage.replication import ImageReplication
+from cluster.features.volumes.leader.control import VolumeControl
 from cluster.metrics import of_nodes
 from cluster.metrics.page import MetricsPage
 from cluster.model.attachment import PlainAttachment
@@ -251,7 +251,7 @@ class MemoryNode:
         away = Uncounted(node_id=WORKER_ID, node="worker", reason="it is down")
         return NetworkCount(nodes=(counted,), missing=(away,))
 
-    def elsewhere(self) -> ElsewhereControl:
+    def elsewhere(self) -> OffsiteControl:
         raise NotImplementedError
 
     def volumes(self) -> VolumeControl:
@@ -329,7 +329,9 @@ class MemoryNode:
 
     async def leave(self, *, force: bool) -> RetainedState | None:
         kept = (
-            RetainedState(folder="/former/now", until=Timestamp(SECOND_NS)) if self.memory else None
+            RetainedState(directory="/former/now", until=Timestamp(SECOND_NS))
+            if self.memory
+            else None
         )
         self.memory = None
         self.is_worker = False

@@ -2,7 +2,7 @@
 
     python -m tests.compat.stack_recorder [NAME...]
 
-runs the `docker` on PATH for each folder or file below tests/compat/stack and writes the bodies of
+runs the `docker` on PATH for each directory or file below tests/compat/stack and writes the bodies of
 its create requests beside it as JSON.  tests/compat/test_stack_requests.py compares ours with them.
 """
 
@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Any, ClassVar
 from urllib.parse import unquote, urlsplit
 
-FOLDER = Path(__file__).parent / "stack"
+DIRECTORY = Path(__file__).parent / "stack"
 STACK = "st"
 API_VERSION = "1.50"
 
@@ -101,8 +101,8 @@ def record(files: Iterable[Path], environment: dict[str, str] | None = None) -> 
     """Deploy files with the docker client; gives the bodies of its requests, or its error."""
     answers = Answers()
     handler = type("Handler", (_Handler,), {"answers": answers})
-    with tempfile.TemporaryDirectory() as folder:
-        address = f"{folder}/engine.sock"
+    with tempfile.TemporaryDirectory() as directory:
+        address = f"{directory}/engine.sock"
         with _Server(address, handler) as server:
             threading.Thread(target=server.serve_forever, daemon=True).start()
             options = [option for file in files for option in ("-c", file.name)]
@@ -119,7 +119,7 @@ def record(files: Iterable[Path], environment: dict[str, str] | None = None) -> 
                 ],
                 env={
                     "PATH": os.environ["PATH"],
-                    "HOME": folder,
+                    "HOME": directory,
                     "DOCKER_HOST": f"unix://{address}",
                     **(environment or {}),
                 },
@@ -141,7 +141,7 @@ def record(files: Iterable[Path], environment: dict[str, str] | None = None) -> 
 @cache
 def cases() -> dict[str, list[Path]]:
     """Each case's files: NAME.yml, merged with NAME.2.yml where that exists."""
-    first = sorted(path for path in FOLDER.glob("*.yml") if not path.stem.endswith(".2"))
+    first = sorted(path for path in DIRECTORY.glob("*.yml") if not path.stem.endswith(".2"))
     return {
         path.stem: [one for one in (path, path.with_suffix(".2.yml")) if one.exists()]
         for path in first
@@ -149,7 +149,7 @@ def cases() -> dict[str, list[Path]]:
 
 
 PARENT = "/FOLDER"
-"""Stands for the folder above the cases in what was recorded."""
+"""Stands for the directory above the cases in what was recorded."""
 
 ENVIRONMENT = {"TAG": "1.27", "WHERE": "prod"}
 """Variables that the cases use."""
@@ -161,8 +161,8 @@ def main(names: list[str]) -> None:
             continue
         recorded = record(files, ENVIRONMENT)
         text = json.dumps(recorded, indent=1, sort_keys=True, ensure_ascii=False)
-        text = text.replace(str(FOLDER.parent), PARENT)
-        (FOLDER / f"{name}.json").write_text(text + "\n")
+        text = text.replace(str(DIRECTORY.parent), PARENT)
+        (DIRECTORY / f"{name}.json").write_text(text + "\n")
         print(name, recorded.get("error", "ok"))
 
 

@@ -21,7 +21,7 @@ import pytest
 
 from tests.support.certificates import TestAuthority
 from tests.support.docker_contexts import use_context, write_context
-from tests.support.lab_host import ROOT
+from tools.lab.host import ROOT
 
 pytestmark = pytest.mark.integration
 
@@ -43,12 +43,12 @@ class _Tcp(ThreadingMixIn, TCPServer):
 class Servers:
     """Engine APIs without objects, and the names of those that were asked."""
 
-    folder: Path
+    directory: Path
     asked: set[str] = field(default_factory=set)
     running: list[Any] = field(default_factory=list)
 
     def unix(self, name: str) -> str:
-        path = self.folder / f"{name}.sock"
+        path = self.directory / f"{name}.sock"
         self._serve(_Unix(str(path), self._handler(name)))
         return f"unix://{path}"
 
@@ -130,23 +130,23 @@ class Clients:
 
 @pytest.fixture(scope="module")
 def clients(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Clients]:
-    folder = tmp_path_factory.mktemp("contexts")
-    docker = folder / "docker"
+    directory = tmp_path_factory.mktemp("contexts")
+    docker = directory / "docker"
     docker.mkdir()
     authority = TestAuthority()
-    files = authority.fill(folder / "tls", address=ADDRESS)
-    other = TestAuthority().fill(folder / "other", address=ADDRESS)
+    files = authority.fill(directory / "tls", address=ADDRESS)
+    other = TestAuthority().fill(directory / "other", address=ADDRESS)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(files / "cert.pem", files / "key.pem")
     mutual = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     mutual.load_cert_chain(files / "cert.pem", files / "key.pem")
     mutual.load_verify_locations(files / "ca.pem")
     mutual.verify_mode = ssl.CERT_REQUIRED
-    servers = Servers(folder)
+    servers = Servers(directory)
     hosts = {name: servers.unix(name) for name in ("host", "one", "two")}
     hosts |= {"plain": servers.tcp("plain"), "tls": servers.tcp("tls", context)}
     hosts["mutual"] = servers.tcp("mutual", mutual)
-    client = authority.fill(folder / "client")
+    client = authority.fill(directory / "client")
     ca, pair = files / "ca.pem", (client / "cert.pem", client / "key.pem")
     for name in ("one", "two", "plain"):
         write_context(docker, name, {"Host": hosts[name]})

@@ -15,7 +15,7 @@ from stack.compose.source import Source, SourceFile
 from stack.errors import ComposeError
 from stack.translate.stack_spec import stack_spec
 from tests.compat.stack_differences import DIFFERENCES
-from tests.compat.stack_recorder import ENVIRONMENT, FOLDER, PARENT, STACK, cases
+from tests.compat.stack_recorder import DIRECTORY, ENVIRONMENT, PARENT, STACK, cases
 
 EXTENSION_LABEL = "com.stackyard.ext"
 
@@ -35,13 +35,13 @@ def meaning(bodies: dict[str, Any]) -> dict[str, Any]:
 
 
 def recorded(name: str) -> dict[str, Any]:
-    text = (FOLDER / f"{name}.json").read_text().replace(PARENT, str(FOLDER.parent))
+    text = (DIRECTORY / f"{name}.json").read_text().replace(PARENT, str(DIRECTORY.parent))
     return meaning(json.loads(text))
 
 
 def ours(name: str) -> dict[str, Any]:
     files = tuple(SourceFile(path.name, path.read_bytes()) for path in cases()[name])
-    spec = stack_spec(load(Source(files, str(FOLDER), ENVIRONMENT, "/root"), STACK).compose)
+    spec = stack_spec(load(Source(files, str(DIRECTORY), ENVIRONMENT, "/root"), STACK).compose)
     bodies = {
         "networks": sorted(spec.networks, key=lambda body: str(body["Name"])),
         "secrets": sorted(spec.secrets, key=lambda body: str(body["Name"])),

@@ -20,8 +20,8 @@ from cluster.clock import SystemClock
 from tests.compat.conftest import IMAGE, DockerCli
 from tests.compat.memory_node import MemoryNode, counting_ids
 from tests.support.certificates import TestAuthority
-from tests.support.lab_host import ROOT
 from tests.unit.cluster.api.test_documented_certificates import make_as_documented
+from tools.lab.host import ROOT
 
 pytestmark = pytest.mark.integration
 
@@ -40,11 +40,11 @@ def client_files(authority: TestAuthority, tmp_path_factory: pytest.TempPathFact
 
 @asynccontextmanager
 async def serving(
-    engine_socket: Path, folder: Path, context: ssl.SSLContext | None
+    engine_socket: Path, directory: Path, context: ssl.SSLContext | None
 ) -> AsyncIterator[int]:
     server = ApiServer(MemoryNode(), engine_socket, SystemClock(), counting_ids())
     endpoint = TcpEndpoint(ADDRESS, 0, context)
-    async with server.serving(folder / "stackd.sock", [endpoint]) as (port,):
+    async with server.serving(directory / "stackd.sock", [endpoint]) as (port,):
         yield port
 
 
@@ -150,8 +150,8 @@ async def test_clients_without_a_valid_certificate_are_refused(
     nobody = tmp_path / "nobody"
     nobody.mkdir()
     (nobody / "ca.pem").write_bytes((client_files / "ca.pem").read_bytes())
-    for folder in (strangers, nobody):
-        refused = DockerCli(tmp_path / "none", tmp_path, with_tls(port, folder))
+    for directory in (strangers, nobody):
+        refused = DockerCli(tmp_path / "none", tmp_path, with_tls(port, directory))
         assert "tls: " in await refused("version", rc=1)
     plain = DockerCli(tmp_path / "none", tmp_path, {"DOCKER_HOST": f"tcp://{ADDRESS}:{port}"})
     await plain("version", rc=1)
@@ -192,8 +192,8 @@ async def test_with_accepted_tokens_clients_without_credentials_are_refused(
     strangers = TestAuthority("another").fill(tmp_path / "stranger")
     nobody = tmp_path / "nobody"
     nobody.mkdir()
-    for folder in (strangers, nobody):
-        (folder / "ca.pem").write_bytes((client_files / "ca.pem").read_bytes())
+    for directory in (strangers, nobody):
+        (directory / "ca.pem").write_bytes((client_files / "ca.pem").read_bytes())
     stranger = DockerCli(tmp_path / "none", tmp_path, with_tls(open_port, strangers))
     assert "tls: " in await stranger("version", rc=1)
     docker = DockerCli(tmp_path / "none", tmp_path, with_tls(open_port, nobody))

@@ -10,17 +10,17 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster import HOSTS, Cluster, three_hosts
+from tools.lab.cluster import HOSTS, Cluster, three_hosts
 
 Measure = Callable[[str], AbstractContextManager[None]]
 
-# A second lab beside that of the demo: folder, addresses and namespaces of its own.
+# A second lab beside that of the demo: directory, addresses and namespaces of its own.
 NAME, SUBNET = "e2e", "10.76.0.0/24"
 TEST_LIMIT_S = 900  # against tests that hang; the first one waits for the hosts as well
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark every test of this folder, and give it time for making hosts and restoring them."""
+    """Mark every test of this directory, and give it time for making hosts and restoring them."""
     here = Path(__file__).parent
     for item in items:
         if here in item.path.parents:

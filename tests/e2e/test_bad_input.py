@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.support.cluster import Cluster, idle, wait_for
+from tools.lab.cluster import Cluster, idle, wait_for
 
 WEB = {**idle(replicas=3), "ports": [{"target": 8080, "published": 8080, "mode": "host"}]}
 

@@ -16,11 +16,11 @@ from typing import Any
 
 import pytest
 
-from tests.support.client_host import ClientHost
-from tests.support.cluster import HOSTS, MANAGER, Cluster, wait_for
 from tests.support.free_port import free_port
-from tests.support.lab_host import environment
-from tests.support.tools import tool
+from tools.lab.client_host import ClientHost
+from tools.lab.cluster import HOSTS, MANAGER, Cluster, wait_for
+from tools.lab.host import environment
+from tools.lab.programs import tool
 
 SCRIPTS = Path(__file__).parent / "client_scripts"
 IMAGE = "stackyard/test:1"
@@ -31,11 +31,11 @@ def endpoint(cluster: Cluster) -> str:
     return f"unix://{cluster.lab.host(MANAGER).stackd_socket}"
 
 
-def run(command: list[str | Path], cluster: Cluster, folder: Path, **variables: str) -> str:
-    env = {**environment(), "DOCKER_HOST": endpoint(cluster), "HOME": str(folder), **variables}
+def run(command: list[str | Path], cluster: Cluster, directory: Path, **variables: str) -> str:
+    env = {**environment(), "DOCKER_HOST": endpoint(cluster), "HOME": str(directory), **variables}
     done = subprocess.run(
         command,
-        cwd=folder,
+        cwd=directory,
         env=env,
         capture_output=True,
         text=True,
@@ -47,12 +47,12 @@ def run(command: list[str | Path], cluster: Cluster, folder: Path, **variables: 
 
 
 @contextlib.contextmanager
-def running(command: list[str | Path], folder: Path) -> Iterator[Path]:
+def running(command: list[str | Path], directory: Path) -> Iterator[Path]:
     """Run a server as long as the context is open; gives its log."""
-    log = folder / "server.log"
+    log = directory / "server.log"
     env = {k: v for k, v in os.environ.items() if not k.startswith("DOCKER_")}
     with log.open("wb") as output:
-        process = subprocess.Popen(command, cwd=folder, stdout=output, stderr=output, env=env)
+        process = subprocess.Popen(command, cwd=directory, stdout=output, stderr=output, env=env)
         try:
             yield log
         finally:
@@ -66,10 +66,10 @@ def ask(port: int, path: str) -> Any:
 
 
 def test_an_ansible_playbook_is_idempotent(cluster: Cluster, tmp_path: Path) -> None:
-    folder = tool("ansible")
+    directory = tool("ansible")
     variables = {
-        "PYTHONPATH": str(folder),
-        "ANSIBLE_COLLECTIONS_PATH": str(folder),
+        "PYTHONPATH": str(directory),
+        "ANSIBLE_COLLECTIONS_PATH": str(directory),
         "ANSIBLE_HOME": str(tmp_path / "ansible"),
         "ANSIBLE_STDOUT_CALLBACK": "ansible.builtin.default",
         "ANSIBLE_NOCOLOR": "1",

@@ -14,13 +14,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster import wait_for
-from tests.support.lab import Lab
-from tests.support.lab_host import environment, in_parallel
 from tests.support.packages import release_archive
 from tests.support.probe_service import load, probe
 from tests.support.small_image import SMALL, busybox_archive
-from tests.support.ssh_hosts import SshHosts
+from tools.lab.cluster import wait_for
+from tools.lab.host import environment, in_parallel
+from tools.lab.lab import Lab
+from tools.lab.ssh_hosts import SshHosts
 
 pytestmark = pytest.mark.timeout(1800)  # the first one sets up four hosts
 

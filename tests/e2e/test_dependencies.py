@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.support.cluster import Cluster, idle, wait_for
+from tools.lab.cluster import Cluster, idle, wait_for
 
 READY_AFTER_2_S = "test -e /tmp/ready || { sleep 2; touch /tmp/ready; false; }"
 

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any
 
 from tests.e2e.conftest import Measure
-from tests.support.cluster import HOSTS, Cluster, idle, lean, wait_for
+from tools.lab.cluster import HOSTS, Cluster, idle, lean, wait_for
 
 HELLO = "compose_examples/hello/docker-compose.yml"
 GUESTBOOK = "compose_examples/guestbook/docker-compose.yml"

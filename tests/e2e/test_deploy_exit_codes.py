@@ -8,7 +8,7 @@ import time
 from typing import Any
 
 from tests.e2e.conftest import Measure
-from tests.support.cluster import Cluster, idle, lean
+from tools.lab.cluster import Cluster, idle, lean
 
 CRASH = "sh -c 'echo about to fail; sleep 0.2; exit 3'"
 WATCHED = ("--stable", "5")

@@ -11,7 +11,7 @@ import pytest
 from docker.errors import APIError, NotFound
 from docker.types import ServiceMode
 
-from tests.support.cluster import MANAGER, WORKERS, Cluster, wait_for
+from tools.lab.cluster import MANAGER, WORKERS, Cluster, wait_for
 
 HELLO = "compose_examples/hello/docker-compose.yml"
 IMAGE = "stackyard/test:1"

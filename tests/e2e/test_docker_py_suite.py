@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster import Cluster
-from tests.support.lab_host import environment
-from tests.support.tools import tool
+from tools.lab.cluster import Cluster
+from tools.lab.host import environment
+from tools.lab.programs import tool
 
 HOST = 3
 """The suite makes and leaves clusters of one node, so this host leaves the others before."""
@@ -34,17 +34,17 @@ def lone_host(cluster: Cluster) -> Iterator[str]:
 
 
 def test_docker_pys_own_tests_pass(lone_host: str, tmp_path: Path) -> None:
-    folder = tool("docker-py-tests")
+    directory = tool("docker-py-tests")
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider"]
     settings = tmp_path / "pytest.ini"  # not the project's own
     settings.write_text("[pytest]\n")
-    command += ["-c", str(settings), "--rootdir", str(folder), "--timeout", "120"]
+    command += ["-c", str(settings), "--rootdir", str(directory), "--timeout", "120"]
     command += [f"tests/integration/{name}" for name in FILES]
-    env = {**environment(), "DOCKER_HOST": lone_host, "PYTHONPATH": str(folder)}
+    env = {**environment(), "DOCKER_HOST": lone_host, "PYTHONPATH": str(directory)}
     env["DOCKER_TEST_API_VERSION"] = "1.43"  # the newest when they were written
     done = subprocess.run(
         command,
-        cwd=folder,
+        cwd=directory,
         env={**env, "HOME": str(tmp_path), "PYTHONDONTWRITEBYTECODE": "1"},
         capture_output=True,
         text=True,

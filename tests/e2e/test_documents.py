@@ -15,11 +15,11 @@ import pytest
 import yaml
 
 from tests.support.certificates import TestAuthority
-from tests.support.cluster import MANAGER, Cluster, wait_for
-from tests.support.lab_host import ROOT, environment
 from tests.support.small_image import SMALL, import_small
 from tests.support.ssh_server import ssh_server
 from tests.support.typed_commands import INSTALL, blocks, commands, replaced
+from tools.lab.cluster import MANAGER, Cluster, wait_for
+from tools.lab.host import ROOT, environment
 
 IMAGE = "stackyard/test:1"
 RUNNER = 2  # the host from which a pipeline reaches the manager
@@ -49,37 +49,37 @@ def script(block: str) -> str:
 
 
 class Desk:
-    """A folder with a compose file, and a shell that has the client in its path."""
+    """A directory with a compose file, and a shell that has the client in its path."""
 
-    def __init__(self, cluster: Cluster, folder: Path) -> None:
+    def __init__(self, cluster: Cluster, directory: Path) -> None:
         self.cluster = cluster
-        self.folder = folder
+        self.directory = directory
         self.edition = 0
         self.edit()
 
     def edit(self) -> None:
         """Change the compose file, so that there is something to deploy."""
         self.edition += 1
-        (self.folder / "docker-compose.yml").write_text(COMPOSE % self.edition)
+        (self.directory / "docker-compose.yml").write_text(COMPOSE % self.edition)
 
     def run(self, text: str, env: Mapping[str, str] | None = None) -> str:
         """Run a script beside the lab, against the manager's socket."""
         socket = self.cluster.lab.host(MANAGER).stackd_socket
         settings = {"DOCKER_HOST": f"unix://{socket}", "DB_PASSWORD": PASSWORD, **(env or {})}
         done = subprocess.run(
-            ["sh", "-c", text], cwd=self.folder, env=self._env(settings),
+            ["sh", "-c", text], cwd=self.directory, env=self._env(settings),
             capture_output=True, text=True, timeout=250, check=False,
         )  # fmt: skip
         assert done.returncode == 0, f"{text}\n{done.stdout}\n{done.stderr}"
         assert PASSWORD not in done.stdout + done.stderr
         return done.stdout
 
-    def run_in(self, host: int, text: str, env: Mapping[str, str], folder: Path) -> str:
-        """Run a script inside a host of the lab, in a folder of this machine."""
-        (folder / "script.sh").write_text(text)
+    def run_in(self, host: int, text: str, env: Mapping[str, str], directory: Path) -> str:
+        """Run a script inside a host of the lab, in a directory of this machine."""
+        (directory / "script.sh").write_text(text)
         done = subprocess.run(
             self.cluster.lab.argv_in(
-                host, "sh", "-c", 'cd "$1" && exec sh ./script.sh', "sh", str(folder)
+                host, "sh", "-c", 'cd "$1" && exec sh ./script.sh', "sh", str(directory)
             ),
             env=self._env(env), capture_output=True, text=True, timeout=250, check=False,
         )  # fmt: skip
@@ -89,7 +89,7 @@ class Desk:
 
     def _env(self, more: Mapping[str, str]) -> dict[str, str]:
         path = f"{ROOT / '.venv/bin'}:{os.environ['PATH']}"
-        return {**environment(), "PATH": path, "DOCKER_CONFIG": str(self.folder), **more}
+        return {**environment(), "PATH": path, "DOCKER_CONFIG": str(self.directory), **more}
 
     def shown_edition(self) -> str:
         """The edition that serves."""
@@ -100,15 +100,15 @@ class Desk:
 
 @pytest.fixture
 def desk(cluster: Cluster, tmp_path: Path) -> Iterator[Desk]:
-    folder = tmp_path / "shop"
-    folder.mkdir()
-    yield Desk(cluster, folder)
+    directory = tmp_path / "shop"
+    directory.mkdir()
+    yield Desk(cluster, directory)
     cluster.stack("rm", "shop", code=None)
 
 
 @pytest.fixture
 def tls(cluster: Cluster, tmp_path: Path) -> Iterator[Path]:
-    """A client's certificate in a folder; the manager serves TCP with mutual TLS."""
+    """A client's certificate in a directory; the manager serves TCP with mutual TLS."""
     authority = TestAuthority()
     address = cluster.address(MANAGER)
     server = authority.fill(tmp_path / "server", address=address)
@@ -154,7 +154,7 @@ def test_the_commands_for_pipelines_work(desk: Desk, tls: Path, tmp_path: Path) 
             elif "tcp://" in block:
                 put = f"rm -rf /run/ci; mkdir /run/ci; cp -r {tls} /run/ci/tls; echo {token} >/run/ci/token\n"
                 env = {"DB_PASSWORD": PASSWORD}
-                assert "shop_web" in desk.run_in(RUNNER, put + text, env, desk.folder)
+                assert "shop_web" in desk.run_in(RUNNER, put + text, env, desk.directory)
             else:
                 path = f"{tmp_path / 'ssh/bin'}:{ROOT / '.venv/bin'}:{os.environ['PATH']}"
                 desk.run(text, {"PATH": path})
@@ -170,7 +170,7 @@ def test_the_github_actions_job_works(desk: Desk, tls: Path) -> None:
         "STACK_KEY": (tls / "key.pem").read_text(),
     }
     known = {f"secrets.{name}": value for name, value in secrets.items()}
-    known["github.workspace"] = str(desk.folder)
+    known["github.workspace"] = str(desk.directory)
 
     def filled(text: str) -> str:
         text = text.replace("manager.example.net", desk.cluster.address(MANAGER))
@@ -180,7 +180,7 @@ def test_the_github_actions_job_works(desk: Desk, tls: Path) -> None:
     env = {name: filled(str(value)) for name, value in job["env"].items()}
     for step in job["steps"]:
         if "run" in step:
-            desk.run_in(RUNNER, f"set -e\n{filled(step['run'])}", env, desk.folder)
+            desk.run_in(RUNNER, f"set -e\n{filled(step['run'])}", env, desk.directory)
     assert desk.shown_edition() == "EDITION=1"
 
 
@@ -199,7 +199,7 @@ def test_the_gitlab_jobs_work(desk: Desk, tls: Path, tmp_path: Path) -> None:
             if name == "stages" or job["stage"] != stage:
                 continue
             checkout = tmp_path / name  # each job begins with the files and the artifacts
-            shutil.copytree(desk.folder, checkout)
+            shutil.copytree(desk.directory, checkout)
             for artifact in kept:
                 shutil.copy(artifact, checkout)
             desk.run_in(RUNNER, "\n".join(["set -e", *job["script"]]), env, checkout)
@@ -256,17 +256,17 @@ def test_a_stack_moves_from_a_real_docker_swarm(swarm: Cluster, desk: Desk, tmp_
     deploy = "docker stack deploy -c docker-compose.yml --resolve-image never shop"
     desk.run_in(SWARM, f"{deploy} 2>&1", local, source)
     *_, reading, creating = blocks("docs/migrate.md", "sh")
-    said = desk.run_in(SWARM, script(reading), {}, desk.folder)
+    said = desk.run_in(SWARM, script(reading), {}, desk.directory)
     assert "shop_pass" in said
     writer = "docker ps -q -f name=shop_seldom"
     wait_for("the task", lambda: desk.run_in(SWARM, writer, local, source))
     desk.run_in(SWARM, f"docker exec $({writer}) touch /etc/kept/file", local, source)
     saving = moving("docker.sock volume save").strip()
-    desk.run_in(SWARM, f"{saving} --live", {}, desk.folder)
+    desk.run_in(SWARM, f"{saving} --live", {}, desk.directory)
     desk.run(moving("-i shop_data.tar").replace("--node", "--yes --node"))
     look = ("run", "--rm", "-v", "shop_data:/d", IMAGE, "ls", "/d")
     assert swarm.docker(*look, host=RUNNER).stdout == "file\n"
-    written = (desk.folder / "shop" / "docker-compose.yml").read_text()
+    written = (desk.directory / "shop" / "docker-compose.yml").read_text()
     assert PASSWORD not in written
     desk.run(script(creating), {"PASSWORD": PASSWORD})
     assert {row["Name"] for row in swarm.rows("services", "shop")} == {"shop_web", "shop_seldom"}
@@ -320,22 +320,22 @@ def test_moving_begins_with_the_commands_of_the_installation() -> None:
 
 
 def test_a_compose_project_moves_in_with_its_data(desk: Desk) -> None:
-    cluster, folder = desk.cluster, desk.folder
+    cluster, directory = desk.cluster, desk.directory
     env = {
         "DOCKER_HOST": f"unix://{cluster.lab.host(MANAGER).stackd_socket}",
         "STACK_BUILD_HOST": "unix:///var/run/docker.sock",
     }
 
     def run(text: str) -> str:
-        return desk.run_in(MANAGER, text, env, folder)
+        return desk.run_in(MANAGER, text, env, directory)
 
     [adapted] = blocks("docs/migrate.md", "yaml")
-    (folder / "docker-compose.yml").write_text(PROJECT)
-    (folder / "docker-compose.override.yml").write_text(adapted)
-    (folder / "Dockerfile").write_text("FROM shop-store:1\nCOPY Dockerfile /\n")
-    (folder / "site.conf").write_text("settings\n")
-    (folder / "uploads").mkdir()
-    (folder / "uploads/picture").write_text("picture\n")
+    (directory / "docker-compose.yml").write_text(PROJECT)
+    (directory / "docker-compose.override.yml").write_text(adapted)
+    (directory / "Dockerfile").write_text("FROM shop-store:1\nCOPY Dockerfile /\n")
+    (directory / "site.conf").write_text("settings\n")
+    (directory / "uploads").mkdir()
+    (directory / "uploads/picture").write_text("picture\n")
     import_small(cluster.lab, MANAGER)
     # what `docker compose up` makes, and `docker compose down` removes
     label = "--label com.docker.compose.project=shop"
@@ -394,7 +394,7 @@ def test_a_compose_project_moves_in_with_its_data(desk: Desk) -> None:
 
 
 def test_a_refused_archive_leaves_no_volume(desk: Desk, tmp_path: Path) -> None:
-    with tarfile.open(desk.folder / "out.tar", "w") as tar:
+    with tarfile.open(desk.directory / "out.tar", "w") as tar:
         link = tarfile.TarInfo("out")
         link.type, link.linkname = tarfile.SYMTYPE, str(tmp_path)
         for member in (link, tarfile.TarInfo("out/escaped"), tarfile.TarInfo("../escaped")):

@@ -7,7 +7,7 @@ from typing import Any
 
 from tests.e2e.test_upgrade import hosts_with, upgrade
 from tests.support.canary import chatter, listening, network, wait_for_echo
-from tests.support.cluster import Cluster, wait_for
+from tools.lab.cluster import Cluster, wait_for
 
 
 def deploy(cluster: Cluster, name: str, prefix: str, *options: str, **settings: Any) -> str:

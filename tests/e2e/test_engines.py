@@ -11,11 +11,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster import HOSTS, Cluster, idle, three_hosts, wait_for
-from tests.support.lab_host import NETNS, LabError
-from tests.support.lab_release import search_path
 from tests.support.registry import USER, Registry
 from tests.support.small_image import SMALL, import_small
+from tools.lab.cluster import HOSTS, Cluster, idle, three_hosts, wait_for
+from tools.lab.docker_release import search_path
+from tools.lab.host import NETNS, LabError
 
 NAME, SUBNET = "engines-e2e", "10.78.2.0/24"
 OLD, NEW = 1, 2  # hosts; both are managers
@@ -58,8 +58,8 @@ def cluster(mixed: Cluster) -> Iterator[Cluster]:
 @pytest.fixture
 def registry(cluster: Cluster) -> Iterator[Registry]:
     """A registry that has an image of its own under the name that `image` gives."""
-    with tempfile.TemporaryDirectory(prefix="sy-reg-") as folder:
-        found = Registry(cluster.lab, OLD, Path(folder))
+    with tempfile.TemporaryDirectory(prefix="sy-reg-") as directory:
+        found = Registry(cluster.lab, OLD, Path(directory))
         try:
             found.start()
             login = ("login", "--username", USER, "--password-stdin", found.address)

@@ -6,7 +6,7 @@ import json
 from functools import partial
 from typing import Any
 
-from tests.support.cluster import HOSTS, Cluster, wait_for
+from tools.lab.cluster import HOSTS, Cluster, wait_for
 
 STAGES = "compose_examples/stages"
 SETTINGS = "compose_examples/settings"

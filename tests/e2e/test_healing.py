@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Any
 
 from tests.e2e.conftest import Measure
-from tests.support.cluster import HOSTS, MANAGER, WORKERS, Cluster, idle, lean, wait_for
-from tests.support.lab_host import LabError, environment, in_parallel
+from tools.lab.cluster import HOSTS, MANAGER, WORKERS, Cluster, idle, lean, wait_for
+from tools.lab.host import LabError, environment, in_parallel
 
 STEADY_S = 1.5  # longer than the restart delay of the tasks here
 FAILING = {

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.cluster import MANAGER, Cluster, Container, idle, wait_for
+from tools.lab.cluster import MANAGER, Cluster, Container, idle, wait_for
 
 IMAGE = "stackyard/test:1"
 

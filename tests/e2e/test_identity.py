@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from tests.e2e.conftest import Measure
-from tests.support.cluster import HOSTS, MANAGER, Cluster, idle, lean, wait_for
-from tests.support.lab_host import kill, running
+from tools.lab.cluster import HOSTS, MANAGER, Cluster, idle, lean, wait_for
+from tools.lab.host import kill, running
 
 AWAY = 3
 
@@ -100,7 +100,7 @@ def test_a_locked_manager_needs_its_key_while_its_tasks_continue(
     said = cluster.docker("swarm", "update", "--autolock=true").stdout
     key = next(word for word in said.split() if word.startswith("SWMKEY-1-"))
     assert cluster.stack("cluster", "unlock-key", "-q").stdout.strip() == key
-    node_key = cluster.lab.host(MANAGER).folder / "stackd" / "node-key"
+    node_key = cluster.lab.host(MANAGER).directory / "stackd" / "node-key"
     wait_for("the keys to be wrapped", lambda: is_wrapped(node_key))
 
     restart(cluster, MANAGER)
@@ -149,7 +149,7 @@ def all_manage(cluster: Cluster, host: int) -> bool:
 
 def all_vote(cluster: Cluster) -> bool:
     """Whether h1's newest log line has three voting members and none that is catching up."""
-    log = (cluster.lab.host(MANAGER).folder / "stackd.log").read_text()
+    log = (cluster.lab.host(MANAGER).directory / "stackd.log").read_text()
     words = [line for line in log.splitlines() if 'event="raft members"' in line]
     return bool(words) and words[-1].count(",") == 2 and "learners=()" in words[-1]
 
@@ -208,7 +208,7 @@ def test_one_locked_manager_does_not_stop_the_others(managers: Cluster) -> None:
     said = cluster.docker("swarm", "update", "--autolock=true").stdout
     key = next(word for word in said.split() if word.startswith("SWMKEY-1-"))
     for host in HOSTS:
-        node_key = cluster.lab.host(host).folder / "stackd" / "node-key"
+        node_key = cluster.lab.host(host).directory / "stackd" / "node-key"
         wait_for(f"h{host} to be wrapped", partial(is_wrapped, node_key))
     cluster.deploy("stand", {"web": lean(replicas=2)})
     restart(cluster, 2)
@@ -220,7 +220,7 @@ def test_one_locked_manager_does_not_stop_the_others(managers: Cluster) -> None:
 
     # A worker holds no keys of the cluster, and is not locked.
     cluster.docker("node", "demote", "h3")
-    node_key = cluster.lab.host(3).folder / "stackd" / "node-key"
+    node_key = cluster.lab.host(3).directory / "stackd" / "node-key"
     wait_for("h3 to be open", lambda: not node_key.exists())
     restart(cluster, 3)
     cluster.wait_for_node(3, "ready")

@@ -6,9 +6,9 @@ import re
 from pathlib import Path
 from subprocess import CompletedProcess
 
-from tests.support.cluster import HOSTS, Cluster
 from tests.support.small_image import SMALL, import_small
-from tests.support.tools import tool
+from tools.lab.cluster import HOSTS, Cluster
+from tools.lab.programs import tool
 
 REDIS = """
 version: "3.8"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.support.cluster import Cluster
+from tools.lab.cluster import Cluster
 
 FILE = """
 version: "3.8"

@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
-from tests.support.cluster import MANAGER, WORKERS, Cluster, lean, wait_for
-from tests.support.lab_host import ROOT, environment
+from tools.lab.cluster import MANAGER, WORKERS, Cluster, lean, wait_for
+from tools.lab.host import ROOT, environment
 
 LONGEST_S = 3.0
 """The victim dies within this time after the deployment's begin: before it, in it, or after it."""

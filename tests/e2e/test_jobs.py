@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.support.cluster import HOSTS, Cluster, wait_for
+from tools.lab.cluster import HOSTS, Cluster, wait_for
 
 IMAGE = "stackyard/test:1"
 OPTIONS = ("--no-resolve-image", "--restart-delay", "1s", "--network", "host")

@@ -15,8 +15,8 @@ from typing import Any
 
 import pytest
 
-from tests.support.cluster import HOSTS, Cluster, wait_for
-from tests.support.tools import tool
+from tools.lab.cluster import HOSTS, Cluster, wait_for
+from tools.lab.programs import tool
 
 SCRIPTS = Path(__file__).parent / "client_scripts"
 FOLLOWER = 2
@@ -46,8 +46,13 @@ def two_managers(cluster: Cluster) -> Iterator[Cluster]:
 
 
 def deploy(cluster: Cluster, example: str, proxy: dict[str, Any], **variables: str) -> None:
-    folder = cluster.lab.host(1).stackd_socket.parent.parent / "{{.Node.Hostname}}"
-    stackd = {"type": "bind", "source": str(folder), "target": "/run/stackyard", "read_only": True}
+    directory = cluster.lab.host(1).stackd_socket.parent.parent / "{{.Node.Hostname}}"
+    stackd = {
+        "type": "bind",
+        "source": str(directory),
+        "target": "/run/stackyard",
+        "read_only": True,
+    }
     here = {**proxy, "image": "stackyard/test:1", "volumes": [*proxy["volumes"], stackd]}
     files = ("-c", f"compose_examples/{example}/docker-compose.yml")
     files += ("-c", cluster.compose_file({"services": {"proxy": here}}))

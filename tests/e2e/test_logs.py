@@ -6,7 +6,7 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from tests.support.cluster import WORKERS, Cluster, Task, wait_for
+from tools.lab.cluster import WORKERS, Cluster, Task, wait_for
 
 LINES = "echo out; echo err >&2; sleep 1000"
 COUNTING = "n=0; while :; do n=$((n+1)); echo line $n; sleep 0.2; done"

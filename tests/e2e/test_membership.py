@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.e2e.conftest import Measure
-from tests.support.cluster import HOSTS, MANAGER, WORKERS, Cluster, lean, wait_for
+from tools.lab.cluster import HOSTS, MANAGER, WORKERS, Cluster, lean, wait_for
 
 JOINING = 3
 PLACES = '?filters={"runtime":["attachment"]}'
@@ -176,11 +176,13 @@ def test_a_manager_leaves_only_with_force_and_its_cluster_can_be_restored(cluste
         assert "--force" in refused(cluster, "cluster", "leave", host=MANAGER)
     said = cluster.stack("cluster", "leave", "--force", host=MANAGER).stdout
     assert is_clean(cluster, MANAGER)
-    folder = cluster.lab.host(MANAGER).folder / "stackd"
+    directory = cluster.lab.host(MANAGER).directory / "stackd"
     kinds = {".pem", ".key", ".crt", ".wal", ".snap"}
-    [former] = {p.relative_to(folder).parts[:2] for p in folder.rglob("*") if p.suffix in kinds}
+    [former] = {
+        p.relative_to(directory).parts[:2] for p in directory.rglob("*") if p.suffix in kinds
+    }
     [lay_back] = [line.strip() for line in said.splitlines() if line.startswith("    cp ")]
-    assert lay_back == f"cp -a {folder.joinpath(*former)}/. {folder}/"
+    assert lay_back == f"cp -a {directory.joinpath(*former)}/. {directory}/"
     assert "not a swarm manager" in refused(cluster, "ls", host=MANAGER)
 
     cluster.stack("cluster", "init", "--advertise-addr", cluster.address(MANAGER))

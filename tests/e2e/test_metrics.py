@@ -12,10 +12,10 @@ from typing import Any
 
 from cluster.metrics import of_containers, of_leader, of_managers, of_nodes
 from tests.support.certificates import TestAuthority
-from tests.support.cluster import HOSTS, MANAGER, Cluster, wait_for
 from tests.support.declared_metrics import declared_metrics
-from tests.support.lab_host import ROOT, kill
-from tests.support.tools import tool
+from tools.lab.cluster import HOSTS, MANAGER, Cluster, wait_for
+from tools.lab.host import ROOT, kill
+from tools.lab.programs import tool
 
 EXAMPLES = ROOT / "docs/operations/grafana"
 IMAGE = "stackyard/test:1"
@@ -142,11 +142,11 @@ def ask(cluster: Cluster, queries: Iterable[str]) -> dict[str, list[dict[str, An
 
 
 @contextmanager
-def running(cluster: Cluster, host: int, folder: Path, *command: str) -> Iterator[None]:
+def running(cluster: Cluster, host: int, directory: Path, *command: str) -> Iterator[None]:
     """Run a program inside a host as long as the context is open."""
-    with (folder / f"{Path(command[0]).name}-{host}.log").open("wb") as log:
+    with (directory / f"{Path(command[0]).name}-{host}.log").open("wb") as log:
         process = subprocess.Popen(
-            cluster.lab.argv_in(host, *command), cwd=folder, stdout=log, stderr=log
+            cluster.lab.argv_in(host, *command), cwd=directory, stdout=log, stderr=log
         )
         try:
             yield
@@ -159,10 +159,10 @@ def running(cluster: Cluster, host: int, folder: Path, *command: str) -> Iterato
 
 
 @contextmanager
-def as_documented(cluster: Cluster, folder: Path) -> Iterator[None]:
+def as_documented(cluster: Cluster, directory: Path) -> Iterator[None]:
     """Nodes, engines and Prometheus with the options that the documents name."""
     lab, manager = cluster.lab, cluster.address(MANAGER)
-    files = TestAuthority().fill(folder / "tls", address=manager)
+    files = TestAuthority().fill(directory / "tls", address=manager)
     api = ["--host", f"tcp://{manager}:2376", "--accept-tokens"]
     for option, name in (("ca", "ca.pem"), ("cert", "cert.pem"), ("key", "key.pem")):
         api += [f"--tls{option}{'cert' if option == 'ca' else ''}", str(files / name)]
@@ -171,9 +171,9 @@ def as_documented(cluster: Cluster, folder: Path) -> Iterator[None]:
     for written, here in (("MANAGER", manager), ("scrape_interval: 15s", "scrape_interval: 1s")):
         assert written in config
         config = config.replace(written, here)
-    (folder / "prometheus.yml").write_text(config)
-    (folder / "alerts.yml").write_bytes((EXAMPLES / "alerts.yml").read_bytes())
-    (folder / "ca.pem").write_bytes((files / "ca.pem").read_bytes())
+    (directory / "prometheus.yml").write_text(config)
+    (directory / "alerts.yml").write_bytes((EXAMPLES / "alerts.yml").read_bytes())
+    (directory / "ca.pem").write_bytes((files / "ca.pem").read_bytes())
     with ExitStack() as stack:
         for host in HOSTS:
             address = cluster.address(host)
@@ -187,19 +187,19 @@ def as_documented(cluster: Cluster, folder: Path) -> Iterator[None]:
             own = api if host == MANAGER else ()
             lab.start_stackd(host, "--metrics", f"http://{address}:9324", *own)
             stack.enter_context(
-                running(cluster, host, folder, exporter, f"--web.listen-address={address}:9100")
+                running(cluster, host, directory, exporter, f"--web.listen-address={address}:9100")
             )
         wait_for("all nodes", lambda: cluster.node(MANAGER)["Status"]["State"] == "ready")
         made = cluster.stack("token", "create", "--read-only", "prometheus").stdout
         stack.callback(cluster.stack, "token", "rm", "prometheus")
-        (folder / "token").write_text(made.strip())
+        (directory / "token").write_text(made.strip())
         program = str(tool("prometheus") / "usr/bin/prometheus")
         options = (
-            f"--config.file={folder / 'prometheus.yml'}",
+            f"--config.file={directory / 'prometheus.yml'}",
             f"--web.listen-address={manager}:{PORT}",
-            f"--storage.tsdb.path={folder / 'data'}",
+            f"--storage.tsdb.path={directory / 'data'}",
         )
-        stack.enter_context(running(cluster, MANAGER, folder, program, *options))
+        stack.enter_context(running(cluster, MANAGER, directory, program, *options))
         yield
 
 

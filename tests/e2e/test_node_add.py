@@ -13,13 +13,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster import wait_for
-from tests.support.lab import Lab
-from tests.support.lab_host import environment, run
 from tests.support.packages import release_archive
 from tests.support.small_image import SMALL, busybox_archive
-from tests.support.ssh_hosts import PASSWORD, SshHosts
-from tests.support.systemd_host import SYSTEMD
+from tools.lab.cluster import wait_for
+from tools.lab.host import environment, run
+from tools.lab.lab import Lab
+from tools.lab.ssh_hosts import PASSWORD, SshHosts
+from tools.lab.systemd_host import SYSTEMD
 
 pytestmark = [
     pytest.mark.skipif(not SYSTEMD.exists(), reason="systemd is not installed"),

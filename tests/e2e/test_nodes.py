@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.e2e.conftest import Measure
-from tests.support.cluster import Cluster, lean, wait_for
+from tools.lab.cluster import Cluster, lean, wait_for
 
 
 @pytest.mark.parametrize("program", ["stack", "docker"])

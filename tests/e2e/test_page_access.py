@@ -18,9 +18,9 @@ from typing import Any
 
 import pytest
 
-from tests.support.cluster import MANAGER, ROOT, Cluster, idle
 from tests.support.ssh_server import ssh_server
 from tests.support.tcp_manager import PORT, accepting_tokens
+from tools.lab.cluster import MANAGER, ROOT, Cluster, idle
 
 STACK = str(ROOT / ".venv/bin/stack")
 CLIENT = 2
@@ -104,14 +104,14 @@ def test_the_page_shows_and_changes_the_cluster(cluster: Cluster, page: Page) ->
 class Curl:
     """A browser on another host, which signs in over TCP."""
 
-    def __init__(self, cluster: Cluster, folder: Path) -> None:
+    def __init__(self, cluster: Cluster, directory: Path) -> None:
         self._cluster = cluster
-        self._folder = folder
+        self._directory = directory
 
     def __call__(self, method: str, path: str, body: object = None, *more: str) -> tuple[int, str]:
-        jar = str(self._folder / "cookies")
+        jar = str(self._directory / "cookies")
         url = f"https://{self._cluster.address(MANAGER)}:{PORT}{path}"
-        command = ["curl", "-sS", "--cacert", str(self._folder / "ca.pem"), "-b", jar, "-c", jar]
+        command = ["curl", "-sS", "--cacert", str(self._directory / "ca.pem"), "-b", jar, "-c", jar]
         command += ["-X", method, "-w", "\n%{http_code}", "-H", "Sec-Fetch-Site: same-origin"]
         command += more if body is None else [*more, "-d", json.dumps(body)]
         done = self._cluster.lab.enter(CLIENT, *command, url)
@@ -125,8 +125,8 @@ def entered(cluster: Cluster, *command: str) -> str:
 
 def test_a_read_only_token_opens_the_page_over_tcp(cluster: Cluster) -> None:
     cluster.deploy("shop", {"web": {**idle(), "environment": {"KEY": VARIABLE}}})
-    with accepting_tokens(cluster) as folder:
-        browser = Curl(cluster, folder)
+    with accepting_tokens(cluster) as directory:
+        browser = Curl(cluster, directory)
         assert browser("GET", "/ui/")[0] == 200
         assert browser("GET", "/ui/session")[0] == 401
         made = cluster.stack("token", "create", "wallboard", "--read-only", "--expires", "90d")
@@ -141,7 +141,7 @@ def test_a_read_only_token_opens_the_page_over_tcp(cluster: Cluster) -> None:
         assert browser(*scale)[0] == 403
         status, text = browser(*scale, "-H", csrf)
         assert (status, "is read-only, and may not" in text) == (403, True)
-        ui_with_a_token(cluster, folder, token)
+        ui_with_a_token(cluster, directory, token)
         cluster.stack("token", "rm", "wallboard")
         assert browser("GET", "/nodes")[0] == 401
     assert len(cluster.containers("shop_web")) == 1
@@ -149,17 +149,17 @@ def test_a_read_only_token_opens_the_page_over_tcp(cluster: Cluster) -> None:
     assert refused[0]["Who"] == "token wallboard"
 
 
-def ui_with_a_token(cluster: Cluster, folder: Path, token: str) -> None:
+def ui_with_a_token(cluster: Cluster, directory: Path, token: str) -> None:
     """``stack ui`` over TCP, beside a browser on the same host."""
     script = (
-        f"{STACK} ui --no-browser --port 8123 >{folder}/url & ui=$!; "
-        f"until test -s {folder}/url; do sleep 0.1; done; "
-        f'curl -sS -c {folder}/jar "$(cat {folder}/url)" >/dev/null; '
-        f"curl -sS -b {folder}/jar http://127.0.0.1:8123/ui/session; kill $ui"
+        f"{STACK} ui --no-browser --port 8123 >{directory}/url & ui=$!; "
+        f"until test -s {directory}/url; do sleep 0.1; done; "
+        f'curl -sS -c {directory}/jar "$(cat {directory}/url)" >/dev/null; '
+        f"curl -sS -b {directory}/jar http://127.0.0.1:8123/ui/session; kill $ui"
     )
     environment = [
         f"DOCKER_HOST=tcp://{cluster.address(MANAGER)}:{PORT}", "DOCKER_TLS_VERIFY=1",
-        f"DOCKER_CERT_PATH={folder}", f"DOCKER_CONFIG={folder}", f"STACK_TOKEN={token}",
+        f"DOCKER_CERT_PATH={directory}", f"DOCKER_CONFIG={directory}", f"STACK_TOKEN={token}",
     ]  # fmt: skip
     user = json.loads(entered(cluster, "env", *environment, "sh", "-c", script))
     assert (user["Name"], user["CanWrite"]) == ("token wallboard", False)

@@ -8,9 +8,9 @@ from itertools import product
 
 import pytest
 
-from tests.support.client_host import ClientHost
-from tests.support.cluster import Cluster, wait_for
 from tests.support.probe_service import both, probe, server
+from tools.lab.client_host import ClientHost
+from tools.lab.cluster import Cluster, wait_for
 
 NETWORKS = {
     "ipv4": {},

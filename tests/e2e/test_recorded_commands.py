@@ -20,9 +20,9 @@ from typing import Any
 import pytest
 
 from tests.compat.trace_differences import DIFFERENCES, MEMBERS
-from tests.support.cluster import HOSTS, WORKERS, Cluster, wait_for
-from tests.support.lab_host import ROOT, environment
 from tests.support.recorded_http import Exchange, Recorder, members, recording, without_ids
+from tools.lab.cluster import HOSTS, WORKERS, Cluster, wait_for
+from tools.lab.host import ROOT, environment
 
 TRACES = ROOT / "tests/compat/traces"
 IMAGE = "stackyard/test:1"
@@ -38,16 +38,16 @@ LAST = "91-swarm-leave-force"
 class Shell:
     """Runs the recorded command lines on one host, and notes what they ask."""
 
-    def __init__(self, recorder: Recorder, socket: Path, folder: Path) -> None:
+    def __init__(self, recorder: Recorder, socket: Path, directory: Path) -> None:
         self._recorder = recorder
         self._socket = socket
-        self._folder = folder
+        self._directory = directory
 
     def run(self, command: str, stdin: str) -> tuple[int, str, list[Exchange]]:
         env = {
             **environment(),
             "DOCKER_HOST": f"unix://{self._socket}",
-            "DOCKER_CONFIG": str(self._folder),
+            "DOCKER_CONFIG": str(self._directory),
             "DOCKER_CLI_HINTS": "false",
         }
         done = subprocess.run(
@@ -55,7 +55,7 @@ class Shell:
             input=stdin,
             capture_output=True,
             text=True,
-            cwd=self._folder,
+            cwd=self._directory,
             env=env,
             check=False,
         )
@@ -111,7 +111,7 @@ def images(cluster: Cluster) -> None:
 
 
 @pytest.fixture
-def folder(tmp_path: Path) -> Path:
+def directory(tmp_path: Path) -> Path:
     for name in ("stack.yml", "conf.txt"):
         shutil.copy(TRACES / name, tmp_path)
     text = (TRACES / "stack.yml").read_text()
@@ -131,13 +131,13 @@ def three_managers(cluster: Cluster) -> Iterator[None]:
 
 
 def replay(
-    cluster: Cluster, host: int, folder: Path, commands: list[dict[str, Any]], excused: set[str]
+    cluster: Cluster, host: int, directory: Path, commands: list[dict[str, Any]], excused: set[str]
 ) -> list[str]:
     stackd = cluster.lab.host(host).stackd_socket
-    socket = folder / f"h{host}.sock"
+    socket = directory / f"h{host}.sock"
     found = []
     with recording(socket, stackd) as recorder:
-        shell = Shell(recorder, socket, folder)
+        shell = Shell(recorder, socket, directory)
         for recorded in commands:
             name = recorded["name"]
             code, said, asked = shell.run(recorded["command"], recorded.get("stdin", ""))
@@ -152,13 +152,13 @@ def replay(
 
 @pytest.mark.timeout(LIMIT_S)
 @pytest.mark.usefixtures("images", "three_managers")
-def test_recorded_commands_have_the_same_result(cluster: Cluster, folder: Path) -> None:
+def test_recorded_commands_have_the_same_result(cluster: Cluster, directory: Path) -> None:
     commands: list[dict[str, Any]] = RECORDED["commands"]
     alone = [c for c in commands if c["name"].startswith(ALONE) or c["name"] == LEAVING]
     for host in reversed(HOSTS):
         cluster.stack("cluster", "leave", "--force", host=host)
     excused: set[str] = set()
-    found = replay(cluster, 1, folder, alone, excused)
+    found = replay(cluster, 1, directory, alone, excused)
     cluster.docker("swarm", "leave", "--force", code=None)
     cluster.docker("swarm", "init", "--advertise-addr", cluster.address(1))
     for host in WORKERS:
@@ -171,7 +171,7 @@ def test_recorded_commands_have_the_same_result(cluster: Cluster, folder: Path) 
     cluster.docker("node", "update", "--label-add", "zone=a", "h2")
     rest = [c for c in commands if c not in alone and c["name"] != LAST]
     rest += [c for c in commands if c["name"] == LAST]
-    found += replay(cluster, 2, folder, rest, excused)
+    found += replay(cluster, 2, directory, rest, excused)
     found += [
         f"{one}: nothing lacks it, take it off the list" for one in MEMBERS if one not in excused
     ]

@@ -10,11 +10,11 @@ from typing import Any
 
 import pytest
 
-from tests.support.client_host import ClientHost
-from tests.support.cluster import MANAGER, WORKERS, Cluster, lean, wait_for
-from tests.support.lab_host import kill, members
-from tests.support.recovery_trial import RecoveryTrial, newest_copies, workloads
-from tests.support.volume_trial_clients import Client
+from tools.lab.client_host import ClientHost
+from tools.lab.cluster import MANAGER, WORKERS, Cluster, lean, wait_for
+from tools.lab.host import kill, members
+from tools.soak.recovery import RecoveryTrial, newest_copies, workloads
+from tools.soak.volume_clients import Client
 
 pytestmark = pytest.mark.timeout(900)  # hosts are lost, and waited for
 
@@ -107,7 +107,7 @@ def test_a_node_out_of_reach_stops_only_what_asks_for_it_and_its_volumes_are_set
     said = cluster.stack("volume", "recover", "far_left").stdout
     assert f"If h{LOST} is only out of reach, the service may still run" in said
     cluster.stack("volume", "recover", "far_rows")
-    [kept] = lab.host(SPARE).folder.glob("data/stackyard-copies/far_left/*/files/log")
+    [kept] = lab.host(SPARE).directory.glob("data/stackyard-copies/far_left/*/files/log")
     for name in ("pair", "dumped", "auto"):
         wait_for(f"{name} to run again", partial(is_back, name))
     assert run("pair", "cat /left/log /right/log", SPARE) == "start\n" * 4

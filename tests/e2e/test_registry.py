@@ -12,17 +12,17 @@ from typing import Any
 
 import pytest
 
-from tests.support.cluster import HOSTS, Cluster, wait_for
-from tests.support.lab_host import LabError
 from tests.support.registry import USER, Registry
 from tests.support.small_image import SMALL, import_small
+from tools.lab.cluster import HOSTS, Cluster, wait_for
+from tools.lab.host import LabError
 
 
 @pytest.fixture
 def registry(cluster: Cluster) -> Iterator[Registry]:
     """A registry on the manager's host that holds SMALL as team/web:1; no engine knows it so."""
-    with tempfile.TemporaryDirectory(prefix="sy-reg-") as folder:
-        found = Registry(cluster.lab, 1, Path(folder))
+    with tempfile.TemporaryDirectory(prefix="sy-reg-") as directory:
+        found = Registry(cluster.lab, 1, Path(directory))
         try:
             found.start()
             login = ("login", "--username", USER, "--password-stdin", found.address)
@@ -85,8 +85,8 @@ def test_nodes_pull_with_the_credentials_of_the_service(
         shown = cluster.docker("inspect", "--type", what, name, code=None).stdout
         assert_hides(registry, shown, what)
     for host in HOSTS:
-        folder = cluster.lab.host(host).folder
-        for path in [folder / "stackd.log", *(folder / "stackd").rglob("*")]:
+        directory = cluster.lab.host(host).directory
+        for path in [directory / "stackd.log", *(directory / "stackd").rglob("*")]:
             if path.is_file():
                 assert_hides(registry, path.read_bytes().decode("latin-1"), str(path))
 

@@ -16,9 +16,9 @@ from typing import Any
 import docker
 import pytest
 
-from tests.support.cluster import Cluster, wait_for
-from tests.support.lab_host import ROOT, environment
 from tests.support.terminal_session import TerminalSession
+from tools.lab.cluster import Cluster, wait_for
+from tools.lab.host import ROOT, environment
 
 IMAGE = "stackyard/test:1"
 FOLLOWER, WORKER = 2, 3
@@ -54,7 +54,7 @@ def test_commands_have_equal_results_on_local_and_remote_tasks(
     (tmp_path / "in").mkdir()
     (tmp_path / "in" / "file").write_text(text)
 
-    def replay(container: str, folder: Path) -> list[tuple[int, str, str]]:
+    def replay(container: str, directory: Path) -> list[tuple[int, str, str]]:
         """Run the commands as a user of the follower; return exit codes and output."""
         done: list[tuple[int, str, str]] = []
 
@@ -65,7 +65,7 @@ def test_commands_have_equal_results_on_local_and_remote_tasks(
                 out = "".join(sorted(out.splitlines(keepends=True)))
             done.append((result.returncode, out, err))
 
-        folder.mkdir()
+        directory.mkdir()
         docker("exec", container, "sh", "-c", "echo out; echo err >&2; exit 7")
         docker("exec", "-i", container, "cat", stdin=text)
         docker("exec", "-i", container, "sh", "-c", "cat >/dev/null; echo read all", stdin="some")
@@ -81,9 +81,9 @@ def test_commands_have_equal_results_on_local_and_remote_tasks(
         docker("inspect", "-f", "{{.Config.Image}} {{.State.Running}}", container)
         docker("cp", str(tmp_path / "in"), f"{container}:/tmp/copied")
         docker("exec", container, "sh", "-c", "sha256sum </tmp/copied/file; ls /tmp")
-        docker("cp", f"{container}:/tmp/copied/.", str(folder))
-        done.append((0, str((folder / "file").read_text() == text), ""))
-        docker("cp", f"{container}:/nothing", str(folder))
+        docker("cp", f"{container}:/tmp/copied/.", str(directory))
+        done.append((0, str((directory / "file").read_text() == text), ""))
+        docker("cp", f"{container}:/nothing", str(directory))
         docker("cp", str(tmp_path / "in" / "file"), f"{container}:/nowhere/at/all")
         docker("kill", "-s", "HUP", container)
         time.sleep(1.5)  # the shell waits for its sleep
@@ -234,10 +234,10 @@ def test_files_are_copied_in_the_same_way_as_by_dockers_client(
     assert _tree(tmp_path / "docker") == _tree(tmp_path / "stack")
 
 
-def _tree(folder: Path) -> dict[str, tuple[int, str]]:
+def _tree(directory: Path) -> dict[str, tuple[int, str]]:
     """Return mode and content of everything in a directory."""
     return {
-        str(path.relative_to(folder)): (
+        str(path.relative_to(directory)): (
             path.lstat().st_mode,
             str(path.readlink())
             if path.is_symlink()
@@ -245,7 +245,7 @@ def _tree(folder: Path) -> dict[str, tuple[int, str]]:
             if path.is_file()
             else "",
         )
-        for path in sorted(folder.rglob("*"))
+        for path in sorted(directory.rglob("*"))
     }
 
 

@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 
 from tests.e2e.test_registry import image, push, registry  # noqa: F401 - a fixture
-from tests.support.cluster import Cluster, lean, wait_for
 from tests.support.registry import Registry
 from tests.support.small_image import busybox_archive
+from tools.lab.cluster import Cluster, lean, wait_for
 
 MIB = 1 << 20
 TIGHT = 3  # the host with a small disk
@@ -39,9 +39,9 @@ def findings(cluster: Cluster, check: str) -> list[str]:
     return [f"{one['Node']}: {one['Text']}" for one in found if one["Check"] == check]
 
 
-def import_large(cluster: Cluster, name: str, folder: Path) -> None:
+def import_large(cluster: Cluster, name: str, directory: Path) -> None:
     """Give the manager's engine an image of 8 MiB that takes 200 when it is unpacked."""
-    file = folder / "large.tar"
+    file = directory / "large.tar"
     file.write_bytes(busybox_archive())
     with tarfile.open(file, "a") as tar:
         for path, content in (("random", os.urandom(8 * MIB)), ("filler", b"a" * 192 * MIB)):

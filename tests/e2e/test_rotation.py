@@ -9,16 +9,16 @@ from pathlib import Path
 from typing import Any
 
 from tests.e2e.conftest import Measure
-from tests.support.cluster import HOSTS, Cluster, Container, idle, wait_for
+from tools.lab.cluster import HOSTS, Cluster, Container, idle, wait_for
 
 CANARY = "canary-of-the-rotation"
 
 
 def _deploy(cluster: Cluster, secret: str, config: str) -> str:
     """Deploy two services with the stock client, of which only one reads the files."""
-    folder = Path(cluster.docker_config)
-    (folder / "pass.txt").write_text(secret)
-    (folder / "conf.txt").write_text(config)
+    directory = Path(cluster.docker_config)
+    (directory / "pass.txt").write_text(secret)
+    (directory / "conf.txt").write_text(config)
     quick = {"monitor": "1s", "parallelism": 0}
     reader = {
         **idle(replicas=2, update_config=quick),
@@ -29,8 +29,8 @@ def _deploy(cluster: Cluster, secret: str, config: str) -> str:
         {
             "version": "3.8",
             "services": {"web": reader, "api": idle(update_config=quick)},
-            "secrets": {"pass": {"file": str(folder / "pass.txt")}},
-            "configs": {"conf": {"file": str(folder / "conf.txt")}},
+            "secrets": {"pass": {"file": str(directory / "pass.txt")}},
+            "configs": {"conf": {"file": str(directory / "conf.txt")}},
         }
     )
     said = cluster.docker("stack", "deploy", "-c", path, "--resolve-image", "never", "shop")
@@ -66,7 +66,7 @@ def _places_with(cluster: Cluster, needle: str, *said: object) -> list[str]:
     }
     found = [name for name, text in shown.items() if any(f in json.dumps(text) for f in forms)]
     for host in HOSTS:
-        for path in cluster.lab.host(host).folder.rglob("*"):
+        for path in cluster.lab.host(host).directory.rglob("*"):
             with contextlib.suppress(OSError):
                 if path.is_file() and any(f.encode() in path.read_bytes() for f in forms):
                     found.append(str(path))
@@ -99,7 +99,7 @@ def test_dockers_client_rotates_secrets_and_configs(cluster: Cluster, measure: M
     assert _ids(cluster, "shop_api") == api
 
     # our client sees what is there and changes nothing; what it deploys the other finds again
-    folder = Path(cluster.docker_config)
+    directory = Path(cluster.docker_config)
     same = cluster.compose_file(
         {
             "services": {
@@ -108,7 +108,7 @@ def test_dockers_client_rotates_secrets_and_configs(cluster: Cluster, measure: M
                     "secrets": ["pass"],
                 },
             },
-            "secrets": {"pass": {"file": str(folder / "pass.txt")}},
+            "secrets": {"pass": {"file": str(directory / "pass.txt")}},
         }
     )
     diff = cluster.stack("diff", "-c", same, "shop", code=10).stdout

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster import HOSTS, Cluster, Container, idle, wait_for
-from tests.support.lab_host import LabError
+from tools.lab.cluster import HOSTS, Cluster, Container, idle, wait_for
+from tools.lab.host import LabError
 
 CANARY = "canary-in-the-coal-mine"
 
@@ -49,9 +49,9 @@ def _mounts(cluster: Cluster, host: int) -> list[str]:
     return [line for line in text.splitlines() if "/run/stackyard/tasks/" in line]
 
 
-def _files_with(folder: Path, *needles: bytes) -> list[Path]:
+def _files_with(directory: Path, *needles: bytes) -> list[Path]:
     found = []
-    for path in folder.rglob("*"):
+    for path in directory.rglob("*"):
         with contextlib.suppress(OSError):
             if path.is_file() and any(needle in path.read_bytes() for needle in needles):
                 found.append(path)
@@ -78,11 +78,11 @@ def test_no_secret_is_on_any_disk(with_files: Cluster) -> None:
     _create(with_files, 2)
     encoded = base64.b64encode(CANARY.encode())
     for host in HOSTS:
-        folder = with_files.lab.host(host).folder
-        assert (folder / "stackd").is_dir()
-        assert _files_with(folder, CANARY.encode(), encoded) == []
+        directory = with_files.lab.host(host).directory
+        assert (directory / "stackd").is_dir()
+        assert _files_with(directory, CANARY.encode(), encoded) == []
     # what lies there in clear, as the certificate does, is found
-    assert _files_with(with_files.lab.host(2).folder / "stackd", b"BEGIN CERTIFICATE")
+    assert _files_with(with_files.lab.host(2).directory / "stackd", b"BEGIN CERTIFICATE")
 
 
 def test_containers_keep_their_files_when_stackd_restarts(

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from tests.support.cluster import MANAGER, Cluster
-from tests.support.lab_host import LabError
+from tools.lab.cluster import MANAGER, Cluster
+from tools.lab.host import LabError
 
 IMAGE = "stackyard/test:1"
 SECCOMP = json.dumps({"defaultAction": "SCMP_ACT_ALLOW"})

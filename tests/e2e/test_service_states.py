@@ -7,7 +7,7 @@ import re
 from pathlib import Path
 from typing import Any
 
-from tests.support.cluster import Cluster, lean, wait_for
+from tools.lab.cluster import Cluster, lean, wait_for
 
 
 def running(script: str, **more: Any) -> dict[str, Any]:

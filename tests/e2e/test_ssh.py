@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster import MANAGER, ROOT, Cluster, idle
 from tests.support.ssh_server import ssh_server
+from tools.lab.cluster import MANAGER, ROOT, Cluster, idle
 
 BIN = ROOT / ".venv/bin"
 SYSTEM = "/usr/bin:/bin"
@@ -20,9 +20,9 @@ Run = Callable[..., subprocess.CompletedProcess[str]]
 class Login:
     """A host that can be logged in to, and commands that run elsewhere and name it."""
 
-    def __init__(self, url: str, folder: Path) -> None:
+    def __init__(self, url: str, directory: Path) -> None:
         self.url = url
-        self._path = f"{folder / 'bin'}:{os.environ['PATH']}"
+        self._path = f"{directory / 'bin'}:{os.environ['PATH']}"
 
     def __call__(self, program: str, *arguments: str, code: int = 0, url: str = "") -> str:
         command = [str(BIN / program) if program == "stack" else program, *arguments]
@@ -37,11 +37,11 @@ class Login:
 @pytest.fixture
 def login(cluster: Cluster, tmp_path: Path) -> Iterator[Login]:
     """A login on which `stack` and `docker` are found, and find stackd's socket."""
-    folder = tmp_path / "ssh"
+    directory = tmp_path / "ssh"
     socket = cluster.lab.host(MANAGER).stackd_socket
     environment = {"PATH": f"{BIN}:{SYSTEM}", "DOCKER_HOST": f"unix://{socket}"}
-    with ssh_server(folder, environment) as url:
-        yield Login(url, folder)
+    with ssh_server(directory, environment) as url:
+        yield Login(url, directory)
 
 
 def test_both_clients_work_over_ssh(cluster: Cluster, login: Login) -> None:

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from tests.e2e.conftest import Measure
-from tests.support.cluster import HOSTS, Cluster, idle
+from tools.lab.cluster import HOSTS, Cluster, idle
 
 CANARY = "canary-of-the-deployment"
 ROUNDS = 20
@@ -159,16 +159,16 @@ def test_a_secret_is_in_no_output_and_on_no_disk(shop: Cluster, tmp_path: Path) 
     assert not files_with(tmp_path, CANARY.encode(), encoded)
     for host in HOSTS:
         place = shop.lab.host(host)
-        assert not files_with(place.folder / "stackd", CANARY.encode(), encoded)
+        assert not files_with(place.directory / "stackd", CANARY.encode(), encoded)
         log = place.log("stackd").read_bytes()
         assert b"stackd started" in log
         assert CANARY.encode() not in log
         assert encoded not in log
 
 
-def files_with(folder: Path, *needles: bytes) -> list[Path]:
+def files_with(directory: Path, *needles: bytes) -> list[Path]:
     found = []
-    for path in folder.rglob("*"):
+    for path in directory.rglob("*"):
         with contextlib.suppress(OSError):
             if path.is_file() and any(needle in path.read_bytes() for needle in needles):
                 found.append(path)

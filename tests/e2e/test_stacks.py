@@ -9,8 +9,8 @@ from collections.abc import Callable
 from typing import Any
 
 from tests.e2e.conftest import Measure
-from tests.support.cluster import MANAGER, Cluster, idle, lean, wait_for
-from tests.support.lab_host import ROOT, environment
+from tools.lab.cluster import MANAGER, Cluster, idle, lean, wait_for
+from tools.lab.host import ROOT, environment
 
 CRASH = "sh -c 'sleep 0.2; exit 3'"
 QUICK = {"update_config": {"monitor": "1s", "parallelism": 0}}
@@ -186,7 +186,7 @@ def test_two_deployments_do_not_interleave(cluster: Cluster) -> None:
         assert shown["Lease"]["Holder"]
         assert "oken" not in json.dumps(shown)
     finally:
-        # a client that is killed gives nothing back: its lease ends by itself, and the next one mends
+        # a client that is killed gives nothing back: its lease ends by itself, and the next one fixes
         first.send_signal(signal.SIGKILL)
         first.wait()
     cluster.deploy("shop", services("3"))

@@ -9,16 +9,16 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster import MANAGER, Cluster, idle, wait_for
 from tests.support.tcp_manager import PORT, accepting_tokens
+from tools.lab.cluster import MANAGER, Cluster, idle, wait_for
 
 CLIENT = 2  # the host on which the pipeline's commands run
 QUICK = {"update_config": {"monitor": "1s", "parallelism": 0}}
 
 
 @pytest.fixture
-def folder(cluster: Cluster) -> Iterator[Path]:
-    """A pipeline's folder with the authority's certificate; the manager serves on TCP."""
+def directory(cluster: Cluster) -> Iterator[Path]:
+    """A pipeline's directory with the authority's certificate; the manager serves on TCP."""
     with accepting_tokens(cluster) as made:
         yield made
 
@@ -26,22 +26,22 @@ def folder(cluster: Cluster) -> Iterator[Path]:
 class Pipeline:
     """Commands on another host, which has a token and no certificate."""
 
-    def __init__(self, cluster: Cluster, folder: Path, token: str) -> None:
-        self._cluster, self._folder, self._token = cluster, folder, token
+    def __init__(self, cluster: Cluster, directory: Path, token: str) -> None:
+        self._cluster, self._directory, self._token = cluster, directory, token
         self.set_header(token)
 
     def set_header(self, token: str) -> None:
         """What the stock client sends with each request."""
         config = {"HttpHeaders": {"Authorization": f"Bearer {token}"}}
-        (self._folder / "config.json").write_text(json.dumps(config))
+        (self._directory / "config.json").write_text(json.dumps(config))
 
     def __call__(self, program: str, *arguments: str) -> subprocess.CompletedProcess[str]:
         command = [
             "env",
             f"DOCKER_HOST=tcp://{self._cluster.address(MANAGER)}:{PORT}",
             "DOCKER_TLS_VERIFY=1",
-            f"DOCKER_CERT_PATH={self._folder}",
-            f"DOCKER_CONFIG={self._folder}",
+            f"DOCKER_CERT_PATH={self._directory}",
+            f"DOCKER_CONFIG={self._directory}",
             *([f"STACK_TOKEN={self._token}"] if program != "docker" else []),
             program,
             *arguments,
@@ -59,16 +59,16 @@ class Pipeline:
         assert message in done.stderr, f"{arguments}: {done.stderr}"
 
 
-def test_a_token_deploys_only_its_own_stack(cluster: Cluster, folder: Path) -> None:
+def test_a_token_deploys_only_its_own_stack(cluster: Cluster, directory: Path) -> None:
     stack = str(Path(".venv/bin/stack").absolute())
     text = cluster.stack("token", "create", "ci", "--stack", "shop", "--expires", "1d").stdout
-    pipeline = Pipeline(cluster, folder, text.strip())
-    (folder / "pass").write_text("canary-of-the-token")
+    pipeline = Pipeline(cluster, directory, text.strip())
+    (directory / "pass").write_text("canary-of-the-token")
     services = {"web": {**idle(replicas=2, **QUICK), "secrets": ["pass"]}, "api": idle(**QUICK)}
     content = {
         "version": "3.8",
         "services": services,
-        "secrets": {"pass": {"file": str(folder / "pass")}},
+        "secrets": {"pass": {"file": str(directory / "pass")}},
     }
     file = cluster.compose_file(content)
     cluster.deploy("other", {"web": idle(**QUICK)})
@@ -87,7 +87,7 @@ def test_a_token_deploys_only_its_own_stack(cluster: Cluster, folder: Path) -> N
     pipeline.ok(stack, "ps", "shop")
 
     # the stock client, with the header
-    (folder / "pass").write_text("another")
+    (directory / "pass").write_text("another")
     pipeline.ok("docker", "stack", "deploy", "-c", file, "--resolve-image", "never", "shop")
     wait_for("the update", lambda: "another" in {
         cluster.docker("exec", one.id, "cat", "/run/secrets/pass", host=one.host, code=None).stdout
@@ -124,7 +124,7 @@ def test_a_token_deploys_only_its_own_stack(cluster: Cluster, folder: Path) -> N
     # without, or with a wrong one
     pipeline.set_header("stk_nonsense")
     pipeline.refused("invalid deploy token", "docker", "service", "ls")
-    (folder / "config.json").unlink()
+    (directory / "config.json").unlink()
     pipeline.refused("needs a deploy token", "docker", "service", "ls")
 
     pipeline.ok(stack, "rollback", "--stable", "0", "shop", "1")
@@ -152,6 +152,6 @@ def test_a_token_deploys_only_its_own_stack(cluster: Cluster, folder: Path) -> N
 
     secret = text.strip().rpartition("_")[2].encode()
     for host in cluster.hosts:
-        for path in cluster.lab.host(host).folder.rglob("*"):
+        for path in cluster.lab.host(host).directory.rglob("*"):
             if path.is_file() and path.suffix in {".log", ".wal", ".json", ".jsonl", ""}:
                 assert secret not in path.read_bytes(), path

@@ -35,10 +35,10 @@ from tests.e2e.network.test_stack_networks import addresses
 from tests.e2e.test_identity import is_wrapped
 from tests.e2e.test_page_access import opened
 from tests.e2e.test_tokens import Pipeline
-from tests.support.cluster import MANAGER, ROOT, Cluster, Container, idle, wait_for
 from tests.support.identities import credentials
 from tests.support.node_calls import allowed_methods
 from tests.support.tcp_manager import METRICS_PORT, PORT, accepting_tokens
+from tools.lab.cluster import MANAGER, ROOT, Cluster, Container, idle, wait_for
 
 NEAR, FAR = 2, 3  # the worker from which parties call, and the one that comes and goes
 SECRET, VARIABLE, SPOKEN = "canary-of-a-secret", "canary-of-a-variable", "canary-between-containers"
@@ -115,11 +115,11 @@ class Stage:
     What is of the second looks as if it were of the first.
     """
 
-    def __init__(self, cluster: Cluster, folder: Path) -> None:
+    def __init__(self, cluster: Cluster, directory: Path) -> None:
         self.cluster = cluster
-        self.folder = folder
+        self.directory = directory
         self.trials: list[Trial] = []
-        (folder / "pass").write_text(SECRET)
+        (directory / "pass").write_text(SECRET)
         serving = {**on(FAR), "image": "stackyard/hello:1"}
         self.printing = {
             **on(NEAR),
@@ -133,7 +133,7 @@ class Stage:
 
     def file(self, services: dict[str, Any], **more: Any) -> str:
         """A compose file with these services, and the secret and the volume of all stacks."""
-        secrets = {"pass": {"file": str(self.folder / "pass")}}
+        secrets = {"pass": {"file": str(self.directory / "pass")}}
         content = {"services": services, "secrets": secrets, "volumes": {"data": {}}, **more}
         return self.cluster.compose_file(content)
 
@@ -152,9 +152,9 @@ class Stage:
         """Send a request from h2 over TCP; returns status and text, with the headers before it."""
         address = self.cluster.address(MANAGER)
         if port == PORT:
-            context = ssl.create_default_context(cafile=str(self.folder / "ca.pem"))
+            context = ssl.create_default_context(cafile=str(self.directory / "ca.pem"))
             if has_certificate:
-                client = self.folder / "client"
+                client = self.directory / "client"
                 context.load_cert_chain(client / "cert.pem", client / "key.pem")
             connection = http.client.HTTPSConnection(address, port, timeout=60, context=context)
         else:
@@ -171,7 +171,9 @@ class Stage:
 
     def credentials(self, host: int) -> NodeCredentials:
         """What a node has on its disk to prove who it is."""
-        found = CredentialsFile(self.cluster.lab.host(host).folder / "stackd/certificates").load()
+        found = CredentialsFile(
+            self.cluster.lab.host(host).directory / "stackd/certificates"
+        ).load()
         assert found is not None
         return found
 
@@ -190,8 +192,8 @@ class Stage:
     @cached_property
     def backup(self) -> Path:
         """A backup from when the token `revoked` was valid; that is in `revoked.token`."""
-        copy = self.folder / "cluster.backup"
-        (self.folder / "revoked.token").write_text(self.token("revoked", "--stack", "shop"))
+        copy = self.directory / "cluster.backup"
+        (self.directory / "revoked.token").write_text(self.token("revoked", "--stack", "shop"))
         self.cluster.stack("cluster", "backup", str(copy), env=PHRASE)
         self.cluster.stack("token", "rm", "revoked")
         return copy
@@ -215,8 +217,8 @@ def party(row: str) -> Callable[[Callable[[Stage, Trial], None]], None]:
 @pytest.fixture(scope="module")
 def stage(hosts: Cluster) -> Iterator[Stage]:
     hosts.restore()
-    with accepting_tokens(hosts) as folder:
-        yield Stage(hosts, folder)
+    with accepting_tokens(hosts) as directory:
+        yield Stage(hosts, directory)
 
 
 @pytest.mark.parametrize("row", PARTIES)
@@ -394,7 +396,7 @@ def _(stage: Stage, trial: Trial) -> None:
 def _(stage: Stage, trial: Trial) -> None:
     cluster = stage.cluster
     token = stage.token("ci", "--stack", "shop")
-    pipeline, ask = Pipeline(cluster, stage.folder, token), partial(stage.ask, token=token)
+    pipeline, ask = Pipeline(cluster, stage.directory, token), partial(stage.ask, token=token)
     file = stage.file({"web": stage.printing, "job": {**stage.printing, **on(FAR)}})
     done = pipeline(STACK, "deploy", "-c", file, *QUICK, "shop")
     trial.does("deploy its stack, to any node", not done.returncode)
@@ -435,7 +437,7 @@ def _(stage: Stage, trial: Trial) -> None:
 @party("a deploy token with `--allow`")
 def _(stage: Stage, trial: Trial) -> None:
     cluster = stage.cluster
-    plain = Pipeline(cluster, stage.folder, stage.token("plain", "--stack", "try"))
+    plain = Pipeline(cluster, stage.directory, stage.token("plain", "--stack", "try"))
     volumes = {"theirs": {"external": True, "name": "shop_eu_data"}}
 
     def deploys(pipeline: Pipeline, service: dict[str, Any]) -> tuple[bool, str]:
@@ -448,9 +450,9 @@ def _(stage: Stage, trial: Trial) -> None:
         token = stage.token(word, "--stack", "try", "--allow", word)
         is_done, said = deploys(plain, setting)
         trial.fails(f"{word} without the word", not is_done and f"--allow {word}" in said)
-        trial.does(word, deploys(Pipeline(cluster, stage.folder, token), setting)[0])
+        trial.does(word, deploys(Pipeline(cluster, stage.directory, token), setting)[0])
     kept_off = stage.token("workers", "--stack", "try", "--allow", "workers-only")
-    on_workers = Pipeline(cluster, stage.folder, kept_off)
+    on_workers = Pipeline(cluster, stage.directory, kept_off)
     trial.fails("run on managers with workers-only", not deploys(on_workers, {})[0])
     constrained = idle(replicas=0, placement={"constraints": ["node.role==worker"]})
     trial.does("run on workers", deploys(on_workers, constrained)[0])
@@ -466,7 +468,7 @@ def _(stage: Stage, trial: Trial) -> None:
 @party("a client certificate for `stackd --host`; the API's socket; a port with `--insecure-tcp`")
 def _(stage: Stage, trial: Trial) -> None:
     cluster = stage.cluster
-    key = cluster.lab.host(FAR).folder / "stackd/certificates/node.pem"
+    key = cluster.lab.host(FAR).directory / "stackd/certificates/node.pem"
     ask = partial(stage.ask, has_certificate=True)
     container = {
         "Image": "stackyard/test:1",
@@ -509,7 +511,7 @@ def _(stage: Stage, trial: Trial) -> None:
 @party("a manager's disk; for 7 days also that of a former manager")
 def _(stage: Stage, trial: Trial) -> None:
     cluster = stage.cluster
-    state = cluster.lab.host(MANAGER).folder / "stackd"
+    state = cluster.lab.host(MANAGER).directory / "stackd"
     trial.does("be the manager", stage.credentials(MANAGER).identity.role == "manager")
     said = cluster.stack("cluster", "lock", "on").stdout
     key = next(word for word in said.split() if word.startswith("SWMKEY-"))
@@ -528,18 +530,18 @@ def _(stage: Stage, trial: Trial) -> None:
 def _(stage: Stage, trial: Trial) -> None:
     cluster = stage.cluster
     trial.calls(stage.allowed(stage.credentials(NEAR)), FOR_NODES)
-    (stage.folder / "pass").write_text("another secret")
+    (stage.directory / "pass").write_text("another secret")
     stage.deploy("shop_eu", {"web": {**stage.printing, **on(FAR)}})
     cluster.wait_running("shop_eu_web", 1)
     cluster.wait_running("shop_web", 1)
 
     def finds(text: str) -> bool:
-        places = ("/run", str(cluster.lab.host(NEAR).folder / "stackd"))
+        places = ("/run", str(cluster.lab.host(NEAR).directory / "stackd"))
         return not cluster.lab.enter(NEAR, "grep", "-rqsF", text, *places, check=False).returncode
 
     trial.does("read secrets of its own tasks", finds(SECRET))
     trial.fails("read secrets of other nodes' tasks", not finds("another secret"))
-    for command in (("cluster", "backup", str(stage.folder / "x")), ("node", "promote", "h2")):
+    for command in (("cluster", "backup", str(stage.directory / "x")), ("node", "promote", "h2")):
         done = cluster.stack(*command, host=NEAR, code=None, env=PHRASE)
         trial.fails(" ".join(command[:2]), done.returncode)
 
@@ -589,7 +591,7 @@ def _(stage: Stage, trial: Trial) -> None:
 @party("what was revoked after a backup that is then restored")
 def _(stage: Stage, trial: Trial) -> None:
     cluster, copy = stage.cluster, str(stage.backup)
-    revoked = {"STACK_TOKEN": (stage.folder / "revoked.token").read_text()}
+    revoked = {"STACK_TOKEN": (stage.directory / "revoked.token").read_text()}
     cluster.stack("cluster", "leave", "--force", host=FAR)
     said = cluster.stack("cluster", "restore", copy, host=FAR, env=PHRASE).stdout
     trial.does("be seen: restore lists it", "revoked" in said)

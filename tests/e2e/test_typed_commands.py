@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from tests.support.certificates import TestAuthority
-from tests.support.cluster import HOSTS, MANAGER, Cluster, wait_for
-from tests.support.lab_host import ROOT, Host, environment, in_parallel
 from tests.support.typed_commands import FIRST_STEPS, INSTALL, README, Typed, blocks, replaced
+from tools.lab.cluster import HOSTS, MANAGER, Cluster, wait_for
+from tools.lab.host import ROOT, Host, environment, in_parallel
 
 AUTOLOCK = "docs/operations/autolock.md"
 BACKUP = "docs/operations/backup.md"
@@ -223,11 +223,11 @@ IMAGES = {
 
 
 class Desk:
-    """A folder with a document's file, and a shell on each host, where `stackd` has its usual places."""
+    """A directory with a document's file, and a shell on each host, where `stackd` has its usual places."""
 
-    def __init__(self, cluster: Cluster, folder: Path) -> None:
+    def __init__(self, cluster: Cluster, directory: Path) -> None:
         self.cluster = cluster
-        self.folder = folder
+        self.directory = directory
         self.instead = {f"ADDRESS_OF_H{host}": cluster.address(host) for host in HOSTS}
         self.instead["ADDRESS"] = cluster.address(MANAGER)
         self.env: dict[str, str] = {}
@@ -247,7 +247,7 @@ class Desk:
         text = replaced(content, IMAGES)
         if "stackyard/redis" in text:
             self.cluster.load_images("guestbook")
-        (self.folder / "docker-compose.yml").write_text(text)
+        (self.directory / "docker-compose.yml").write_text(text)
 
     def type(self, *typed: Typed, **instead: str) -> str:
         """Type commands one after the other, in one shell; gives what they print.
@@ -261,7 +261,7 @@ class Desk:
         script = "\n".join(["set -eu", *(replaced(one.command, words) for one in typed)])
         done = subprocess.run(
             self.cluster.lab.argv_in(
-                host, "sh", "-c", 'cd "$1" && exec sh -c "$2"', "sh", str(self.folder), script
+                host, "sh", "-c", 'cd "$1" && exec sh -c "$2"', "sh", str(self.directory), script
             ),
             env={**self._environment(), **self.env},
             stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=200, check=False,
@@ -277,10 +277,10 @@ class Desk:
         """Start a host's stackd with the options that a document gives to its service."""
         authority = TestAuthority()
         address = self.cluster.address(typed.host)
-        server = authority.fill(self.folder / "server", address=address)
-        client = authority.fill(self.folder / "client")
-        (self.folder / "tls").mkdir()
-        (self.folder / "tls/ca.pem").write_bytes((client / "ca.pem").read_bytes())
+        server = authority.fill(self.directory / "server", address=address)
+        client = authority.fill(self.directory / "client")
+        (self.directory / "tls").mkdir()
+        (self.directory / "tls/ca.pem").write_bytes((client / "ca.pem").read_bytes())
         made = {
             "server-cert.pem": str(server / "cert.pem"),
             "server-key.pem": str(server / "key.pem"),
@@ -301,7 +301,7 @@ class Desk:
 
     def _environment(self) -> Mapping[str, str]:
         path = f"{ROOT / '.venv/bin'}:{os.environ['PATH']}"
-        return {**environment(), "PATH": path, "DOCKER_CONFIG": str(self.folder)}
+        return {**environment(), "PATH": path, "DOCKER_CONFIG": str(self.directory)}
 
 
 @pytest.fixture
@@ -348,7 +348,7 @@ def form(desk: Desk) -> str:
 def test_the_commands_for_installing_inspecting_and_backups_work(desk: Desk) -> None:
     cluster = desk.cluster
     desk.write(FIRST_STEPS)
-    (desk.folder / "api_key.txt").write_text("open sesame")
+    (desk.directory / "api_key.txt").write_text("open sesame")
     desk.type(*ONE_NODE)
     cluster.stack("cluster", "leave", "--force")
     assert form(desk).count("Ready") >= len(HOSTS)
@@ -361,13 +361,13 @@ def test_the_commands_for_installing_inspecting_and_backups_work(desk: Desk) -> 
     desk.type(create, run, IMAGE="stackyard/test:1 true")
     key = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 99 "
     cluster.lab.enter(
-        1, "sh", "-c", f"cd {desk.folder} && {key} -subj /CN=root -keyout root.key -out root.pem"
+        1, "sh", "-c", f"cd {desk.directory} && {key} -subj /CN=root -keyout root.key -out root.pem"
     )
-    state = str(cluster.lab.host(1).folder / "stackd")
+    state = str(cluster.lab.host(1).directory / "stackd")
     desk.type(*AUTHORITY, **{"/var/lib/stackyard": state})
     desk.env["STACK_BACKUP_PASSPHRASE"] = "correct horse"
-    desk.type(*COPY, **{"/backup": str(desk.folder)})
-    [copy] = desk.folder.glob("cluster-*.backup")
+    desk.type(*COPY, **{"/backup": str(desk.directory)})
+    [copy] = desk.directory.glob("cluster-*.backup")
     cluster.stack("cluster", "leave", "--force", host=3)
     address = cluster.address(3)
     desk.type(*RESTORE, **{"/backup/cluster-2026-11-25.backup": str(copy), "ADDRESS": address})
@@ -399,7 +399,7 @@ def test_the_commands_for_remote_access_roles_recovery_and_removal_of_nodes_work
     form(desk)
     serve, ask = OVER_TCP
     desk.serve(serve)
-    assert "h3" in desk.type(ask, **{"~/.docker": str(desk.folder / "client")})
+    assert "h3" in desk.type(ask, **{"~/.docker": str(desk.directory / "client")})
 
     def is_manager(host: int) -> bool:
         shown = cluster.node(host).get("ManagerStatus") or {}
@@ -455,10 +455,10 @@ def test_the_first_steps_work(desk: Desk) -> None:
         assert said.startswith("open sesame")
 
     create, serve = STEP_TOKEN
-    (desk.folder / "ci-token").write_text(desk.type(create).split()[0])
+    (desk.directory / "ci-token").write_text(desk.type(create).split()[0])
     desk.serve(serve)
     greeting = {"WHOAMI_NAME": "GREETING"}
-    compose = desk.folder / "docker-compose.yml"
+    compose = desk.directory / "docker-compose.yml"
     compose.write_text(replaced(compose.read_text(), greeting))
     assert "second from container" in desk.type(*STEP_PIPELINE, **greeting)
     said = desk.type(*STEP_FAILURE)

@@ -9,7 +9,7 @@ from datetime import datetime, timedelta
 import pytest
 
 from tests.e2e.conftest import Measure
-from tests.support.cluster import MANAGER, Cluster, wait_for
+from tools.lab.cluster import MANAGER, Cluster, wait_for
 
 IMAGE = "stackyard/test:1"
 CRASH = ("sh", "-c", "sleep 0.2; exit 3")

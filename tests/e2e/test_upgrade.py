@@ -12,11 +12,11 @@ from pathlib import Path
 import pytest
 
 from cluster.daemon.install.older_leader import time_to_restart
-from tests.support.cluster import HOSTS, WORKERS, Cluster, idle, lean, wait_for
-from tests.support.lab import Lab
-from tests.support.lab_host import ROOT
 from tests.support.probe_service import both, probe, server
-from tests.support.tools import tool
+from tools.lab.cluster import HOSTS, WORKERS, Cluster, idle, lean, wait_for
+from tools.lab.host import ROOT
+from tools.lab.lab import Lab
+from tools.lab.programs import tool
 
 NAME, SUBNET = "upgrade", "10.79.0.0/24"
 SLOW_START_S = 5.0  # longer than a node may be silent
@@ -26,12 +26,15 @@ SLOW_START_S = 5.0  # longer than a node may be silent
 def hosts_with(release: str) -> Iterator[Cluster]:
     """Three hosts with stackd and stack-netd of a release, in no cluster."""
     checkout = tool(f"stackyard-{release}")
-    with Lab(NAME, subnet=SUBNET) as lab, tempfile.TemporaryDirectory(prefix="sy-e2e-") as folder:
+    with (
+        Lab(NAME, subnet=SUBNET) as lab,
+        tempfile.TemporaryDirectory(prefix="sy-e2e-") as directory,
+    ):
         lab.down()  # what a run that was killed has left
         lab.checkout = checkout
         lab.up(3, stackd=True)
         lab.checkout = ROOT
-        yield Cluster(lab, Path(folder))
+        yield Cluster(lab, Path(directory))
 
 
 @pytest.fixture

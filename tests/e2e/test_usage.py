@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.support.cluster import HOSTS, MANAGER, WORKERS, Cluster, Container, idle, wait_for
+from tools.lab.cluster import HOSTS, MANAGER, WORKERS, Cluster, Container, idle, wait_for
 
 BUSY = "sh -c 'dd if=/dev/zero of=/dev/shm/block bs=1M count=30 2>/dev/null; while :; do :; done'"
 

@@ -6,8 +6,8 @@ import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from tests.support.cluster import HOSTS, WORKERS, Cluster, lean, wait_for
-from tests.support.volume_trial import VOLUME, VolumeTrial, query
+from tools.lab.cluster import HOSTS, WORKERS, Cluster, lean, wait_for
+from tools.soak.volume_moves import VOLUME, VolumeTrial, query
 
 
 def test_a_database_keeps_its_rows_while_its_volume_moves(cluster: Cluster, tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""An agent in its own process, to be killed: agent_process.py ENGINE_SOCKET FOLDER TASK_JSON."""
+"""An agent in its own process, to be killed: agent_process.py ENGINE_SOCKET DIRECTORY TASK_JSON."""
 
 from __future__ import annotations
 
@@ -22,18 +22,18 @@ from cluster.rpc.messages import AssignmentsMessage
 from tests.support.local_states import local_state
 
 
-async def main(socket: Path, folder: Path, task: Task) -> None:
+async def main(socket: Path, directory: Path, task: Task) -> None:
     async with Engine(socket) as engine, asyncio.TaskGroup() as group:
         files = TaskDependencies()
         cluster_id = ClusterId("testcluster")
         made = EngineNetworks(engine, cluster_id)
         networks = NodeNetworks(
-            NetworkProcessClient(folder / "no network process"), made.remove_unused
+            NetworkProcessClient(directory / "no network process"), made.remove_unused
         )
         executor = DockerExecutor(
-            engine, cluster_id, files, folder / "files", folder, networks, made
+            engine, cluster_id, files, directory / "files", directory, networks, made
         )
-        worker = Worker(executor, local_state(folder), SystemClock(), files, networks)
+        worker = Worker(executor, local_state(directory), SystemClock(), files, networks)
         group.create_task(executor.run())
         group.create_task(worker.run())
         await asyncio.sleep(0)

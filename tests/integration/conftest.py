@@ -13,14 +13,14 @@ from typing import Any
 
 import pytest
 
-from tests.support.lab import Lab
-from tests.support.lab_engine import image_archive
+from tools.lab.engine import image_archive
+from tools.lab.lab import Lab
 
 IMAGE = "stackyard/test:1"
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark every test of this folder, so that `scripts/check` leaves it out."""
+    """Mark every test of this directory, so that `scripts/check` leaves it out."""
     here = Path(__file__).parent
     for item in items:
         if here in item.path.parents:
@@ -73,7 +73,7 @@ class RealEngine:
     @contextmanager
     def with_user_namespaces(self, first_id: int) -> Iterator[None]:
         """Let containers' users be others on the host from `first_id` on: root, then the rest."""
-        self.shared.parent.chmod(0o711)  # dockerd wants its data folder to be within reach
+        self.shared.parent.chmod(0o711)  # dockerd wants its data directory to be within reach
         ids = f"nobody:{first_id}:65536"
         self._lab.enter(1, "sh", "-c", f"echo {ids} | tee /etc/subuid >/etc/subgid")
         self._lab.kill_engine(1, signal.SIGTERM)
@@ -95,10 +95,10 @@ class RealEngine:
 @pytest.fixture(scope="session")
 def real_engine() -> Iterator[RealEngine]:
     with (
-        tempfile.TemporaryDirectory(prefix="sy-it-", dir="/var/tmp") as folder,
-        Lab(state=Path(folder) / "lab") as lab,
+        tempfile.TemporaryDirectory(prefix="sy-it-", dir="/var/tmp") as directory,
+        Lab(state=Path(directory) / "lab") as lab,
     ):
-        shared = Path(folder) / "shared"
+        shared = Path(directory) / "shared"
         shared.mkdir()
         subprocess.run(["mount", "-t", "tmpfs", "tmpfs", shared], check=True)
         try:

@@ -106,16 +106,16 @@ async def until(condition: Callable[[], bool], limit_s: float = 60) -> None:
 
 @asynccontextmanager
 async def a_node(
-    engine: RealEngine, folder: Path, forbidden: frozenset[str] = frozenset()
+    engine: RealEngine, directory: Path, forbidden: frozenset[str] = frozenset()
 ) -> AsyncIterator[Node]:
     """A node's agent; to leave the context is to have it killed."""
     async with Engine(engine.socket) as client, asyncio.TaskGroup() as group:
         files, networks = TaskDependencies(), no_networks()
         made = EngineNetworks(client, CLUSTER)
         executor = DockerExecutor(
-            client, CLUSTER, files, engine.shared / "files", folder, networks, made, forbidden
+            client, CLUSTER, files, engine.shared / "files", directory, networks, made, forbidden
         )
-        worker = Worker(executor, local_state(folder), SystemClock(), files, networks)
+        worker = Worker(executor, local_state(directory), SystemClock(), files, networks)
         parts = [group.create_task(executor.run()), group.create_task(worker.run())]
         await asyncio.sleep(0)
         try:

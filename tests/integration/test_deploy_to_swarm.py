@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from stack.compose.yaml_output import write_yaml
-from tests.support.lab import Lab
-from tests.support.lab_host import ROOT
+from tools.lab.host import ROOT
+from tools.lab.lab import Lab
 
 LIMIT_S = 240
 CRASH = ["sh", "-c", "echo no table; exit 3"]
@@ -20,9 +20,9 @@ QUICK = {"failure_action": "rollback", "monitor": "6s"}
 
 
 class Swarm:
-    def __init__(self, lab: Lab, folder: Path) -> None:
+    def __init__(self, lab: Lab, directory: Path) -> None:
         self._host = f"unix://{lab.host(1).engine_socket}"
-        self._file = folder / "docker-compose.yml"
+        self._file = directory / "docker-compose.yml"
 
     def stack(self, *arguments: str, code: int = 0, **variables: str) -> str:
         done = subprocess.run(

@@ -24,8 +24,8 @@ from stack.compose.loader import load
 from stack.compose.source import Source, SourceFile
 from stack.translate.stack_spec import stack_spec
 from tests.integration.conftest import IMAGE, RealEngine
-from tests.support.lab_host import LabError
 from tests.unit.cluster.rules.slips import FAILING, web
+from tools.lab.host import LabError
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -86,9 +86,9 @@ def starts(engine: RealEngine, spec: ServiceSpec) -> bool:
 
 def files_of(spec: ServiceSpec) -> Iterator[dict[str, Any]]:
     container = spec.task_template.container_spec
-    for folder, files in (("/run/secrets/", container.secrets), ("", container.configs)):
+    for directory, files in (("/run/secrets/", container.secrets), ("", container.configs)):
         for one in files:
-            yield {"Type": "bind", "Source": "/etc/passwd", "Target": folder + one.file.name}
+            yield {"Type": "bind", "Source": "/etc/passwd", "Target": directory + one.file.name}
 
 
 def test_the_engine_starts_what_the_rules_accept_and_nothing_that_they_refuse(

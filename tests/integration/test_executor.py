@@ -28,8 +28,8 @@ from tests.integration.nodes import (
     ended,
     until,
 )
-from tests.support.lab_host import ROOT
 from tests.support.local_states import local_state
+from tools.lab.host import ROOT
 
 pytestmark = MARKS
 
@@ -280,13 +280,13 @@ async def test_an_agent_without_its_state_adopts_containers_by_name_and_removes_
         "/containers/create?name=foreign",
         {"Image": engine.image, "Labels": {"com.docker.swarm.task.id": "x"}},
     )["Id"]
-    for folder, tasks in (("a", (ONE, stray)), ("b", (ONE,))):
-        (tmp_path / folder).mkdir()
-        async with a_node(engine, tmp_path / folder) as node:
+    for directory, tasks in (("a", (ONE, stray)), ("b", (ONE,))):
+        (tmp_path / directory).mkdir()
+        async with a_node(engine, tmp_path / directory) as node:
             node.assign(*(a_task(engine, task_id) for task_id in tasks))
             for task_id in tasks:
                 status = await node.reaches(S.RUNNING, task_id)
-            if folder == "a":
+            if directory == "a":
                 kept = {c["Id"] for c in engine.containers() if stray not in c["Names"][0]}
                 continue
             await until(lambda: len(engine.containers()) == 2)

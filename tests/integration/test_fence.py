@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster import wait_for
-from tests.support.lab_host import ROOT
-from tests.support.systemd_host import SYSTEMD, SystemdHost
+from tools.lab.cluster import wait_for
+from tools.lab.host import ROOT
+from tools.lab.systemd_host import SYSTEMD, SystemdHost
 
 pytestmark = pytest.mark.skipif(not SYSTEMD.exists(), reason="systemd is not installed")
 
@@ -30,8 +30,8 @@ FILE = {
 
 def test_a_container_is_killed_while_the_whole_unit_of_stackd_stands_still() -> None:
     with (
-        tempfile.TemporaryDirectory(prefix="sy-sd-", dir="/var/tmp") as folder,
-        SystemdHost(Path(folder)) as host,
+        tempfile.TemporaryDirectory(prefix="sy-sd-", dir="/var/tmp") as directory,
+        SystemdHost(Path(directory)) as host,
     ):
         host.run(str(ROOT / ".venv/bin/stackd"), "install")
         host.run("stack", "cluster", "init", "--advertise-addr", "10.0.0.1")

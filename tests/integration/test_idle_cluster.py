@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.lab_host import ROOT
+from tools.lab.host import ROOT
 
 pytestmark = pytest.mark.timeout(300)
 

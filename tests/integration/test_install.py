@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from stack.version import package_version
-from tests.support.lab_host import ROOT
-from tests.support.systemd_host import SYSTEMD, SystemdHost
+from tools.lab.host import ROOT
+from tools.lab.systemd_host import SYSTEMD, SystemdHost
 
 pytestmark = [
     pytest.mark.skipif(not SYSTEMD.exists(), reason="systemd is not installed"),
@@ -23,8 +23,8 @@ FILES = "find /etc /usr/local /var/lib/stackyard /run/docker/plugins -xdev 2>/de
 @pytest.fixture(scope="module")
 def host() -> Iterator[SystemdHost]:
     with (
-        tempfile.TemporaryDirectory(prefix="sy-sd-", dir="/var/tmp") as folder,
-        SystemdHost(Path(folder)) as started,
+        tempfile.TemporaryDirectory(prefix="sy-sd-", dir="/var/tmp") as directory,
+        SystemdHost(Path(directory)) as started,
     ):
         yield started
 

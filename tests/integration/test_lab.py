@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 
 from tests.support.browser import chromium, opened
-from tests.support.cluster import wait_for
 from tests.support.free_port import free_port
-from tests.support.lab import Lab
-from tests.support.lab_host import CGROUPS, NETNS, ROOT, LabError, members, run, running, start_time
+from tools.lab.cluster import wait_for
+from tools.lab.host import CGROUPS, NETNS, ROOT, LabError, members, run, running, start_time
+from tools.lab.lab import Lab
 
 GET = "import sys, urllib.request as u; print(u.urlopen(sys.argv[1], timeout=5).read().decode())"
 
@@ -182,11 +182,11 @@ def test_down_removes_leftovers_of_a_crash() -> None:
     engine = running(host, "engine")
     assert engine
     os.kill(engine, signal.SIGKILL)
-    for record in host.folder.glob("*.pid"):
+    for record in host.directory.glob("*.pid"):
         record.unlink()
     lab.down()
     assert members(host) == []
-    assert not host.folder.exists()
+    assert not host.directory.exists()
     assert not list(NETNS.glob(f"{lab.label}*"))
     assert not list(CGROUPS.glob(f"*/{lab.label}*"))
     assert str(lab.state) not in Path("/proc/self/mountinfo").read_text()
@@ -227,9 +227,9 @@ def test_hosts_are_found_by_number_or_name(tmp_path: Path) -> None:
 
 BENCHMARK = """
 import subprocess, sys
-from tests.support.client_host import ClientHost
-from tests.support.ending import until_signal
-from tests.support.lab import Lab
+from tools.lab.client_host import ClientHost
+from tools.lab.ending import until_signal
+from tools.lab.lab import Lab
 
 def main():
     with Lab("signal-test", subnet="10.79.0.0/24") as lab:

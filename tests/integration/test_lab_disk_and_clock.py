@@ -5,9 +5,9 @@ from datetime import datetime
 
 import pytest
 
-from tests.support.lab import Lab
-from tests.support.lab_disk import FILE_SYSTEMS, FileSystem
-from tests.support.lab_host import run
+from tools.lab.disk import FILE_SYSTEMS, FileSystem
+from tools.lab.host import run
+from tools.lab.lab import Lab
 
 MIB = 1 << 20
 DAY_S = 86400

@@ -6,10 +6,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.support.lab import Lab
-from tests.support.lab_engine import image_archive
-from tests.support.lab_host import ROOT, LabError
-from tests.support.lab_release import VARIABLE, releases, search_path
+from tools.lab.docker_release import VARIABLE, releases, search_path
+from tools.lab.engine import image_archive
+from tools.lab.host import ROOT, LabError
+from tools.lab.lab import Lab
 
 CONTAINERD = ["driver-type", "io.containerd.snapshotter.v1"]
 

@@ -13,7 +13,7 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.version import Version
 
-from tests.support.lab_host import ROOT
+from tools.lab.host import ROOT
 
 TESTS = {
     "grpcio": "cluster/rpc/test_server.py::test_a_closed_channel_ends_its_streams",

@@ -15,9 +15,9 @@ import pytest
 
 from cluster.store.formats import NEWEST_FORMAT
 from stack.version import package_version
-from tests.support.lab_host import ROOT
 from tests.support.packages import WHOLE_PACKAGE, release_archive, release_deb
-from tests.support.systemd_host import SYSTEMD, SystemdHost
+from tools.lab.host import ROOT
+from tools.lab.systemd_host import SYSTEMD, SystemdHost
 
 pytestmark = pytest.mark.timeout(1800)  # the first one builds the packages
 
@@ -38,13 +38,13 @@ def run(*command: str | Path, **options) -> str:
 
 @pytest.fixture(scope="module")
 def unpacked() -> Iterator[Path]:
-    with tempfile.TemporaryDirectory(prefix="sy-a folder-", dir="/var/tmp") as folder:
-        Path(folder).chmod(0o755)
-        run("tar", "-xf", release_archive(), "-C", folder)
-        yield Path(folder) / f"stackyard-{package_version()}"
+    with tempfile.TemporaryDirectory(prefix="sy-a directory-", dir="/var/tmp") as directory:
+        Path(directory).chmod(0o755)
+        run("tar", "-xf", release_archive(), "-C", directory)
+        yield Path(directory) / f"stackyard-{package_version()}"
 
 
-def test_the_archive_runs_in_any_folder_whatever_python_the_user_has(
+def test_the_archive_runs_in_any_directory_whatever_python_the_user_has(
     unpacked: Path, tmp_path: Path
 ) -> None:
     (tmp_path / "click.py").write_text("raise SystemExit('of the user')")
@@ -63,8 +63,8 @@ def test_the_archive_runs_in_any_folder_whatever_python_the_user_has(
     assert (release["architecture"], release["glibc"]) == (platform.machine(), "2.28")
 
 
-def test_the_archive_names_no_folder_of_a_build_and_has_its_licences(unpacked: Path) -> None:
-    """Whoever could make such a folder on a host would give root its settings and modules."""
+def test_the_archive_names_no_directory_of_a_build_and_has_its_licences(unpacked: Path) -> None:
+    """Whoever could make such a directory on a host would give root its settings and modules."""
     for path in (path for path in unpacked.rglob("*") if path.is_file()):
         content = path.read_bytes()
         assert b"_placehold_placehold" not in content, path
@@ -106,8 +106,8 @@ def test_dpkg_sorts_versions_as_pip_does() -> None:
 def host() -> Iterator[SystemdHost]:
     release_deb(), release_deb("f05db087")  # the host sees what is there when it starts
     with (
-        tempfile.TemporaryDirectory(prefix="sy-sd-", dir="/var/tmp") as folder,
-        SystemdHost(Path(folder)) as started,
+        tempfile.TemporaryDirectory(prefix="sy-sd-", dir="/var/tmp") as directory,
+        SystemdHost(Path(directory)) as started,
     ):
         started.run("rm", "-f", "/usr/sbin/policy-rc.d")
         yield started

@@ -62,9 +62,9 @@ def served(opened: AbstractAsyncContextManager[T]) -> Iterator[tuple[T, asyncio.
 
 
 @asynccontextmanager
-async def with_token(folder: Path) -> AsyncIterator[tuple[str, str, Browser]]:
+async def with_token(directory: Path) -> AsyncIterator[tuple[str, str, Browser]]:
     """A manager in memory and a read-only token for it."""
-    async with accepting_tokens(folder) as (url, node), aiohttp.ClientSession() as session:
+    async with accepting_tokens(directory) as (url, node), aiohttp.ClientSession() as session:
         client = Browser(session, url, node)
         yield url, await client.token("tv"), client
 

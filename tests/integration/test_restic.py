@@ -1,4 +1,4 @@
-"""The real restic, with a folder, with another host and with a bucket."""
+"""The real restic, with a directory, with another host and with a bucket."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition, NotFound, Unauthenticated
-from cluster.executor.restic import Restic
-from cluster.executor.volume_files import digest
-from cluster.model.elsewhere import Destination, Generation
+from cluster.features.backups.node.restic import Restic
+from cluster.features.volumes.node.files import digest
+from cluster.model.offsite import Destination, OffsiteSnapshot
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.task_group import TaskGroup
 from tests.support.certificates import TestAuthority
-from tests.support.cluster import wait_for
 from tests.support.free_port import free_port
 from tests.support.ssh_server import ssh_server
-from tests.support.tools import tool
+from tools.lab.cluster import wait_for
+from tools.lab.programs import tool
 
 PASSWORD = "a password of some length"
 
@@ -36,15 +36,15 @@ def _restic(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def data(tmp_path: Path) -> Path:
-    folder = tmp_path / "data"
-    (folder / "below").mkdir(parents=True)
-    (folder / "below/large").write_bytes(os.urandom(3_000_000))
-    (folder / "canary").write_text("the canary sings")
-    (folder / "hard").hardlink_to(folder / "canary")
-    (folder / "link").symlink_to("/etc/hostname")
-    os.chown(folder, 70, 70)
-    folder.chmod(0o750)
-    return folder
+    directory = tmp_path / "data"
+    (directory / "below").mkdir(parents=True)
+    (directory / "below/large").write_bytes(os.urandom(3_000_000))
+    (directory / "canary").write_text("the canary sings")
+    (directory / "hard").hardlink_to(directory / "canary")
+    (directory / "link").symlink_to("/etc/hostname")
+    os.chown(directory, 70, 70)
+    directory.chmod(0o750)
+    return directory
 
 
 @pytest.fixture
@@ -82,11 +82,13 @@ def bucket(tmp_path: Path) -> Iterator[tuple[Destination, subprocess.Popen[bytes
             server.kill()
 
 
-def generation(second: int, line: int = 1) -> Generation:
-    return Generation(at=Timestamp((1_700_000_000 + second) * SECOND_NS), line=Timestamp(line))
+def generation(second: int, line: int = 1) -> OffsiteSnapshot:
+    return OffsiteSnapshot(at=Timestamp((1_700_000_000 + second) * SECOND_NS), line=Timestamp(line))
 
 
-async def test_a_folder_comes_back_from_another_host_as_it_was(data: Path, tmp_path: Path) -> None:
+async def test_a_directory_comes_back_from_another_host_as_it_was(
+    data: Path, tmp_path: Path
+) -> None:
     keys, back = tmp_path / "ssh", tmp_path / "back"
     back.mkdir()
     with ssh_server(keys, {"UNUSED": "1"}) as server:
@@ -116,20 +118,20 @@ async def test_a_folder_comes_back_from_another_host_as_it_was(data: Path, tmp_p
 async def test_a_killed_run_blocks_nothing_and_only_the_own_line_is_forgotten(
     data: Path, tmp_path: Path
 ) -> None:
-    folder = tmp_path / "there"
-    folder.mkdir()
-    restic = Restic(Destination(url=str(folder), password=PASSWORD), tmp_path / "state")
+    directory = tmp_path / "there"
+    directory.mkdir()
+    restic = Restic(Destination(url=str(directory), password=PASSWORD), tmp_path / "state")
     await restic.create()
     await restic.save(data, generation(9, line=1))
     with (data / "endless").open("wb") as file:
         file.truncate(1 << 40)
     async with TaskGroup() as group:
         saving = group.create_task(restic.save(data, generation(1, line=2)))
-        while not list(folder.glob(f"locks/{'?' * 64}")):
+        while not list(directory.glob(f"locks/{'?' * 64}")):
             await asyncio.sleep(0.05)
         saving.cancel()
     (data / "endless").unlink()
-    assert list(folder.glob("locks/*"))
+    assert list(directory.glob("locks/*"))
     for second in (2, 3):
         await restic.save(data, generation(second, line=2))
     await restic.forget(Timestamp(2), {"last": 1}, prunes=True)
@@ -155,7 +157,7 @@ async def test_a_bucket_that_falls_silent_during_an_upload_is_given_up(
         while not list(tmp_path.glob(f"s3/bucket/locks/{'?' * 64}")):
             await asyncio.sleep(0.01)
         server.send_signal(signal.SIGSTOP)
-        monkeypatch.setattr("cluster.executor.restic.STALL_S", 2.0)
+        monkeypatch.setattr("cluster.features.backups.node.restic.STALL_S", 2.0)
 
     (data / "larger").write_bytes(os.urandom(40_000_000))
     async with TaskGroup() as group:
@@ -163,7 +165,7 @@ async def test_a_bucket_that_falls_silent_during_an_upload_is_given_up(
         with pytest.raises(FailedPrecondition, match="has stopped responding"):
             await restic.save(data, generation(0))
     server.send_signal(signal.SIGCONT)
-    monkeypatch.setattr("cluster.executor.restic.STALL_S", 300.0)
+    monkeypatch.setattr("cluster.features.backups.node.restic.STALL_S", 300.0)
     (data / "larger").unlink()
     await restic.save(data, generation(1))
     await restic.save(data, generation(2, line=1 << 70))  # as a node that lies might
@@ -185,7 +187,7 @@ async def test_each_fault_of_a_destination_is_named(
     closed = replace(there, url=f"s3:http://127.0.0.1:{free_port()}/bucket", credentials=keys)
     with pytest.raises(FailedPrecondition, match="connection refused"):
         await Restic(closed, state).open()
-    with pytest.raises(FailedPrecondition, match="the folder is missing"):
+    with pytest.raises(FailedPrecondition, match="the directory is missing"):
         await Restic(replace(there, url=f"{tmp_path}/none"), state).create()
     with monkeypatch.context() as patch:
         patch.setenv("PATH", str(tmp_path))
@@ -193,7 +195,7 @@ async def test_each_fault_of_a_destination_is_named(
             await Restic(there, state).open()
 
 
-async def test_a_link_in_a_shared_folder_leads_nowhere(small_disk: Path, tmp_path: Path) -> None:
+async def test_a_link_in_a_shared_directory_leads_nowhere(small_disk: Path, tmp_path: Path) -> None:
     (outside := tmp_path / "outside").mkdir()
     (small_disk / "volumes").symlink_to(outside)
     there = Destination(url=str(small_disk), password=PASSWORD).repository("data")

@@ -12,7 +12,7 @@ import pytest
 from cluster.model.usage import UsageCounters
 from tests.integration.conftest import RealEngine
 from tests.integration.nodes import MARKS
-from tests.support.cluster import wait_for
+from tools.lab.cluster import wait_for
 
 pytestmark = MARKS
 
@@ -27,7 +27,7 @@ sleep 1000 & sleep 1000 & echo done; wait
 READ = """
 import sys, time, msgspec
 from pathlib import Path
-from cluster.executor.usage_reader import RunningContainer, UsageReader
+from cluster.features.usage.node.reader import RunningContainer, UsageReader
 
 found = UsageReader(Path("/")).read(
     [RunningContainer("t", sys.argv[1], int(sys.argv[2]))], "/", time.time()

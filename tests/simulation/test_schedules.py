@@ -11,11 +11,11 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from cluster.commands.schedules import run_now, take_over_schedules, why_not_followed
 from cluster.commands.services import with_spec
-from cluster.dispatcher.diagnosis import CHECKS
-from cluster.dispatcher.schedule_findings import schedule_findings
 from cluster.errors import FailedPrecondition
+from cluster.features.cron.admission import run_now, take_over_schedules, why_not_followed
+from cluster.features.cron.findings import schedule_findings
+from cluster.features.doctor.findings.cluster import CHECKS
 from cluster.model.service import GlobalJobMode, ReplicatedJobMode, RestartPolicy, Service
 from cluster.model.task_state import TaskState
 from cluster.model.timetable import KEPT_RUNS, Run

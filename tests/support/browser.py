@@ -18,8 +18,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 from urllib.parse import urlsplit
 
-from tests.support.lab_host import ROOT
-from tests.support.tools import tool
+from tools.lab.host import ROOT
+from tools.lab.programs import tool
 
 if TYPE_CHECKING:
     from playwright.sync_api import Browser, ConsoleMessage, Page, Request
@@ -33,8 +33,8 @@ PICTURES = ROOT / ".lab/results"
 _FONTS = """<?xml version="1.0"?>
 <!DOCTYPE fontconfig SYSTEM "fonts.dtd">
 <fontconfig>
-  <dir>{folder}/usr/share/fonts</dir>
-  <cachedir>{folder}/font-cache</cachedir>
+  <dir>{directory}/usr/share/fonts</dir>
+  <cachedir>{directory}/font-cache</cachedir>
   <alias binding="same"><family>system-ui</family><prefer><family>Inter</family></prefer></alias>
   <alias binding="same"><family>sans-serif</family><prefer><family>Inter</family></prefer></alias>
   <alias binding="same">
@@ -99,18 +99,18 @@ def chromium(place: Sequence[str] = ()) -> Iterator[Browser]:
 
     `place` is a command that runs another one elsewhere, as `ClientHost.argv` gives it.
     """
-    folder = tool("chromium")
+    directory = tool("chromium")
     sys.path.append(str(tool("playwright")))
     from playwright.sync_api import sync_playwright
 
-    program = folder / "usr/lib/chromium/chromium-headless-shell"
+    program = directory / "usr/lib/chromium/chromium-headless-shell"
     with sync_playwright() as playwright, tempfile.TemporaryDirectory() as scratch:
         start = Path(scratch) / "start"
         start.write_text(f'#!/bin/sh\nexec {shlex.join([*place, str(program)])} "$@"\n')
         start.chmod(0o755)
         browser = playwright.chromium.launch(
             executable_path=start,
-            env={**os.environ, **_environment(folder)},
+            env={**os.environ, **_environment(directory)},
             args=["--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage"],
         )
         with contextlib.closing(browser):
@@ -148,13 +148,13 @@ def opened(
             raise
 
 
-def _environment(folder: Path) -> dict[str, str]:
+def _environment(directory: Path) -> dict[str, str]:
     """Where the browser finds its libraries and fonts, as they are not installed."""
-    fonts = folder / "fonts.conf"
-    settings = _FONTS.format(folder=folder.resolve())
+    fonts = directory / "fonts.conf"
+    settings = _FONTS.format(directory=directory.resolve())
     if not fonts.exists() or fonts.read_text() != settings:  # the clone may have moved
         fonts.write_text(settings)
-    libraries = folder / f"usr/lib/{platform.machine()}-linux-gnu"
+    libraries = directory / f"usr/lib/{platform.machine()}-linux-gnu"
     return {
         "LD_LIBRARY_PATH": f"{libraries}:{libraries}/pulseaudio",
         "FONTCONFIG_FILE": str(fonts),

@@ -11,10 +11,10 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
-from tests.support.client_host import ClientHost
-from tests.support.cluster import Cluster, wait_for
-from tests.support.lab import Lab
-from tests.support.lab_host import NETNS, ROOT, LabError, run
+from tools.lab.client_host import ClientHost
+from tools.lab.cluster import Cluster, wait_for
+from tools.lab.host import NETNS, ROOT, LabError, run
+from tools.lab.lab import Lab
 
 PROBE = ROOT / "tests/support/canary_probe.py"
 PORT = 8000

@@ -13,7 +13,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 
 class TestAuthority:
-    """Signs certificates; its own is `ca.pem` in every folder it fills."""
+    """Signs certificates; its own is `ca.pem` in every directory it fills."""
 
     __test__ = False
 
@@ -27,9 +27,9 @@ class TestAuthority:
             .sign(self._key, hashes.SHA256())
         )
 
-    def fill(self, folder: Path, *, address: str = "") -> Path:
+    def fill(self, directory: Path, *, address: str = "") -> Path:
         """Write ca.pem, cert.pem and key.pem: a server's at an IP address, or a client's."""
-        folder.mkdir(parents=True)
+        directory.mkdir(parents=True)
         key = ec.generate_private_key(ec.SECP256R1())
         usage = ExtendedKeyUsageOID.SERVER_AUTH if address else ExtendedKeyUsageOID.CLIENT_AUTH
         issuer = x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key())
@@ -45,12 +45,12 @@ class TestAuthority:
             builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
         certificate = builder.sign(self._key, hashes.SHA256())
         pem = serialization.Encoding.PEM
-        (folder / "ca.pem").write_bytes(self._certificate.public_bytes(pem))
-        (folder / "cert.pem").write_bytes(certificate.public_bytes(pem))
-        (folder / "key.pem").write_bytes(
+        (directory / "ca.pem").write_bytes(self._certificate.public_bytes(pem))
+        (directory / "cert.pem").write_bytes(certificate.public_bytes(pem))
+        (directory / "key.pem").write_bytes(
             key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
         )
-        return folder
+        return directory
 
 
 def _name(text: str) -> x509.Name:

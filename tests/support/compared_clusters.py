@@ -7,9 +7,9 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from tests.support.lab import Lab
-from tests.support.lab_engine import call
-from tests.support.lab_host import LabError
+from tools.lab.engine import call
+from tools.lab.host import LabError
+from tools.lab.lab import Lab
 
 LIMIT_S = 240.0
 LOOK_S = 0.03

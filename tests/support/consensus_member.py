@@ -34,7 +34,7 @@ class Settings(msgspec.Struct):
     """The settings of a member, from the benchmark."""
 
     raft_id: int
-    folder: str
+    directory: str
     addrs: dict[int, str]  # of all members, host:port
     http_port: int
     key_pem: str
@@ -72,7 +72,7 @@ async def main(settings: Settings) -> None:
         Book(settings.addrs),
         lambda addr: NodeChannel(addr, credentials),
     )
-    store = open_store(Path(settings.folder), clock, raft_id=settings.raft_id, peers=peers)
+    store = open_store(Path(settings.directory), clock, raft_id=settings.raft_id, peers=peers)
     peers.attach(store.driver)
     server = RpcServer(credentials, clock=clock, leader_addr=lambda: "")
     peers.serve_on(server)

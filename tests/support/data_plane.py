@@ -35,10 +35,10 @@ from cluster.model.network_view import (
     TaskEndpoint,
 )
 from stack.engine_api.well_known import DEFAULT_ENCRYPTION_PORT
-from tests.support.client_host import ClientHost
 from tests.support.held_connection import Held, holding
-from tests.support.lab import Lab
-from tests.support.lab_host import ROOT, LabError, run
+from tools.lab.client_host import ClientHost
+from tools.lab.host import ROOT, LabError, run
+from tools.lab.lab import Lab
 
 IMAGE = "stackyard/test:1"
 PROBE = str(ROOT / "tests/support/network_probe.py")

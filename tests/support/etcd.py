@@ -12,9 +12,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from tests.support.cluster import wait_for
-from tests.support.lab import Lab
-from tests.support.lab_host import NETNS, ROOT
+from tools.lab.cluster import wait_for
+from tools.lab.host import NETNS, ROOT
+from tools.lab.lab import Lab
 
 CLIENT_PORT, PEER_PORT = 2379, 2380
 
@@ -23,13 +23,13 @@ def etcd_program() -> Path:
     """Return etcd, of the system or unpacked from Debian's package."""
     if found := shutil.which("etcd"):
         return Path(found)
-    folder = ROOT / ".lab/etcd"
-    program = folder / "usr/bin/etcd"
+    directory = ROOT / ".lab/etcd"
+    program = directory / "usr/bin/etcd"
     if not program.exists():
-        folder.mkdir(parents=True, exist_ok=True)
-        subprocess.run(["apt-get", "download", "-q", "etcd-server"], cwd=folder, check=True)
-        [package] = folder.glob("etcd-server_*.deb")
-        subprocess.run(["dpkg", "-x", package, folder], check=True)
+        directory.mkdir(parents=True, exist_ok=True)
+        subprocess.run(["apt-get", "download", "-q", "etcd-server"], cwd=directory, check=True)
+        [package] = directory.glob("etcd-server_*.deb")
+        subprocess.run(["dpkg", "-x", package, directory], check=True)
     return program
 
 
@@ -49,7 +49,13 @@ class EtcdGroup:
         place = self._lab.host(host)
         everybody = ",".join(f"e{one}={self._url(one, PEER_PORT)}" for one in self._urls)
         command = [
-            *(str(etcd_program()), "--name", f"e{host}", "--data-dir", str(place.folder / "etcd")),
+            *(
+                str(etcd_program()),
+                "--name",
+                f"e{host}",
+                "--data-dir",
+                str(place.directory / "etcd"),
+            ),
             *("--listen-client-urls", f"http://0.0.0.0:{CLIENT_PORT}"),
             *("--advertise-client-urls", self._url(host, CLIENT_PORT)),
             *("--listen-peer-urls", self._url(host, PEER_PORT)),

@@ -9,11 +9,11 @@ import contextlib
 import signal
 from collections.abc import Callable, Iterator
 
-from tests.support.cluster import wait_for
-from tests.support.lab import Lab
-from tests.support.tools import tool
+from tools.lab.cluster import wait_for
+from tools.lab.lab import Lab
+from tools.lab.programs import tool
 
-# $1 is the folder of the packages. Debian's Python has the modules that they bring.
+# $1 is the directory of the packages. Debian's Python has the modules that they bring.
 WITH_PACKAGES = """
 mount -t overlay packages -o "lowerdir=$1/usr:/usr" /usr
 if [ -d "$1/lib" ]; then mount -t overlay packages -o "lowerdir=$1/lib:/usr/lib" /usr/lib; fi
@@ -76,7 +76,7 @@ def restart_engine(lab: Lab, host: int) -> None:
 
 
 def _shell(name: str, lab: Lab, host: int) -> Shell:
-    folder = tool(name)
-    entering = ("unshare", "--mount", "sh", "-ec", WITH_PACKAGES, "sh", str(folder), "sh", "-ec")
-    lab.enter(host, "cp", "-r", f"{folder}/etc/.", "/etc")
+    directory = tool(name)
+    entering = ("unshare", "--mount", "sh", "-ec", WITH_PACKAGES, "sh", str(directory), "sh", "-ec")
+    lab.enter(host, "cp", "-r", f"{directory}/etc/.", "/etc")
     return lambda script: lab.enter(host, *entering, script).stdout

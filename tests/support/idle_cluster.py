@@ -3,11 +3,11 @@
 All between an API request and the executor is real: HTTP, store, Raft log on disk, reconcilers,
 dispatcher, gRPC over mutual TLS, joining, agents.  Only containers are not; see `idle_executor`.
 
-    python -m tests.support.idle_cluster manager FOLDER PORT
-    python -m tests.support.idle_cluster agents FOLDER PORT NUMBER [FIRST]
+    python -m tests.support.idle_cluster manager DIRECTORY PORT
+    python -m tests.support.idle_cluster agents DIRECTORY PORT NUMBER [FIRST]
 
 FIRST numbers the agents of several such processes.  Each prints one line when it is ready and ends when its standard input does.  The API is served on
-FOLDER/api.sock.
+DIRECTORY/api.sock.
 """
 
 from __future__ import annotations
@@ -139,17 +139,17 @@ async def _nowhere() -> None:
     """Keep credentials in memory only."""
 
 
-async def manage(folder: Path, port: int) -> None:
+async def manage(directory: Path, port: int) -> None:
     """Be the manager until standard input ends."""
     clock = SystemClock()
     request = InitRequest(spec=ClusterSpec(name="default"), availability="drain")
     membership, credentials, state = new_cluster(port, request, clock=clock)
-    create_cluster(folder / "raft", state)
+    create_cluster(directory / "raft", state)
     role = ManagerRole(
         RoleContext(
-            config=DaemonConfig(socket=folder / "api.sock"),
-            state_dir=StateDir(folder),
-            lock=NodeLock(folder),
+            config=DaemonConfig(socket=directory / "api.sock"),
+            state_dir=StateDir(directory),
+            lock=NodeLock(directory),
             clock=clock,
             rng=random.Random(),
             new_id=new_id,
@@ -160,30 +160,30 @@ async def manage(folder: Path, port: int) -> None:
         on_superseded=lambda: None,
     )
     node = LoneManager(membership, role)
-    api = ApiServer(node, engine_socket=folder / "no-engine.sock", clock=clock, new_id=new_id)
-    agent = IdleAgent(folder, f"{HOST}:{port}", "manager-01", credentials)
+    api = ApiServer(node, engine_socket=directory / "no-engine.sock", clock=clock, new_id=new_id)
+    agent = IdleAgent(directory, f"{HOST}:{port}", "manager-01", credentials)
     async with asyncio.TaskGroup() as group:
         running = group.create_task(role.run())
         await role.listening.wait()
         await role.store.wait_leader()
         cluster = role.store.view().cluster
         assert cluster is not None
-        (folder / "worker-token").write_text(cluster.worker_token)
+        (directory / "worker-token").write_text(cluster.worker_token)
         working = group.create_task(agent.run())
-        async with api.serving(folder / "api.sock"):
+        async with api.serving(directory / "api.sock"):
             await _wait_for_end_of_input("managing")
         working.cancel()
         running.cancel()
 
 
-async def work(folder: Path, port: int, number: int, first: int) -> None:
+async def work(directory: Path, port: int, number: int, first: int) -> None:
     """Be some agents until standard input ends."""
-    token = (folder / "worker-token").read_text()
+    token = (directory / "worker-token").read_text()
     seats = asyncio.Semaphore(JOINING_AT_ONCE)
     async with AsyncExitStack() as stack:
         group = await stack.enter_async_context(asyncio.TaskGroup())
         agents = [
-            IdleAgent(folder, f"{HOST}:{port}", f"node-{index + 1:02}")
+            IdleAgent(directory, f"{HOST}:{port}", f"node-{index + 1:02}")
             for index in range(first, first + number)
         ]
 
@@ -215,13 +215,13 @@ class IdleAgent:
     """A node's agent without an engine."""
 
     def __init__(
-        self, folder: Path, manager: str, name: str, credentials: NodeCredentials | None = None
+        self, directory: Path, manager: str, name: str, credentials: NodeCredentials | None = None
     ) -> None:
         self.registered = asyncio.Event()
         self._manager = manager
         self._executor = IdleExecutor(name)
         self._files = TaskDependencies()
-        self._tasks_dir = folder / name
+        self._tasks_dir = directory / name
         self._tasks_dir.mkdir()
         self._credentials = credentials  # None until it has joined
 
@@ -296,10 +296,10 @@ def main() -> None:
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     configure_logging("error")
     match sys.argv[1:]:
-        case ["manager", folder, port]:
-            asyncio.run(manage(Path(folder), int(port)))
-        case ["agents", folder, port, number, *first]:
-            asyncio.run(work(Path(folder), int(port), int(number), *map(int, first or ["0"])))
+        case ["manager", directory, port]:
+            asyncio.run(manage(Path(directory), int(port)))
+        case ["agents", directory, port, number, *first]:
+            asyncio.run(work(Path(directory), int(port), int(number), *map(int, first or ["0"])))
         case _:
             sys.exit(__doc__)
 

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, Self
 from urllib.parse import quote
 
-from tests.support.lab_host import ROOT
+from tools.lab.host import ROOT
 
 LIMIT_S = 300.0
 LOOK_S = 0.004
@@ -58,16 +58,16 @@ class IdleApi:
 class IdleProcesses:
     """A manager, and agents that join it; all end with the context."""
 
-    def __init__(self, folder: Path, checkout: Path = ROOT) -> None:
-        """Start the manager of a checkout, with its state in an empty folder."""
-        self.folder = folder
+    def __init__(self, directory: Path, checkout: Path = ROOT) -> None:
+        """Start the manager of a checkout, with its state in an empty directory."""
+        self.directory = directory
         self._checkout = checkout
         self._started: list[subprocess.Popen[str]] = []
         with socket.socket() as probe:
             probe.bind(("127.0.0.1", 0))
             self._port = probe.getsockname()[1]
         self.manager = self._start("manager")
-        self.socket = folder / "api.sock"
+        self.socket = directory / "api.sock"
         self.api = IdleApi(self.socket)
 
     def __enter__(self) -> Self:
@@ -97,7 +97,7 @@ class IdleProcesses:
         role, *rest = words
         python = self._checkout / ".venv/bin/python"
         command = [str(python), "-m", "tests.support.idle_cluster", role]
-        command += [str(self.folder), str(self._port), *rest]
+        command += [str(self.directory), str(self._port), *rest]
         process = subprocess.Popen(
             command, cwd=self._checkout, text=True, stdin=subprocess.PIPE, stdout=subprocess.PIPE
         )
@@ -119,10 +119,10 @@ class _EmptyEngine(http.server.BaseHTTPRequestHandler):
 
 
 @contextlib.contextmanager
-def empty_engine(folder: Path) -> Iterator[None]:
-    """Give the manager in a folder an engine without networks, as commands for stacks list them."""
+def empty_engine(directory: Path) -> Iterator[None]:
+    """Give the manager in a directory an engine without networks, as commands for stacks list them."""
     with socketserver.ThreadingUnixStreamServer(
-        str(folder / "no-engine.sock"), _EmptyEngine
+        str(directory / "no-engine.sock"), _EmptyEngine
     ) as server:
         threading.Thread(target=server.serve_forever, args=(0.05,)).start()
         try:

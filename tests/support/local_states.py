@@ -9,11 +9,11 @@ from cluster.ca.file_key import FileKey
 from cluster.ca.node_lock import NodeLock
 
 
-def file_key(folder: Path) -> FileKey:
-    """The key in a folder; made if it is not there."""
-    return FileKey(folder / "key", NodeLock(folder))
+def file_key(directory: Path) -> FileKey:
+    """The key in a directory; made if it is not there."""
+    return FileKey(directory / "key", NodeLock(directory))
 
 
-def local_state(folder: Path) -> LocalState:
-    """The memory in a folder, as a new process finds it."""
-    return LocalState(folder, file_key(folder))
+def local_state(directory: Path) -> LocalState:
+    """The memory in a directory, as a new process finds it."""
+    return LocalState(directory, file_key(directory))

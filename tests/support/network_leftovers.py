@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.support.cluster import HOSTS, Cluster
+from tools.lab.cluster import HOSTS, Cluster
 
 IN_KERNEL = """
 ls /run/netns 2>/dev/null | grep ^stknet

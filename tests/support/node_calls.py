@@ -18,8 +18,8 @@ from cluster.ca.credentials import NodeCredentials
 from cluster.errors import ClusterError, InvalidArgument
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.methods import ALL_METHODS
-from tests.support.cluster import MANAGER, Cluster
-from tests.support.lab_host import ROOT
+from tools.lab.cluster import MANAGER, Cluster
+from tools.lab.host import ROOT
 
 UNREADABLE: Any = "no structure"
 

@@ -44,14 +44,14 @@ def _built(kind: str, source: str | Path) -> Path:
     place.mkdir(parents=True, exist_ok=True)
     with (_BUILT / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        folder = place / _state_of(source)
-        if not (folder / "SHA256SUMS").exists():  # which is written last
+        directory = place / _state_of(source)
+        if not (directory / "SHA256SUMS").exists():  # which is written last
             shutil.rmtree(place)
             command = [ROOT / "scripts/package", "--quick", kind, "--source", source]
-            command += ["--output", folder]
+            command += ["--output", directory]
             done = subprocess.run(command, capture_output=True, text=True, check=False)
             assert done.returncode == 0, done.stderr
-    (package,) = folder.glob("stackyard*")
+    (package,) = directory.glob("stackyard*")
     return package
 
 

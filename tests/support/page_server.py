@@ -7,7 +7,7 @@ import subprocess
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from tests.support.lab_host import ROOT
+from tools.lab.host import ROOT
 
 STOP_LIMIT_S = 20
 

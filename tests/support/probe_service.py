@@ -8,7 +8,7 @@ import sys
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from tests.support.lab_host import ROOT
+from tools.lab.host import ROOT
 
 PROBE = ROOT / "tests/support/network_probe.py"
 PORT = 8000

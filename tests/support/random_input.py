@@ -41,7 +41,7 @@ from cluster.commands.services import create_service, update_service
 from cluster.commands.stacks import deploy_stack
 from cluster.engine.api_version import parse_version, split_path
 from cluster.errors import ClusterError
-from cluster.images.manifest import read_manifest, read_platform
+from cluster.features.registry.manifest import read_manifest, read_platform
 from cluster.model import constraint, task_templates
 from cluster.model.cluster import ClusterSpec
 from cluster.model.ids import ConfigId, NetworkId, SecretId
@@ -449,7 +449,7 @@ TARGETS: Mapping[str, Target] = {
     "framing": Target(st.lists(st.sampled_from(_HTTP) | _BYTES, max_size=12), _check_framing),
     "archives": Target(st.lists(_BYTES, max_size=4), _check_archive),
     "manifests": Target(
-        bodies(vars(__import__("cluster.images.manifest", fromlist=["_"]))["_Content"]),
+        bodies(vars(__import__("cluster.features.registry.manifest", fromlist=["_"]))["_Content"]),
         _reads(ClusterError, by=lambda body: (read_platform(body), read_manifest(body))),
     ),
     "first bytes": Target(_BYTES.map(lambda data: b"\x16\x03\x01\x00\xff\x01" + data), _hello),

@@ -10,9 +10,9 @@ import time
 import urllib.error
 from pathlib import Path
 
-from tests.support.lab import Lab
-from tests.support.lab_host import NETNS, LabError, run
-from tests.support.tools import tool
+from tools.lab.host import NETNS, LabError, run
+from tools.lab.lab import Lab
+from tools.lab.programs import tool
 
 PORT = 5000
 USER = "alice"
@@ -29,19 +29,19 @@ except e.HTTPError as error:
 class Registry:
     """Debian's docker-registry with one account; `start` and `stop` keep what it holds."""
 
-    def __init__(self, lab: Lab, host: int, folder: Path) -> None:
+    def __init__(self, lab: Lab, host: int, directory: Path) -> None:
         self._program = tool("docker-registry") / "usr/bin/docker-registry"
         self._lab = lab
         self._host = host
         self.address = f"{lab.host(host).address}:{PORT}"
         self.password = secrets.token_urlsafe(24)
-        self._config = folder / "registry.json"
-        accounts = folder / "htpasswd"
+        self._config = directory / "registry.json"
+        accounts = directory / "htpasswd"
         accounts.write_text(f"{USER}:{_bcrypt(self.password)}\n")
         settings = {
             "version": "0.1",
             "log": {"level": "error"},
-            "storage": {"filesystem": {"rootdirectory": str(folder / "registry")}},
+            "storage": {"filesystem": {"rootdirectory": str(directory / "registry")}},
             "http": {"addr": f"{self.address}"},
             "auth": {"htpasswd": {"realm": "lab", "path": str(accounts)}},
         }

@@ -26,7 +26,7 @@ from cluster.engine.client import EngineClient
 from cluster.engine.engine import Engine
 from cluster.executor.container_access import ContainerAccess
 from cluster.executor.create_payload import CLUSTER_LABEL
-from cluster.executor.volume_steps import VolumeSteps
+from cluster.features.volumes.node.steps import VolumeSteps
 from cluster.model.audit import AuditedChange, Author
 from cluster.model.container import SecretReference
 from cluster.model.container_request import FEATURE
@@ -224,7 +224,7 @@ class RemoteEngine:
 
 @asynccontextmanager
 async def remote_engine(
-    folder: Path,
+    directory: Path,
     *,
     forbidden: frozenset[str] = frozenset(),
     features: tuple[str, ...] = (FEATURE,),
@@ -257,23 +257,23 @@ async def remote_engine(
     server = RpcServer(credentials(MANAGER_ID, "manager"), clock=clock, leader_addr=str)
     requests.serve_on(server)
     worker = credentials(WORKER_ID, "worker")
-    client = EngineClient(folder / "far.sock")
+    client = EngineClient(directory / "far.sock")
     access = ContainerAccess(client, CLUSTER_ID, forbidden)
-    steps = VolumeSteps(Engine(folder / "far.sock"), folder)
+    steps = VolumeSteps(Engine(directory / "far.sock"), directory)
     lines = NodeLines(lambda to: NodeChannel(to, worker), access.open, steps.carry_out)
-    api = ApiServer(node, folder / "here.sock", clock, counting_ids())
+    api = ApiServer(node, directory / "here.sock", clock, counting_ids())
     async with (
-        far.serving(folder / "far.sock"),
-        here.serving(folder / "here.sock"),
+        far.serving(directory / "far.sock"),
+        here.serving(directory / "here.sock"),
         client,
         server,
         open_multiplexer("127.0.0.1", 0, {}, server.serve_connection) as (host, port),
         _running(requests.run, lines.run),
-        api.serving(folder / "stackd.sock", tcp) as ports,
+        api.serving(directory / "stackd.sock", tcp) as ports,
     ):
         addr = f"{host}:{port}"
         lines.follow((addr,))
-        yield RemoteEngine(node, folder / "stackd.sock", here, far, ports, lines)
+        yield RemoteEngine(node, directory / "stackd.sock", here, far, ports, lines)
 
 
 @asynccontextmanager

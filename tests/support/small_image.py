@@ -11,9 +11,9 @@ import tempfile
 from pathlib import Path
 from urllib.parse import urlencode
 
-from tests.support.lab import Lab
-from tests.support.lab_engine import call
-from tests.support.lab_host import LabError
+from tools.lab.engine import call
+from tools.lab.host import LabError
+from tools.lab.lab import Lab
 
 SMALL = "stackyard/small:1"
 _IDLE = ["/bin/sh", "-c", "trap 'exit 0' TERM INT; sleep 100000 & wait"]
@@ -36,9 +36,9 @@ def busybox_archive() -> bytes:
             link = tarfile.TarInfo(f"bin/{name}")
             link.type, link.linkname = tarfile.SYMTYPE, "busybox"
             tar.addfile(link)
-        folder = tarfile.TarInfo("tmp")
-        folder.type, folder.mode = tarfile.DIRTYPE, 0o1777
-        tar.addfile(folder)
+        directory = tarfile.TarInfo("tmp")
+        directory.type, directory.mode = tarfile.DIRTYPE, 0o1777
+        tar.addfile(directory)
     return archive.getvalue()
 
 
@@ -47,8 +47,8 @@ def import_small(lab: Lab, *hosts: int) -> None:
     name, _, tag = SMALL.partition(":")
     change = f"CMD {json.dumps(_IDLE)}"
     query = urlencode({"fromSrc": "-", "repo": name, "tag": tag, "changes": change})
-    with tempfile.TemporaryDirectory() as folder:
-        file = Path(folder) / "small.tar"
+    with tempfile.TemporaryDirectory() as directory:
+        file = Path(directory) / "small.tar"
         file.write_bytes(busybox_archive())
         for host in hosts:
             with file.open("rb") as content:

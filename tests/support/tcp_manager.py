@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tests.support.certificates import TestAuthority
-from tests.support.cluster import MANAGER, Cluster, wait_for
+from tools.lab.cluster import MANAGER, Cluster, wait_for
 
 PORT = 2376
 METRICS_PORT = 9324
@@ -18,7 +18,7 @@ METRICS_PORT = 9324
 def accepting_tokens(cluster: Cluster) -> Iterator[Path]:
     """Serve on TCP as long as the context is open.
 
-    Yields a folder with the authority's `ca.pem`, and a client's certificate in `client`.
+    Yields a directory with the authority's `ca.pem`, and a client's certificate in `client`.
     """
     made = Path(cluster.docker_config) / "pipeline"
     address = cluster.address(MANAGER)
@@ -42,5 +42,5 @@ def accepting_tokens(cluster: Cluster) -> Iterator[Path]:
     cluster.lab.start_stackd(MANAGER)
     for one in cluster.rows("token", "ls"):
         cluster.stack("token", "rm", one["Name"])
-    for folder in (made, server):
-        shutil.rmtree(folder)
+    for directory in (made, server):
+        shutil.rmtree(directory)

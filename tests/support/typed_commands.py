@@ -66,7 +66,7 @@ NOT_TYPED: Final = {
             "stack cluster restore --from s3:https://s3.example.com/BUCKET/shop --advertise-addr ADDRESS",
             "stack cluster elsewhere resume",
         ),
-        "tests/e2e/test_elsewhere.py does, with a bucket in the lab",
+        "tests/e2e/test_offsite_backups.py does, with a bucket in the lab",
     ),
     "systemctl stop stackd": _SYSTEMD,
     "systemctl start stackd": _SYSTEMD,
@@ -92,7 +92,7 @@ class Typed(NamedTuple):
 
 
 def commands(document: str) -> list[str]:
-    """The commands of a document, without comments, sudo and the folder of a program."""
+    """The commands of a document, without comments, sudo and the directory of a program."""
     lines = (line for block in blocks(document, "sh") for line in block.splitlines())
     return [_plain(line) for line in lines if _plain(line)]
 

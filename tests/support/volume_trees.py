@@ -5,7 +5,7 @@ import os
 import struct
 from pathlib import Path
 
-from cluster.executor import volume_files
+from cluster.features.volumes.node import files as volume_files
 
 MIB = 1024 * 1024
 

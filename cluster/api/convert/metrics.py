@@ -6,9 +6,10 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Any, Final, get_args
 
-from cluster.api.convert.copies import add_copies
-from cluster.api.convert.schedules import add_schedule
 from cluster.api.convert.services import down_nodes, is_one_shot, service_status
+from cluster.features.backups.convert import add_backups
+from cluster.features.cron.convert import add_schedule
+from cluster.locality.homes import homes_of
 from cluster.metrics import of_managers, of_nodes
 from cluster.metrics.page import MetricsPage
 from cluster.model.node import NodeState
@@ -17,7 +18,6 @@ from cluster.model.stack import is_archived, stack_of
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS
 from cluster.store.state import ClusterState
-from cluster.store.volume_homes import homes_of
 
 _ENGINE_LABELS: Final = (
     "ServerVersion",
@@ -47,7 +47,7 @@ def cluster_metrics(state: ClusterState) -> bytes:
     page.add(of_managers.SECRETS, len(state.secrets))
     page.add(of_managers.CONFIGS, len(state.configs))
     _add_services(page, state)
-    add_copies(page, state)
+    add_backups(page, state)
     for stack in state.stacks:
         if is_archived(stack.name):
             continue
@@ -89,9 +89,9 @@ def _add_nodes(page: MetricsPage, state: ClusterState) -> None:
         is_ready = found is not None and found.status.state == "ready"
         labels = (home.node_id, home.node_name)
         page.add(of_managers.VOLUME_AVAILABLE, is_ready, name, *labels)
-        if home.proof is not None:
-            page.add(of_managers.VOLUME_PROVEN, home.proof.worked_at // SECOND_NS, name)
-            page.add(of_managers.VOLUME_PROOF_FAILED, bool(home.proof.error), name)
+        if home.restore_test is not None:
+            page.add(of_managers.VOLUME_VERIFIED, home.restore_test.worked_at // SECOND_NS, name)
+            page.add(of_managers.RESTORE_TEST_FAILED, bool(home.restore_test.error), name)
 
 
 def _add_services(page: MetricsPage, state: ClusterState) -> None:

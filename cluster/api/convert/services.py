@@ -9,7 +9,7 @@ import msgspec
 
 from cluster.api.convert.networks import virtual_ip_json
 from cluster.api.convert.objects import common_members, rfc3339
-from cluster.api.convert.schedules import schedule_json
+from cluster.features.cron.convert import schedule_json
 from cluster.model.ids import NodeId
 from cluster.model.service import (
     DEFAULT_MONITOR_NS,

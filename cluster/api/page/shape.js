@@ -4,7 +4,7 @@
 const STACK_LABEL = "com.docker.stack.namespace";
 
 // {id, name, role, isManager, isLeader, reachability, state, availability, message, address,
-//  cores, memory, engine, release (of Stackyard), fullDisks: [folder], platform, labels, createdAt,
+//  cores, memory, engine, release (of Stackyard), fullDisks: [directory], platform, labels, createdAt,
 //  updatedAt}
 export function nodeOf(node) {
   const manager = node.ManagerStatus;

@@ -21,7 +21,7 @@ from cluster.errors import InvalidArgument
 from cluster.rules.value_checks import check_values, readable
 
 T = TypeVar("T")
-_Folder = Callable[[Any], Any]
+_Directory = Callable[[Any], Any]
 
 
 def decode_body(body: bytes, kind: type[T]) -> T:
@@ -56,7 +56,7 @@ def convert_tree(tree: Any, kind: type[T]) -> T:
     if not isinstance(tree, dict):
         raise InvalidArgument("the request's body must be a JSON object")
     try:
-        value = msgspec.convert(_folder(cast("Hashable", kind))(tree), kind)
+        value = msgspec.convert(_directory(cast("Hashable", kind))(tree), kind)
     except msgspec.ValidationError as error:
         raise InvalidArgument(readable(str(error))) from None
     check_values(value)
@@ -68,17 +68,17 @@ def _unchanged(value: Any) -> Any:
 
 
 @functools.cache
-def _folder(kind: Hashable) -> _Folder:
+def _directory(kind: Hashable) -> _Directory:
     """Return the function that changes member names in plain values destined for `kind`."""
     if isinstance(kind, type) and issubclass(kind, msgspec.Struct):
-        return _struct_folder(kind)
+        return _struct_directory(kind)
     origin = typing.get_origin(kind)
     arguments = typing.get_args(kind)
     if origin in {Union, types.UnionType}:
-        folders = [_folder(a) for a in arguments if a is not type(None)]
-        return next((f for f in folders if f is not _unchanged), _unchanged)
+        directories = [_directory(a) for a in arguments if a is not type(None)]
+        return next((f for f in directories if f is not _unchanged), _unchanged)
     if origin in {tuple, list}:
-        item = _folder(arguments[0])
+        item = _directory(arguments[0])
         if item is _unchanged:
             return _unchanged
         return lambda value: [item(v) for v in value] if isinstance(value, list) else value
@@ -87,17 +87,17 @@ def _folder(kind: Hashable) -> _Folder:
 
 class _Member(typing.NamedTuple):
     name: str
-    fold: _Folder
+    fold: _Directory
     drops_empty_text: bool
     drops_empty_map: bool
 
 
-def _struct_folder(kind: type[msgspec.Struct]) -> _Folder:
+def _struct_directory(kind: type[msgspec.Struct]) -> _Directory:
     members: dict[str, _Member] = {}
     for field in msgspec.structs.fields(kind):
         member = _Member(
             field.encode_name,
-            _folder(field.type),
+            _directory(field.type),
             _allows_only_words(field.type),
             field.default is None and _is_map(field.type),
         )

@@ -12,6 +12,7 @@ from cluster.api.local_node import InitRequest, JoinRequest, RestoreRequest
 from cluster.api.payloads.decoding import decode_body
 from cluster.engine.api_version import ApiVersion
 from cluster.errors import InvalidArgument, Unimplemented
+from cluster.features.backups.rules.offsite import check_destination
 from cluster.model.cluster import (
     DEFAULT_HEARTBEAT_PERIOD_NS,
     DEFAULT_NODE_CERT_EXPIRY_NS,
@@ -19,11 +20,10 @@ from cluster.model.cluster import (
     ClusterSpec,
     RaftConfig,
 )
-from cluster.model.elsewhere import Destination
 from cluster.model.node import Availability, NodeSpec, Role
+from cluster.model.offsite import Destination
 from cluster.model.spec_struct import Labels, SpecStruct
 from cluster.model.units import Uint32
-from cluster.store.elsewhere import check_destination
 from stack.engine_api.well_known import RESTORE_HEADER
 
 _DEFAULT_RAFT = RaftConfig(

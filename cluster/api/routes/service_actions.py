@@ -16,10 +16,10 @@ from cluster.api.request import ApiRequest
 from cluster.api.routes.images import newest_image
 from cluster.api.routing import Routes
 from cluster.commands.lookup import find_service
-from cluster.commands.schedules import run_now
 from cluster.commands.service_actions import restarted, scaled, tag_of, with_image
 from cluster.commands.services import Accepted, update_service
 from cluster.errors import FailedPrecondition, InvalidArgument
+from cluster.features.cron.admission import run_now
 from cluster.model.service import ServiceSpec
 from cluster.model.spec_struct import SpecStruct
 from cluster.model.stack import stack_of

@@ -83,7 +83,7 @@ async def leave(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     kept = await api.run_to_completion(api.node.leave(force=force))
     if kept is None:
         return empty_response()
-    return json_response({"Kept": {"Folder": kept.folder, "Until": rfc3339(kept.until)}})
+    return json_response({"Kept": {"Folder": kept.directory, "Until": rfc3339(kept.until)}})
 
 
 @ROUTES.add("POST", "/swarm/update", audit="cluster update")

@@ -152,7 +152,7 @@ class Installation:
             click.echo(_REMAINING)
         if not purge and state.root.exists():
             click.echo(f"The state of the node stays in {state.root}: --purge deletes it")
-        above = Path(sys.prefix).parent  # the folder of an archive has the interpreter in it
+        above = Path(sys.prefix).parent  # the directory of an archive has the interpreter in it
         package = above if (above / "release.json").exists() else sys.prefix
         click.echo(f"The package itself stays in {package}")
 

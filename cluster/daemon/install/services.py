@@ -59,8 +59,8 @@ def stop() -> None:
         if _systemctl("cat", service).returncode == 0:
             _checked("disable", "--quiet", service)
         else:  # systemd no longer disables it
-            for folder in _UNITS.glob("*.wants"):
-                (folder / f"{service}.service").unlink(missing_ok=True)
+            for directory in _UNITS.glob("*.wants"):
+                (directory / f"{service}.service").unlink(missing_ok=True)
 
 
 def reload() -> None:

@@ -1,4 +1,4 @@
-# A project of its own, included by ../docker-compose.yml: its paths and its .env are those of this folder.
+# A project of its own, included by ../docker-compose.yml: its paths and its .env are those of this directory.
 
 services:
   greeter:

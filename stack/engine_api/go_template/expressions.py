@@ -1,6 +1,6 @@
 """Parses what is in an action of a template: pipelines of values, functions and variables.
 
-Each becomes a function that returns its value.  Errors that no value can mend are raised here:
+Each becomes a function that returns its value.  Errors that no value can fix are raised here:
 unknown functions and variables, and wrong numbers of arguments.
 """
 

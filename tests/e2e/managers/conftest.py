@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.lab import Lab
-from tests.support.manager_group import HOSTS, ManagerGroup
-from tests.support.warm_start import WarmStarts
+from tools.lab.lab import Lab
+from tools.lab.manager_group import HOSTS, ManagerGroup
+from tools.lab.warm_start import WarmStarts
 
 NAME, SUBNET = "managers", "10.74.0.0/24"
 
@@ -21,12 +21,12 @@ def five_hosts() -> Iterator[ManagerGroup]:
     with (
         WarmStarts() as starts,
         Lab(NAME, subnet=SUBNET) as lab,
-        tempfile.TemporaryDirectory(prefix="sy-e2e-") as folder,
+        tempfile.TemporaryDirectory(prefix="sy-e2e-") as directory,
     ):
         lab.warm_starts = starts
         lab.down()  # what a run that was killed has left
         lab.up(len(HOSTS), stackd=True)
-        yield ManagerGroup(lab, Path(folder))
+        yield ManagerGroup(lab, Path(directory))
 
 
 @pytest.fixture

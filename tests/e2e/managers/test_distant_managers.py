@@ -7,10 +7,10 @@ import os
 from concurrent.futures import ThreadPoolExecutor
 
 from tests.e2e.conftest import Measure
-from tests.support.cluster import wait_for
-from tests.support.distant_hosts import distant_hosts
-from tests.support.lab_engine import call
-from tests.support.manager_group import MANAGERS, ManagerGroup
+from tools.lab.cluster import wait_for
+from tools.lab.distant_hosts import distant_hosts
+from tools.lab.engine import call
+from tools.lab.manager_group import MANAGERS, ManagerGroup
 
 LARGEST_CONFIG_BYTES = 1000 * 1024 - 1
 LIMIT_S = 120.0

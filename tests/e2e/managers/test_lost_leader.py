@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from tests.support.cluster import wait_for
-from tests.support.entry_lab import IMAGE, import_caddy
-from tests.support.entry_trial import echo, entry_host
-from tests.support.manager_group import HOSTS, WORKERS, ManagerGroup, healed
+from tests.support.proxy_lab import IMAGE, import_caddy
+from tools.lab.cluster import wait_for
+from tools.lab.manager_group import HOSTS, WORKERS, ManagerGroup, healed
+from tools.soak.proxy import echo, entry_host
 
 pytestmark = pytest.mark.timeout(900)
 

@@ -10,8 +10,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.e2e.conftest import Measure
-from tests.support.cluster import lean, wait_for
-from tests.support.manager_group import HOSTS, MANAGERS, WORKERS, ManagerGroup, healed
+from tools.lab.cluster import lean, wait_for
+from tools.lab.manager_group import HOSTS, MANAGERS, WORKERS, ManagerGroup, healed
 
 FAULTS = ("kill", "freeze", "cut")
 NO_LEADER = "more than half of the managers"

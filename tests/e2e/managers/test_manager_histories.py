@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from tests.support.chaos import Schedule
 from tests.support.linearizability import check
-from tests.support.manager_group import ManagerGroup
+from tools.lab.manager_group import ManagerGroup
+from tools.soak.chaos import Schedule
 
 
 def test_the_history_of_a_fault_schedule_is_linearizable(group: ManagerGroup) -> None:

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import Measure
-from tests.support.cluster import lean, wait_for
-from tests.support.manager_group import MANAGERS, WORKERS, ManagerGroup, healed
+from tools.lab.cluster import lean, wait_for
+from tools.lab.manager_group import MANAGERS, WORKERS, ManagerGroup, healed
 
 
 def test_dockers_client_can_do_everything_through_a_follower(
@@ -83,7 +83,7 @@ def test_a_worker_is_promoted_and_demoted(group: ManagerGroup, measure: Measure)
     group.docker("node", "demote", node_id)
     group.wait_role(host, "worker")
     assert "not a swarm manager" in group.answer(host, "GET", "/services")[1]
-    raft = group.lab.host(host).folder / "stackd/raft"
+    raft = group.lab.host(host).directory / "stackd/raft"
     wait_for("its copy of the state to be gone", lambda: not raft.exists())
 
 
@@ -275,7 +275,7 @@ def test_a_cluster_can_be_recovered_after_the_loss_of_its_quorum(
                 in group.stack("node", "ls", host=saved).stderr
             ),
         )
-        assert list((group.lab.host(host).folder / "stackd/former").glob("*/raft/*"))
+        assert list((group.lab.host(host).directory / "stackd/former").glob("*/raft/*"))
     assert {name, after} <= set(group.written(saved))
     group.stack("node", "promote", *(f"h{host}" for host in lost), host=saved)
     for host in lost:

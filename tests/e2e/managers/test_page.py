@@ -16,10 +16,10 @@ import pytest
 
 from tests.support.browser import WIDE, WatchedPage, chromium, opened
 from tests.support.certificates import TestAuthority
-from tests.support.client_host import ClientHost
-from tests.support.cluster import idle, lean, wait_for
-from tests.support.manager_group import MANAGERS, WORKERS, ManagerGroup, healed
 from tests.support.page_server import page_address
+from tools.lab.client_host import ClientHost
+from tools.lab.cluster import idle, lean, wait_for
+from tools.lab.manager_group import MANAGERS, WORKERS, ManagerGroup, healed
 
 if TYPE_CHECKING:
     from playwright.sync_api import Browser, Locator

@@ -9,9 +9,9 @@ from typing import Any
 
 from cluster.clock import SystemClock
 from stack.engine_api.timestamps import unix_time
-from tests.e2e.test_schedules import job
-from tests.support.cluster import wait_for
-from tests.support.manager_group import HOSTS, MANAGERS, ManagerGroup
+from tests.e2e.test_cron_jobs import job
+from tools.lab.cluster import wait_for
+from tools.lab.manager_group import HOSTS, MANAGERS, ManagerGroup
 
 EVERY_S = 20
 KILLS = int(os.environ.get("STACKYARD_SCHEDULE_KILLS", "2"))

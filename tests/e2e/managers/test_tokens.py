@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import json
 
-from tests.support.cluster import idle
-from tests.support.manager_group import MANAGERS, ManagerGroup
+from tools.lab.cluster import idle
+from tools.lab.manager_group import MANAGERS, ManagerGroup
 
 
 def test_a_token_works_at_every_manager_until_it_is_removed(group: ManagerGroup) -> None:

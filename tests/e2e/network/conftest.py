@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.support.cluster import Cluster, three_hosts
+from tools.lab.cluster import Cluster, three_hosts
 
 NAME, SUBNET = "e2e-network", "10.73.0.0/24"
 

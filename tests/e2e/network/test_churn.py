@@ -6,8 +6,8 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.support.churn import Churn, Load, summary
-from tests.support.cluster import Cluster
+from tools.lab.cluster import Cluster
+from tools.soak.churn import Churn, Load, summary
 
 STEPS = 6
 LIMIT_S = 1200  # cuts, power off and on: a busy machine takes long

@@ -9,7 +9,7 @@ from typing import Any
 
 from tests.e2e.network.test_plain_containers import address, create, run
 from tests.e2e.network.test_stack_networks import ASK, eventually, python, resolve
-from tests.support.cluster import HOSTS, Cluster, Container, idle
+from tools.lab.cluster import HOSTS, Cluster, Container, idle
 
 IMAGE = "stackyard/hello:1"
 READ = "import sys; print(open(sys.argv[1]).read())"

@@ -7,8 +7,8 @@ import json
 from collections.abc import Iterator
 from typing import Any
 
-from tests.support.cluster import HOSTS, Cluster, wait_for
 from tests.support.probe_service import PORT, PROBE, probe, server
+from tools.lab.cluster import HOSTS, Cluster, wait_for
 
 CLOSED = "table inet closed { chain c { type filter hook %s priority 0; %s drop; }; }"
 

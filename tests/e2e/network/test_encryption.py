@@ -22,9 +22,9 @@ from tests.support.canary import (
     streaming,
     wait_for_echo,
 )
-from tests.support.client_host import ClientHost
-from tests.support.cluster import HOSTS, WORKERS, Cluster, wait_for
 from tests.support.probe_service import probe
+from tools.lab.client_host import ClientHost
+from tools.lab.cluster import HOSTS, WORKERS, Cluster, wait_for
 
 PUBLISHED = [{"target": PORT, "published": 8080, "protocol": "udp"}]
 ON_WORKERS = {"constraints": ["node.role == worker"]}
@@ -66,7 +66,7 @@ def public_keys(cluster: Cluster) -> list[str]:
 
 
 def key_file(cluster: Cluster, host: int) -> Path:
-    return cluster.lab.host(host).folder / "netd/wireguard-key.json"
+    return cluster.lab.host(host).directory / "netd/wireguard-key.json"
 
 
 def has_wireguard(cluster: Cluster, host: int) -> bool:

@@ -7,10 +7,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.support.client_host import ClientHost
-from tests.support.cluster import Cluster, wait_for
 from tests.support.host_firewalls import firewalld, restart_engine, ufw
 from tests.support.probe_service import PORT, server
+from tools.lab.client_host import ClientHost
+from tools.lab.cluster import Cluster, wait_for
 
 CLUSTER_PORTS = ("2377/tcp", "4789/udp", "4788/udp")
 BYPASSING, OPENED, GUARDED, LOOPBACK, OF_ENGINE, GUARDED_OF_ENGINE, BESIDE_INGRESS = range(

@@ -10,12 +10,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster import Cluster, idle, wait_for
-from tests.support.lab import Lab
-from tests.support.lab_host import Families, run
 from tests.support.probe_service import health
 from tests.support.small_image import SMALL, import_small
-from tests.support.warm_start import WarmStarts
+from tools.lab.cluster import Cluster, idle, wait_for
+from tools.lab.host import Families, run
+from tools.lab.lab import Lab
+from tools.lab.warm_start import WarmStarts
 
 NODES, OUTSIDER = (1, 2), 3
 
@@ -71,12 +71,12 @@ def two_managers(family: Families) -> Iterator[Cluster]:
     with (
         WarmStarts() as starts,
         Lab(family, subnet="10.72.0.0/24") as lab,
-        tempfile.TemporaryDirectory(prefix="sy-e2e-") as folder,
+        tempfile.TemporaryDirectory(prefix="sy-e2e-") as directory,
     ):
         lab.warm_starts = starts
         lab.down()  # what a run that was killed has left
         lab.up(OUTSIDER, stackd=True, families=(family, family, "both"))
-        cluster = Cluster(lab, Path(folder), NODES)
+        cluster = Cluster(lab, Path(directory), NODES)
         cluster.stack("cluster", "init")
         cluster.docker("swarm", "update", "--dispatcher-heartbeat", "10s")
         said = cluster.stack("cluster", "token", "manager").stdout

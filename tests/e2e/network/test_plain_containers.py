@@ -13,7 +13,7 @@ from tests.e2e.network.test_stack_networks import (
     python,
     resolve,
 )
-from tests.support.cluster import Cluster, Container, idle, wait_for
+from tools.lab.cluster import Cluster, Container, idle, wait_for
 
 IMAGE = "stackyard/hello:1"
 

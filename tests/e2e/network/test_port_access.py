@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
-from tests.support.client_host import ClientHost
-from tests.support.cluster import HOSTS, Cluster, wait_for
 from tests.support.held_connection import holding
-from tests.support.lab_host import LabError
 from tests.support.probe_service import PORT, both, health, load, probe, server
+from tools.lab.client_host import ClientHost
+from tools.lab.cluster import HOSTS, Cluster, wait_for
+from tools.lab.host import LabError
 
 KINDS = ("tcp", "udp")
 REFUSED = "error ConnectionRefusedError"

@@ -13,12 +13,12 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import Measure
-from tests.support.client_host import ClientHost
-from tests.support.cluster import HOSTS, Cluster, Container, idle, wait_for
 from tests.support.held_connection import holding
-from tests.support.lab_host import ROOT, in_parallel
 from tests.support.network_leftovers import leftovers
 from tests.support.probe_service import PORT, PROBE, both, load, probe, server
+from tools.lab.client_host import ClientHost
+from tools.lab.cluster import HOSTS, Cluster, Container, idle, wait_for
+from tools.lab.host import ROOT, in_parallel
 
 KINDS = ("tcp", "udp")
 TWO_HOSTS = {"constraints": ["node.hostname != h3"], "max_replicas_per_node": 1}

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from tests.support.cluster import HOSTS, Cluster, wait_for
-from tests.support.lab_host import Host, in_parallel
 from tests.support.probe_service import PORT, PROBE, probe, server
+from tools.lab.cluster import HOSTS, Cluster, wait_for
+from tools.lab.host import Host, in_parallel
 
 ORDERS = {1: "netd engine stackd", 2: "engine stackd netd", 3: "engine netd stackd"}
 """In which the hosts' programs start."""

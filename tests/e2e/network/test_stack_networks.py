@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
-from tests.support.cluster import HOSTS, Cluster, Container, idle, wait_for
 from tests.support.network_leftovers import leftovers
 from tests.support.probe_service import health
+from tools.lab.cluster import HOSTS, Cluster, Container, idle, wait_for
 
 CONNECT = "python3 -c 'import socket; socket.create_connection((\"127.0.0.1\", 8080))'"
 

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster import Cluster, Container, idle, wait_for
-from tests.support.lab import Lab
-from tests.support.lab_host import run
+from tools.lab.cluster import Cluster, Container, idle, wait_for
+from tools.lab.host import run
+from tools.lab.lab import Lab
 
 PUBLIC = {1: "203.0.113.1", 2: "203.0.113.2"}  # RFC 5737; the lab has no way out
 
@@ -62,19 +62,19 @@ def apart() -> Iterator[Cluster]:
     """Two hosts with stackd that reach each other at their public addresses only."""
     with (
         Lab("nat", subnet="10.74.0.0/24") as lab,
-        tempfile.TemporaryDirectory(prefix="sy-e2e-") as folder,
+        tempfile.TemporaryDirectory(prefix="sy-e2e-") as directory,
     ):
         lab.down()  # what a run that was killed has left
         lab.up(len(PUBLIC), stackd=True)
         router = ("ip", "netns", "exec", lab.switch.name)
-        rules = Path(folder) / "rules.nft"
+        rules = Path(directory) / "rules.nft"
         rules.write_text(ROUTER.format(h1=lab.host(1).address, h2=lab.host(2).address))
         run(*router, "nft", "-f", str(rules))
         run(*router, "sysctl", "-qw", *SETTINGS)
         for host in PUBLIC:
             via = ("via", lab.switch.name_server)
             lab.enter(host, "ip", "route", "add", "203.0.113.0/24", *via)
-        yield Cluster(lab, Path(folder), tuple(PUBLIC))
+        yield Cluster(lab, Path(directory), tuple(PUBLIC))
 
 
 def test_nodes_reach_each_other_through_address_translation(apart: Cluster) -> None:

@@ -16,7 +16,7 @@ TEST_LIMIT_S = 900  # against tests that hang; the first one waits for the hosts
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Give every test of this folder its time limit."""
+    """Give every test of this directory its time limit."""
     here = Path(__file__).parent
     for item in items:
         if here in item.path.parents:
@@ -31,8 +31,8 @@ def service(name: str, vip: str, *aliases: str) -> ServiceEndpoint:
 def plane() -> Iterator[DataPlane]:
     """h1 and h2 with tasks, h3 without; web behind a virtual address, also published."""
     with (
-        tempfile.TemporaryDirectory(prefix="sy-net-", dir="/var/tmp") as folder,
-        data_plane("", "10.75.0.0/24", 3, Path(folder) / "lab") as plane,
+        tempfile.TemporaryDirectory(prefix="sy-net-", dir="/var/tmp") as directory,
+        data_plane("", "10.75.0.0/24", 3, Path(directory) / "lab") as plane,
     ):
         # A kernel limits its ICMP errors to each client: a refusal of UDP would look like a drop.
         for host in ("h1", "h2", "h3"):

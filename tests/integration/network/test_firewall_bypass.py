@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from tests.support.lab_host import run
+from tools.lab.host import run
 
 HOST = """
 ip link add eth0 type veth peer name inner; ip link set eth0 up; ip link set inner up

@@ -11,7 +11,7 @@ import pytest
 from cluster.model.ids import ServiceId
 from cluster.model.network_view import PublishedPort, ServiceEndpoint
 from tests.support.data_plane import INGRESS, PORT, PROBE, PYTHON, DataPlane, eventually
-from tests.support.lab_host import run
+from tools.lab.host import run
 
 
 @contextlib.contextmanager

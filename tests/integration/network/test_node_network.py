@@ -68,7 +68,7 @@ def ingress(network_id: str, vni: int) -> IngressView:
     )
 
 
-def in_own_world(folder: Path, act: Callable[[NodeNetwork], None]) -> None:
+def in_own_world(directory: Path, act: Callable[[NodeNetwork], None]) -> None:
     """Do something with a node's network in network and mount namespaces of its own."""
 
     def body() -> None:
@@ -81,7 +81,7 @@ def in_own_world(folder: Path, act: Callable[[NodeNetwork], None]) -> None:
             "ip link set lo up",
         ):
             subprocess.run(command.split(), check=True, timeout=60)
-        network = NodeNetwork(folder)
+        network = NodeNetwork(directory)
         try:
             act(network)
         finally:

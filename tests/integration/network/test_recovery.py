@@ -39,7 +39,7 @@ def test_a_network_process_restores_a_lost_state(plane: DataPlane) -> None:
     entry = plane.lab.host(1).address
     with plane.holding("cli.1", VIP) as inner, plane.holding("client", entry, 8080) as outer:
         plane.lab.kill_netd(1, signal.SIGKILL)
-        (plane.lab.host(1).folder / "netd" / "network.json").unlink()
+        (plane.lab.host(1).directory / "netd" / "network.json").unlink()
         plane.lab.start_netd(1)
         plane.send(1)
         eventually(lambda: endpoints() == before, "the engine has told of its containers")

@@ -80,8 +80,8 @@ class EngineServer:
 
     # what tests look at
 
-    def url(self, folder: Path) -> str:
-        return f"unix://{folder / 'engine.sock'}"
+    def url(self, directory: Path) -> str:
+        return f"unix://{directory / 'engine.sock'}"
 
     # answers
 
@@ -372,8 +372,8 @@ def _labelled(item: Json, filters: dict[str, list[str]]) -> bool:
 
 
 @contextmanager
-def serving(engine: EngineServer, folder: Path) -> Iterator[str]:
-    """Serve on a socket in `folder`; gives the value for -H."""
+def serving(engine: EngineServer, directory: Path) -> Iterator[str]:
+    """Serve on a socket in `directory`; gives the value for -H."""
 
     class Handler(BaseHTTPRequestHandler):
         protocol_version = "HTTP/1.1"
@@ -435,7 +435,7 @@ def serving(engine: EngineServer, folder: Path) -> Iterator[str]:
             if not isinstance(sys.exception(), BrokenPipeError):  # a client may go early
                 super().handle_error(request, client_address)
 
-    path = folder / "engine.sock"
+    path = directory / "engine.sock"
     with Server(str(path), Handler) as server:
         thread = threading.Thread(target=server.serve_forever, args=(0.01,))
         thread.start()

@@ -10,7 +10,7 @@ from stack.compose.source import Source, SourceFile
 def load_texts(
     *texts: str, environment: Mapping[str, str] | None = None, stack: str = ""
 ) -> Loaded:
-    """Load compose texts as files a.yml, b.yml, … of the folder /srv/shop."""
+    """Load compose texts as files a.yml, b.yml, … of the directory /srv/shop."""
     files = tuple(
         SourceFile(f"{chr(ord('a') + index)}.yml", dedent(text).encode())
         for index, text in enumerate(texts)

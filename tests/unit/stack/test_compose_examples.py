@@ -34,11 +34,11 @@ def env(body: Any) -> dict[str, str]:
 
 
 @pytest.mark.parametrize(
-    "folder", sorted(path.name for path in EXAMPLES.iterdir() if path.is_dir())
+    "directory", sorted(path.name for path in EXAMPLES.iterdir() if path.is_dir())
 )
-def test_every_example_has_a_page_and_no_errors(folder: str) -> None:
-    assert (EXAMPLES / folder / "README.md").exists()
-    source = read_source((str(EXAMPLES / folder / "docker-compose.yml"),), {"API_KEY": "k"})
+def test_every_example_has_a_page_and_no_errors(directory: str) -> None:
+    assert (EXAMPLES / directory / "README.md").exists()
+    source = read_source((str(EXAMPLES / directory / "docker-compose.yml"),), {"API_KEY": "k"})
     assert [one for one in check(source) if one.severity is Severity.ERROR] == []
 
 

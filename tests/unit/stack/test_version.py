@@ -15,24 +15,24 @@ from stack.version import LAST_RELEASE, next_version, package_version, source_ve
 NO_ARCHIVE = ("$Format:x$", "$Format:%h$")
 
 
-def git(folder: Path, *command: str) -> str:
+def git(directory: Path, *command: str) -> str:
     author = ("-c", "user.name=a", "-c", "user.email=a@example.com")
     return subprocess.run(
-        ["git", "-C", folder, *author, *command], capture_output=True, text=True, check=True
+        ["git", "-C", directory, *author, *command], capture_output=True, text=True, check=True
     ).stdout.strip()
 
 
 @pytest.fixture
 def repository(tmp_path: Path) -> Path:
     """Three commits without a tag."""
-    folder = tmp_path / "clone"
-    folder.mkdir()
-    git(folder, "init", "-q")
-    (folder / "file").touch()
-    git(folder, "add", "file")
+    directory = tmp_path / "clone"
+    directory.mkdir()
+    git(directory, "init", "-q")
+    (directory / "file").touch()
+    git(directory, "add", "file")
     for number in range(3):
-        git(folder, "commit", "-q", "--allow-empty", "-m", str(number))
-    return folder
+        git(directory, "commit", "-q", "--allow-empty", "-m", str(number))
+    return directory
 
 
 @pytest.mark.parametrize(
@@ -75,7 +75,7 @@ def test_a_shallow_clone_has_a_version(repository: Path, tmp_path: Path) -> None
     assert source_version(tmp_path / "shallow", NO_ARCHIVE).endswith(f".dev1+g{commit}")
 
 
-def test_a_folder_without_git_has_a_version(tmp_path: Path) -> None:
+def test_a_directory_without_git_has_a_version(tmp_path: Path) -> None:
     assert source_version(tmp_path, NO_ARCHIVE) == f"{next_version(LAST_RELEASE)}.dev0"
 
 

@@ -63,8 +63,8 @@ function problemsOf(node, nodes) {
   const found = [];
   if (node.state !== "ready") found.push(`The node is ${node.state}${node.message ? `: ${node.message}` : "."}`);
   else if (node.message) found.push(node.message);
-  for (const folder of node.fullDisks) {
-    found.push(`The disk of ${folder} is nearly full: no new tasks. 'stack image prune' removes unused images.`);
+  for (const directory of node.fullDisks) {
+    found.push(`The disk of ${directory} is nearly full: no new tasks. 'stack image prune' removes unused images.`);
   }
   const newest = [...new Set(nodes.filter((one) => one.state === "ready").map((one) => one.release))]
     .sort(compareNames)

@@ -26,8 +26,8 @@ SAVED = SavedState(
 )
 
 
-async def written(folder: Path, saved: SavedState) -> None:
-    state = local_state(folder)
+async def written(directory: Path, saved: SavedState) -> None:
+    state = local_state(directory)
     async with asyncio.TaskGroup() as group:
         running = group.create_task(state.run())
         await asyncio.sleep(0)

@@ -173,13 +173,13 @@ class FakeLink:
 
 class Bench:
     def __init__(
-        self, folder: Path, seeds: tuple[str, ...], times: SessionTimes = USUAL_TIMES
+        self, directory: Path, seeds: tuple[str, ...], times: SessionTimes = USUAL_TIMES
     ) -> None:
         self.managers = FakeManagers()
         self.executor = FakeExecutor()
         self.worker = Worker(
             self.executor,
-            local_state(folder),
+            local_state(directory),
             SystemClock(),
             TaskDependencies(),
             no_networks(),
@@ -216,12 +216,12 @@ async def until(condition: Callable[[], bool]) -> None:
 
 @asynccontextmanager
 async def at_work(
-    folder: Path,
+    directory: Path,
     *seeds: str,
     bench: Bench | None = None,
     times: SessionTimes = USUAL_TIMES,
 ) -> AsyncIterator[Bench]:
-    bench = bench or Bench(folder, seeds or ("m1:1",), times)
+    bench = bench or Bench(directory, seeds or ("m1:1",), times)
     async with asyncio.TaskGroup() as group:
         parts = [group.create_task(bench.worker.run()), group.create_task(bench.session.run())]
         yield bench
@@ -492,7 +492,7 @@ async def test_the_heartbeat_timeout_grows_with_the_period(tmp_path: Path) -> No
 
 
 async def failures_with_silent_manager(
-    folder: Path,
+    directory: Path,
     *seeds: str,
     silent: str,
     tells_leader: bool = True,
@@ -502,13 +502,13 @@ async def failures_with_silent_manager(
     times = SessionTimes(
         first_response_s=0.1, max_first_response_s=0.4, max_pause_s=0.001, logged_failures=1
     )
-    bench = Bench(folder, seeds, times)
+    bench = Bench(directory, seeds, times)
     bench.managers.silent.add(silent)
     bench.managers.leader = silent
     bench.managers.tells_leader = tells_leader
     bench.managers.is_cut_off = is_cut_off
     with captured_logs() as logs:
-        async with at_work(folder, bench=bench), asyncio.timeout(20):
+        async with at_work(directory, bench=bench), asyncio.timeout(20):
             logged: list[str] = []
             while len(logged) < 5:
                 await asyncio.sleep(0.01)

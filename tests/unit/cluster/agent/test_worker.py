@@ -60,11 +60,11 @@ async def until(condition: Callable[[], bool]) -> None:
 
 
 @asynccontextmanager
-async def at_work(folder: Path, executor: FakeExecutor | None = None) -> AsyncIterator[Bench]:
+async def at_work(directory: Path, executor: FakeExecutor | None = None) -> AsyncIterator[Bench]:
     executor = executor or FakeExecutor()
     worker = Worker(
         executor,
-        local_state(folder),
+        local_state(directory),
         SystemClock(),
         TaskDependencies(),
         no_networks(),

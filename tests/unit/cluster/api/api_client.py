@@ -71,13 +71,13 @@ C = TypeVar("C", bound=HeaderClient)
 
 @asynccontextmanager
 async def cluster_client(
-    kind: type[C], node: MemoryNode, clock: ManualClock, folder: Path
+    kind: type[C], node: MemoryNode, clock: ManualClock, directory: Path
 ) -> AsyncIterator[C]:
-    """A client of a manager in memory; the socket of its engine is ``engine.sock`` in `folder`."""
-    server = ApiServer(node, folder / "engine.sock", clock, counting_ids())
-    connector = aiohttp.UnixConnector(str(folder / "stackd.sock"))
+    """A client of a manager in memory; the socket of its engine is ``engine.sock`` in `directory`."""
+    server = ApiServer(node, directory / "engine.sock", clock, counting_ids())
+    connector = aiohttp.UnixConnector(str(directory / "stackd.sock"))
     async with (
-        server.serving(folder / "stackd.sock"),
+        server.serving(directory / "stackd.sock"),
         aiohttp.ClientSession(connector=connector) as session,
     ):
         client = kind(session)

@@ -13,11 +13,11 @@ import msgspec
 from cluster.model.meta import Meta
 from cluster.model.units import Timestamp
 
-FOLDER = Path(__file__).parent / "golden"
+DIRECTORY = Path(__file__).parent / "golden"
 
 
 def golden(name: str) -> Any:
-    return json.loads((FOLDER / f"{name}.json").read_text())
+    return json.loads((DIRECTORY / f"{name}.json").read_text())
 
 
 def parse_timestamp(text: str) -> Timestamp:

@@ -15,22 +15,22 @@ from cluster.api.server import ApiServer
 from cluster.api.tcp_endpoint import TcpEndpoint
 from cluster.api.tls_protocol import server_context
 from tests.compat.memory_node import MemoryNode, counting_ids
-from tests.support.lab_host import ROOT
 from tests.support.manual_clock import ManualClock
+from tools.lab.host import ROOT
 
 pytestmark = pytest.mark.skipif(not shutil.which("openssl"), reason="openssl is not installed")
 
 ADDRESS = "127.0.0.1"
 
 
-async def make_as_documented(folder: Path, address: str) -> None:
-    """Type the commands of the page in a folder, for a server at an address."""
+async def make_as_documented(directory: Path, address: str) -> None:
+    """Type the commands of the page in a directory, for a server at an address."""
     page = (ROOT / "docs/operations/install.md").read_text()
     script = page.partition("<!-- openssl -->\n```sh\n")[2].partition("```")[0]
     assert "10.0.0.1" in script
     script = script.replace("10.0.0.1", address)
     process = await asyncio.create_subprocess_exec(
-        *("sh", "-e", "-c", script), cwd=folder, stderr=asyncio.subprocess.PIPE
+        *("sh", "-e", "-c", script), cwd=directory, stderr=asyncio.subprocess.PIPE
     )
     _, err = await process.communicate()
     assert process.returncode == 0, err.decode()

@@ -57,10 +57,10 @@ async def deploy_token(api: HeaderClient, name: str = "ci") -> str:
 
 @asynccontextmanager
 async def incomplete_request(
-    folder: Path, credential: str, size: int = LARGE
+    directory: Path, credential: str, size: int = LARGE
 ) -> AsyncIterator[tuple[asyncio.StreamReader, asyncio.StreamWriter]]:
     """Send a body without its last byte."""
-    reader, writer = await asyncio.open_unix_connection(str(folder / "stackd.sock"))
+    reader, writer = await asyncio.open_unix_connection(str(directory / "stackd.sock"))
     head = f"Host: d\r\nAuthorization: Bearer {credential}\r\nContent-Length: {size}\r\n\r\n"
     writer.write(f"POST /configs/create HTTP/1.1\r\n{head}".encode())
     writer.write(b" " * (size - 1))

@@ -39,22 +39,22 @@ async def url(tmp_path: Path) -> AsyncIterator[str]:
 
 
 @asynccontextmanager
-async def accepting_tokens(folder: Path) -> AsyncIterator[tuple[str, MemoryNode]]:
+async def accepting_tokens(directory: Path) -> AsyncIterator[tuple[str, MemoryNode]]:
     """A manager that takes deploy tokens over TCP."""
-    files = TestAuthority().fill(folder / "server", address=ADDRESS)
+    files = TestAuthority().fill(directory / "server", address=ADDRESS)
     context = server_context(
         *(files / name for name in ("ca.pem", "cert.pem", "key.pem")), accepts_tokens=True
     )
     node = MemoryNode()
     node.memory = MemoryStore(cluster_object())
-    server = ApiServer(node, folder / "nothing.sock", ManualClock(), counting_ids())
+    server = ApiServer(node, directory / "nothing.sock", ManualClock(), counting_ids())
     endpoint = TcpEndpoint(ADDRESS, 0, context)
-    async with server.serving(folder / "stackd.sock", [endpoint]) as (port,):
+    async with server.serving(directory / "stackd.sock", [endpoint]) as (port,):
         yield f"https://{ADDRESS}:{port}", node
 
 
-async def fetch(url: str, path: str, folder: Path, **headers: str) -> tuple[int, Any]:
-    trusted = ssl.create_default_context(cafile=str(folder / "server/ca.pem"))
+async def fetch(url: str, path: str, directory: Path, **headers: str) -> tuple[int, Any]:
+    trusted = ssl.create_default_context(cafile=str(directory / "server/ca.pem"))
     connector = aiohttp.TCPConnector(ssl=trusted)
     async with (
         aiohttp.ClientSession(connector=connector) as session,
@@ -133,8 +133,8 @@ async def test_a_certificate_of_another_authority_is_logged_once_with_its_addres
     assert f"peer={ADDRESS} reason=CERTIFICATE_VERIFY_FAILED" in line
 
 
-async def opened(url: str, folder: Path) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    trusted = ssl.create_default_context(cafile=str(folder / "server/ca.pem"))
+async def opened(url: str, directory: Path) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    trusted = ssl.create_default_context(cafile=str(directory / "server/ca.pem"))
     return await asyncio.open_connection(ADDRESS, int(url.rpartition(":")[2]), ssl=trusted)
 
 

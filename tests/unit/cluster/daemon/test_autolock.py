@@ -28,19 +28,19 @@ ME = credentials("n1", "manager")
 class Manager:
     """One life of a manager's process, as far as its keys go."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
-        self.lock = NodeLock(folder)
-        self.files = CredentialsFile(folder / "certificates", self.lock)
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.lock = NodeLock(directory)
+        self.files = CredentialsFile(directory / "certificates", self.lock)
 
     def initialize(self) -> None:
-        create_cluster(self.folder / "raft", ClusterState().apply([Created(cluster_object())]))
+        create_cluster(self.directory / "raft", ClusterState().apply([Created(cluster_object())]))
         self.files.save(ME)
 
     async def __aenter__(self) -> Manager:
         options = DriverOptions(tick_s=0.01)
         self.store: ReplicatedStore = open_store(
-            self.folder / "raft", SystemClock(), options=options, lock=self.lock
+            self.directory / "raft", SystemClock(), options=options, lock=self.lock
         )
         assert self.files.load() == ME
         self.keeper = Autolock(self.lock, self.store.driver, self.save)
@@ -80,13 +80,13 @@ class Manager:
 
     def data_key_ids(self) -> set[bytes]:
         found = set()
-        for path in (self.folder / "raft" / "log").glob("*.wal"):
+        for path in (self.directory / "raft" / "log").glob("*.wal"):
             found.add(path.read_bytes()[32:40])
         return found
 
 
-def everything_in(folder: Path) -> bytes:
-    return b"".join(path.read_bytes() for path in sorted(folder.rglob("*")) if path.is_file())
+def everything_in(directory: Path) -> bytes:
+    return b"".join(path.read_bytes() for path in sorted(directory.rglob("*")) if path.is_file())
 
 
 async def test_the_keys_follow_each_change_of_the_unlock_key_over_restarts(tmp_path: Path) -> None:
@@ -129,7 +129,7 @@ async def test_no_secret_is_on_disk_in_plain_text(tmp_path: Path) -> None:
         await manager.put("one")
         await manager.want(unlock_key)
         await manager.put("two")
-        data_keys = manager.folder / "raft" / "data-key"
+        data_keys = manager.directory / "raft" / "data-key"
         found = everything_in(tmp_path)
     key_text = "".join(ME.key_pem.splitlines()[1:-1])
     for secret in (

@@ -23,7 +23,7 @@ def test_a_process_raises_its_limit_for_open_files(program: str) -> None:
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     few = 64
     assert few < most
-    # with a folder for its state that cannot be made it ends right after its first steps
+    # with a directory for its state that cannot be made it ends right after its first steps
     script = f"""
 import resource, sys
 from cluster.daemon.{program} as program

@@ -62,15 +62,15 @@ class Host:
 
     def __init__(
         self,
-        folder: Path,
+        directory: Path,
         membership: Membership,
         credentials: NodeCredentials,
         initial: ClusterState | None = None,
     ) -> None:
-        self.state_dir = StateDir(folder)
+        self.state_dir = StateDir(directory)
         self.state_dir.root.mkdir()
         self.clock = HostClock()
-        self.lock = NodeLock(folder)
+        self.lock = NodeLock(directory)
         self.credentials = credentials
         self.is_superseded = asyncio.Event()
         write_member(self.state_dir, self.lock, membership, credentials, initial)
@@ -121,7 +121,7 @@ class Host:
         return self.manager.store.view().network(NetworkId(name)) is not None
 
 
-async def joined(folder: Path, first: Membership, token: str) -> Host:
+async def joined(directory: Path, first: Membership, token: str) -> Host:
     port = free_port()
     membership, credentials = await join_cluster(
         first.managers,
@@ -129,7 +129,7 @@ async def joined(folder: Path, first: Membership, token: str) -> Host:
         "active",
         NodeAddresses(f"127.0.0.1:{port}", "127.0.0.1", f"127.0.0.1:{port}"),
     )
-    return Host(folder, membership, credentials)
+    return Host(directory, membership, credentials)
 
 
 async def until(condition) -> None:
@@ -138,15 +138,15 @@ async def until(condition) -> None:
 
 
 @asynccontextmanager
-async def three_managers(folder: Path) -> AsyncIterator[tuple[list[Host], asyncio.TaskGroup]]:
+async def three_managers(directory: Path) -> AsyncIterator[tuple[list[Host], asyncio.TaskGroup]]:
     membership, credentials, state = new_cluster(free_port())
     assert state.cluster is not None
     async with asyncio.timeout(120), asyncio.TaskGroup() as group, AsyncExitStack() as stack:
-        hosts = [Host(folder / "first", membership, credentials, state)]
+        hosts = [Host(directory / "first", membership, credentials, state)]
         await hosts[0].start(group)
         await hosts[0].manager.store.wait_leader()
         for name in ("second", "third"):
-            hosts.append(await joined(folder / name, membership, state.cluster.manager_token))
+            hosts.append(await joined(directory / name, membership, state.cluster.manager_token))
             await hosts[-1].start(group)
             await until(lambda: len(hosts[0].manager.raft.conf.voters) == len(hosts))
         for host in hosts:

@@ -37,9 +37,9 @@ def initialize(state_dir: StateDir) -> None:
 @asynccontextmanager
 async def running(state_dir: StateDir) -> AsyncIterator[NodeProcess]:
     """Run a node without its engine."""
-    folder = state_dir.root.parent
+    directory = state_dir.root.parent
     config = DaemonConfig(
-        state_dir=state_dir.root, socket=folder / "s.sock", engine_socket=folder / "none"
+        state_dir=state_dir.root, socket=directory / "s.sock", engine_socket=directory / "none"
     )
     node, stop = NodeProcess(config), asyncio.Event()
     async with asyncio.timeout(120), asyncio.TaskGroup() as group:
@@ -81,7 +81,7 @@ async def test_a_cluster_can_be_restored_after_its_last_manager_has_left(tmp_pat
     initialize(state_dir)
     kept = await leave(state_dir, with_secret=True)
     assert kept is not None
-    place = Path(kept.folder)
+    place = Path(kept.directory)
     days = (kept.until / SECOND_NS - place.stat().st_mtime) / 86_400
     assert KEPT_DAYS - 1 < days < KEPT_DAYS + 1
 
@@ -119,4 +119,4 @@ async def test_a_manager_that_leaves_without_a_quorum_keeps_its_state(tmp_path: 
                 await asyncio.sleep(0.02)
         kept = await node.leave(force=True)
     assert kept is not None
-    assert StateDir(Path(kept.folder)).load() == mine
+    assert StateDir(Path(kept.directory)).load() == mine

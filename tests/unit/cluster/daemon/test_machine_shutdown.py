@@ -8,12 +8,12 @@ from cluster.daemon import member
 from cluster.daemon.member import machine_is_stopping
 
 
-def install_systemctl(does: str, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def install_systemctl(does: str, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Put a fake `systemctl` first in PATH."""
-    program = folder / "systemctl"
+    program = directory / "systemctl"
     program.write_text(f"#!/bin/sh\n{does}\n")
     program.chmod(0o755)
-    monkeypatch.setenv("PATH", f"{folder}:/usr/bin:/bin")
+    monkeypatch.setenv("PATH", f"{directory}:/usr/bin:/bin")
 
 
 @pytest.mark.parametrize(

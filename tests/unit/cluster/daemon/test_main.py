@@ -14,7 +14,7 @@ def test_a_remote_engine_is_rejected_with_the_reason() -> None:
 
 
 def test_an_unusable_state_directory_ends_the_process_with_one_line(tmp_path: Path) -> None:
-    (tmp_path / "state").write_text("a file where the folder should be")
+    (tmp_path / "state").write_text("a file where the directory should be")
     done = subprocess.run(
         [
             sys.executable,
@@ -31,5 +31,5 @@ def test_an_unusable_state_directory_ends_the_process_with_one_line(tmp_path: Pa
     )
     assert done.returncode == 1
     assert done.stderr.startswith("stackd: ")
-    assert "cannot be used as state folder" in done.stderr
+    assert "cannot be used as state directory" in done.stderr
     assert "Traceback" not in done.stderr

@@ -8,7 +8,7 @@ from asyncio import timeouts
 import pytest
 
 from cluster.daemon import old_python
-from cluster.daemon.old_python import ReliableTimeout, mend_timeouts
+from cluster.daemon.old_python import ReliableTimeout, fix_timeouts
 
 
 async def fail() -> None:
@@ -23,7 +23,7 @@ async def test_a_timeout_after_a_failed_task_group_raises_timeout_error(
     monkeypatch.setattr(timeouts, "Timeout", timeouts.Timeout)
     if is_old:
         monkeypatch.setattr(old_python, "FIXED_IN", (99,))
-        mend_timeouts()
+        fix_timeouts()
         assert isinstance(asyncio.timeout(1), ReliableTimeout)
     with pytest.raises(ExceptionGroup):
         async with asyncio.TaskGroup() as group:

@@ -31,21 +31,21 @@ CLIENTS = 200
 
 @asynccontextmanager
 async def manager(
-    folder: Path, node_port: int, api_port: int, files: int = FILES
+    directory: Path, node_port: int, api_port: int, files: int = FILES
 ) -> AsyncIterator[asyncio.subprocess.Process]:
     """Run `stackd` as the manager of a cluster of its own, without an engine."""
     authority = TestAuthority()
-    server = authority.fill(folder / "server", address=HOST)
-    authority.fill(folder / "client")
-    state_dir = StateDir(folder / "state")
+    server = authority.fill(directory / "server", address=HOST)
+    authority.fill(directory / "client")
+    state_dir = StateDir(directory / "state")
     with state_dir.lock():
         write_member(state_dir, NodeLock(state_dir.root), *new_cluster(node_port))
     options = {
         "state-dir": state_dir.root,
-        "socket": folder / "s.sock",
-        "run-dir": folder / "run",
-        "engine": f"unix://{folder}/none.sock",
-        "network-socket": folder / "netd.sock",
+        "socket": directory / "s.sock",
+        "run-dir": directory / "run",
+        "engine": f"unix://{directory}/none.sock",
+        "network-socket": directory / "netd.sock",
         "host": f"tcp://{HOST}:{api_port}",
         "tlscacert": server / "ca.pem",
         "tlscert": server / "cert.pem",

@@ -49,9 +49,9 @@ def test_a_damaged_membership_is_reported_with_file_and_fix(tmp_path: Path) -> N
 def test_leaving_removes_all_state(tmp_path: Path) -> None:
     state_dir = StateDir(tmp_path)
     state_dir.save(MEMBERSHIP)
-    for folder in (state_dir.certificates, state_dir.raft, state_dir.tasks):
-        folder.mkdir()
-        (folder / "file").touch()
+    for directory in (state_dir.certificates, state_dir.raft, state_dir.tasks):
+        directory.mkdir()
+        (directory / "file").touch()
     state_dir.forget()
     assert list(tmp_path.iterdir()) == []
     state_dir.forget()  # twice is no error

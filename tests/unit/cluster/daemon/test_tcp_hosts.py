@@ -13,21 +13,24 @@ from tests.support.certificates import TestAuthority
 
 
 def endpoints(
-    *hosts: str, folder: Path | None = None, is_plain: bool = False, metrics: tuple[str, ...] = ()
+    *hosts: str,
+    directory: Path | None = None,
+    is_plain: bool = False,
+    metrics: tuple[str, ...] = (),
 ):
     return tcp_endpoints(
         hosts,
         metrics=metrics,
-        authority=folder and folder / "ca.pem",
-        certificate=folder and folder / "cert.pem",
-        key=folder and folder / "key.pem",
+        authority=directory and directory / "ca.pem",
+        certificate=directory and directory / "cert.pem",
+        key=directory and directory / "key.pem",
         is_plain=is_plain,
     )
 
 
 def test_endpoints_have_default_ports(tmp_path: Path) -> None:
     files = TestAuthority().fill(tmp_path / "tls", address="127.0.0.1")
-    found = endpoints("tcp://0.0.0.0", "tcp://[::1]:9", folder=files)
+    found = endpoints("tcp://0.0.0.0", "tcp://[::1]:9", directory=files)
     assert [(one.host, one.port) for one in found] == [("0.0.0.0", 2376), ("::1", 9)]
     assert all(one.context is not None for one in found)
     assert endpoints() == ()
@@ -53,7 +56,7 @@ def test_invalid_addresses_are_rejected(
 ) -> None:
     files = TestAuthority().fill(tmp_path / "tls", address="127.0.0.1") if has_files else None
     with pytest.raises(InvalidArgument) as caught:
-        endpoints(*hosts, folder=files, is_plain=is_plain)
+        endpoints(*hosts, directory=files, is_plain=is_plain)
     assert str(caught.value).startswith(reason)
 
 
@@ -61,21 +64,21 @@ def test_an_unusable_certificate_file_is_named(tmp_path: Path) -> None:
     files = TestAuthority().fill(tmp_path / "tls", address="127.0.0.1")
     (files / "key.pem").write_text("no key")
     with pytest.raises(InvalidArgument, match=r"cert\.pem and .*key\.pem: not a valid certificate"):
-        endpoints("tcp://127.0.0.1", folder=files)
+        endpoints("tcp://127.0.0.1", directory=files)
     (files / "ca.pem").unlink()
     with pytest.raises(InvalidArgument, match=r"ca\.pem: cannot load the CA's certificates"):
-        endpoints("tcp://127.0.0.1", folder=files)
+        endpoints("tcp://127.0.0.1", directory=files)
 
 
 def test_metrics_have_their_own_addresses(tmp_path: Path) -> None:
     plain = TcpEndpoint("10.0.0.1", 9324, is_for_metrics=True)
     assert endpoints(metrics=("http://10.0.0.1:9324",)) == (plain,)
     files = TestAuthority().fill(tmp_path / "tls", address="127.0.0.1")
-    api, secure = endpoints("tcp://10.0.0.1", metrics=("https://0.0.0.0:9324",), folder=files)
+    api, secure = endpoints("tcp://10.0.0.1", metrics=("https://0.0.0.0:9324",), directory=files)
     assert (api.is_for_metrics, secure.is_for_metrics) == (False, True)
     assert secure.context is api.context is not None
     assert secure.expires_at > 0
-    assert endpoints(metrics=("https://0.0.0.0:9324",), folder=files)[0].is_for_metrics
+    assert endpoints(metrics=("https://0.0.0.0:9324",), directory=files)[0].is_for_metrics
 
 
 @pytest.mark.parametrize(

@@ -7,8 +7,8 @@ from contextlib import aclosing
 
 import pytest
 
-from cluster.dispatcher.diagnosis import TIMEOUT_S
 from cluster.errors import NotFound, Unavailable
+from cluster.features.doctor.findings.cluster import TIMEOUT_S
 from cluster.model.diagnosis import DiagnosisOrder, NodeDiagnosis
 from cluster.rpc.messages import DiagnosisRequest
 from tests.unit.cluster.dispatcher.peers import Peer, leading, node

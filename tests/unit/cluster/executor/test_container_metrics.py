@@ -9,13 +9,13 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.daemon.node_metrics import add_usage
-from cluster.executor.usage_reader import RunningContainer, UsageReader
+from cluster.features.usage.node.reader import RunningContainer, UsageReader
 from cluster.metrics.page import MetricsPage
 from cluster.model.ids import TaskId
 from cluster.model.usage import HostCounters, TaskCounters, UsageCounters
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.support.builders import make_service, make_task
-from tests.unit.cluster.executor.recorded_hosts import (
+from tests.unit.cluster.features.usage.recorded_hosts import (
     CONTAINER,
     PID,
     VERSION_1,

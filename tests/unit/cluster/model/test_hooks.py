@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from cluster.errors import InvalidArgument
-from cluster.images.replication import used_images
+from cluster.features.registry.storage.replication import used_images
 from cluster.model.container import ContainerSpec, Driver, Mount, SecretReference
 from cluster.model.hooks import owner_of, step_name, step_spec, step_task
 from cluster.model.resources import Limits, ResourceRequirements

@@ -22,7 +22,7 @@ def container(state: str, network: str, endpoint: str = "") -> dict[str, Any]:
     return {"Id": "c", "State": state, "NetworkSettings": {"Networks": places}}
 
 
-async def listing(folder: Path, *containers: dict[str, Any]) -> Listing:
+async def listing(directory: Path, *containers: dict[str, Any]) -> Listing:
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         line = (await reader.readuntil(b"\r\n\r\n")).decode()
         body = json.dumps(containers if "/containers/json" in line else NETWORKS)
@@ -30,8 +30,8 @@ async def listing(folder: Path, *containers: dict[str, Any]) -> Listing:
         writer.close()
         await writer.wait_closed()
 
-    async with await asyncio.start_unix_server(answer, folder / "engine.sock"):
-        return await engine_listing(folder / "engine.sock")
+    async with await asyncio.start_unix_server(answer, directory / "engine.sock"):
+        return await engine_listing(directory / "engine.sock")
 
 
 async def test_endpoints_that_the_engine_does_not_list_are_missing(tmp_path: Path) -> None:

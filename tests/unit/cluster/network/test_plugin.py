@@ -14,7 +14,7 @@ from cluster.model.ipv6 import Ipv6Subnet
 from cluster.network.http_socket import Request, Response, serving
 from cluster.network.plugin import Plugin
 from cluster.network.stored_state import EngineEndpoint, EnginePort
-from tests.support.lab_engine import UnixConnection
+from tools.lab.engine import UnixConnection
 
 
 class Recorder:

@@ -19,11 +19,11 @@ def test_a_state_can_be_loaded_again(tmp_path: Path) -> None:
             )
         },
     )
-    folder = tmp_path / "netd"
-    assert load(folder) == StoredState(is_partial=True)
-    save(folder, state)
-    assert load(folder) == state
-    assert [path.name for path in folder.iterdir()] == ["network.json"]
+    directory = tmp_path / "netd"
+    assert load(directory) == StoredState(is_partial=True)
+    save(directory, state)
+    assert load(directory) == state
+    assert [path.name for path in directory.iterdir()] == ["network.json"]
 
 
 def test_a_damaged_file_is_reported_with_a_workaround(tmp_path: Path) -> None:

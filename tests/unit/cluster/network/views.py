@@ -1,4 +1,4 @@
-"""A small view that the tests of this folder share."""
+"""A small view that the tests of this directory share."""
 
 from __future__ import annotations
 

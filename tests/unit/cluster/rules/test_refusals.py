@@ -50,7 +50,7 @@ FINE = "services: {web: {image: i}}\n"
 
 
 class Shop:
-    """A project in the current folder, and a cluster."""
+    """A project in the current directory, and a cluster."""
 
     def __init__(self, api: HeaderClient, node: MemoryNode, socket: Path, capsys: Any) -> None:
         self.api, self.node, self._capsys = api, node, capsys

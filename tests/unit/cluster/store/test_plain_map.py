@@ -10,7 +10,7 @@ import tracemalloc
 import pytest
 
 from cluster.store.plain_map import Map
-from tests.support.lab_host import ROOT
+from tools.lab.host import ROOT
 
 
 def test_every_version_of_a_map_stays_equal_to_a_dictionary() -> None:

@@ -362,8 +362,8 @@ def test_the_advice_for_a_mounted_file_is_a_config_that_passes(tmp_path: Path) -
         return [one for one in check(source) if one.severity is Severity.ERROR]
 
     (tmp_path / "nginx.conf").write_text("events {}")
-    file, folder = errors(web("volumes: [./nginx.conf:/etc/nginx/nginx.conf:ro, .:/data]"))
-    assert "stack volume load --plain" in folder.instead
+    file, directory = errors(web("volumes: [./nginx.conf:/etc/nginx/nginx.conf:ro, .:/data]"))
+    assert "stack volume load --plain" in directory.instead
     _, at_service, at_top = file.instead.removesuffix(" at the top level").split("configs: ")
     assert at_top == '{nginx_conf: {file: "./nginx.conf"}}'
     at_service = at_service.removesuffix(" at the service, and ")
@@ -391,12 +391,12 @@ def test_traefik_is_led_to_the_swarm_provider_even_on_a_manager() -> None:
 @pytest.mark.parametrize(
     ("mount", "advice"),
     [
-        ("./migrations:/sql", "copy it into the image (COPY FOLDER /sql "),
-        ("./site:/www:ro", "copy it into the image (COPY FOLDER /www "),
+        ("./migrations:/sql", "copy it into the image (COPY DIRECTORY /sql "),
+        ("./site:/www:ro", "copy it into the image (COPY DIRECTORY /www "),
         ("./uploads:/uploads", "for data use a named volume"),
     ],
 )
-def test_the_advice_for_a_folder_fits_its_use(mount: str, advice: str) -> None:
+def test_the_advice_for_a_directory_fits_its_use(mount: str, advice: str) -> None:
     [found] = [one for one in look(web(f"volumes: ['{mount}']")) if one.rule == "bind-relative"]
     assert found.instead.startswith(advice)
 

@@ -1,4 +1,4 @@
-"""A project folder, an Engine API beside it, and the command that works with both."""
+"""A project directory, an Engine API beside it, and the command that works with both."""
 
 from collections.abc import Iterator
 from pathlib import Path

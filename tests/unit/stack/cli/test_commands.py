@@ -400,11 +400,11 @@ def test_a_cluster_is_initialized_joined_and_left(cli: Cli) -> None:
     cli.engine.managers = 3
     assert "'stack node rm NAME' on a manager" in cli("cluster", "leave", "--force")
     cli.engine.managers = 1
-    folder = "/var/lib/stackyard/former/2026-12-21T153005Z"
-    cli.engine.kept = {"Kept": {"Folder": folder, "Until": "2026-12-28T15:30:05Z"}}
+    directory = "/var/lib/stackyard/former/2026-12-21T153005Z"
+    cli.engine.kept = {"Kept": {"Folder": directory, "Until": "2026-12-28T15:30:05Z"}}
     said = cli("cluster", "leave", "--force")
-    assert f"is kept until 2026-12-28 in {folder}\n" in said
-    assert f"    cp -a {folder}/. /var/lib/stackyard/\n" in said
+    assert f"is kept until 2026-12-28 in {directory}\n" in said
+    assert f"    cp -a {directory}/. /var/lib/stackyard/\n" in said
     assert "--force-new-cluster" not in said
     cli.engine.managers = 2  # of which the other one did not let it go
     assert "--force-new-cluster" in cli("cluster", "leave", "--force")

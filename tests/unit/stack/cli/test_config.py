@@ -28,7 +28,7 @@ secrets: {password: {environment: PASSWORD}}
 
 
 @pytest.fixture(autouse=True)
-def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+def directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.chdir(tmp_path)
     Path("compose.yaml").write_text(FILE)
     return tmp_path
@@ -178,7 +178,9 @@ def test_config_imports_only_what_it_needs(command: list[str], unneeded: set[str
     subprocess.run([sys.executable, "-c", code], check=True, capture_output=True)
 
 
-def test_config_warns_like_a_deployment(capsys: pytest.CaptureFixture[str], folder: Path) -> None:
+def test_config_warns_like_a_deployment(
+    capsys: pytest.CaptureFixture[str], directory: Path
+) -> None:
     text = """\
 services:
   web:
@@ -187,12 +189,12 @@ services:
     deploy: {update_config: {failure_action: %s}}
 networks: {default: {enable_ipv4: false}}
 """
-    (folder / "compose.yaml").write_text(text % "pause")
+    (directory / "compose.yaml").write_text(text % "pause")
     assert run(["config", "-q"]) == 0
     assert capsys.readouterr().err == (
         "warning: compose.yaml:4: services.web.build: not applied: deploy with --build\n"
         "warning: compose.yaml:6: networks.default.enable_ipv4: not applied: containers get IPv4 addresses, and no others; add enable_ipv6: true\n"
     )
-    (folder / "compose.yaml").write_text(text % "stop")
+    (directory / "compose.yaml").write_text(text % "stop")
     assert run(["config", "-q"]) == 0
     assert "expected pause, continue or rollback (stack deploy fails)" in capsys.readouterr().err

@@ -62,9 +62,9 @@ def files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Files:
     (far / "etc/app").mkdir(parents=True)
     (far / "etc/app/one").write_text("1")
     (far / "etc/current").symlink_to("app/one")
-    (near / "folder").mkdir(parents=True)
-    (near / "folder/two").write_text("2")
-    (near / "link").symlink_to("folder")
+    (near / "directory").mkdir(parents=True)
+    (near / "directory/two").write_text("2")
+    (near / "link").symlink_to("directory")
     monkeypatch.chdir(near)
     files = Files(far)
     client = SimpleNamespace(containers=files, services=list)
@@ -85,9 +85,13 @@ def copy(*arguments: str) -> str:
 
 def test_a_directory_or_its_contents_are_copied(far: Path) -> None:
     assert not copy("web:/etc/app", "new")
-    assert not copy("web:/etc/app", "folder")
-    assert not copy("web:/etc/app/.", "folder")
-    assert {str(one) for one in Path().rglob("one")} == {"new/one", "folder/app/one", "folder/one"}
+    assert not copy("web:/etc/app", "directory")
+    assert not copy("web:/etc/app/.", "directory")
+    assert {str(one) for one in Path().rglob("one")} == {
+        "new/one",
+        "directory/app/one",
+        "directory/one",
+    }
     assert not copy("link/.", "web:/etc/app")
     assert not copy("link/", "web:/etc")
     assert not copy("link", "web:/")
@@ -96,7 +100,7 @@ def test_a_directory_or_its_contents_are_copied(far: Path) -> None:
 
 
 def test_the_target_of_a_link_is_replaced(far: Path) -> None:
-    assert not copy("folder/two", "web:/etc/current")
+    assert not copy("directory/two", "web:/etc/current")
     assert (far / "etc/app/one").read_text() == "2"
     assert (far / "etc/current").is_symlink()
     Path("elsewhere").symlink_to(far / "etc/new")
@@ -136,6 +140,6 @@ def test_a_named_pipe_is_not_written_to() -> None:
 @pytest.mark.usefixtures("far")
 def test_missing_paths_are_named() -> None:
     assert copy("nothing", "web:/etc") == "nothing: no such file or directory"
-    assert "no such directory in the container" in copy("folder/two", "web:/nothing/")
+    assert "no such directory in the container" in copy("directory/two", "web:/nothing/")
     assert "no such directory: create it first" in copy("web:/etc/app/one", "nothing/one")
-    assert "Could not find the file" in copy("web:/nothing", "folder")
+    assert "Could not find the file" in copy("web:/nothing", "directory")

@@ -24,11 +24,11 @@ printf '%s\\n' "${COMPREPLY[@]}"
 @pytest.fixture
 def program(tmp_path: Path) -> Path:
     """A directory with the command `stack`."""
-    folder = tmp_path / "bin"
-    folder.mkdir()
-    (folder / "stack").write_text(f'#!/bin/sh\nexec {sys.executable} -m stack "$@"\n')
-    (folder / "stack").chmod(0o755)
-    return folder
+    directory = tmp_path / "bin"
+    directory.mkdir()
+    (directory / "stack").write_text(f'#!/bin/sh\nexec {sys.executable} -m stack "$@"\n')
+    (directory / "stack").chmod(0o755)
+    return directory
 
 
 def completions(program: Path, host: str, *words: str) -> tuple[set[str], str]:

@@ -21,7 +21,7 @@ from tests.support.manual_clock import ManualClock
 from tests.unit.cluster.api.api_client import HeaderClient, cluster_client
 from tests.unit.stack.engine_server import EngineServer, serving
 
-Place = tuple[str, int]  # a file below the project's folder, and a line
+Place = tuple[str, int]  # a file below the project's directory, and a line
 
 PLACE = re.compile(r"(?:error: |warning: )?(\S+?):(\d+):")
 HARMLESS = re.compile(r"^warning: .*(version: obsolete|bridge becomes overlay|with --build$)")
@@ -44,18 +44,18 @@ class Project:
         )
         return place
 
-    def write(self, folder: Path, *, is_mended: bool) -> None:
+    def write(self, directory: Path, *, is_fixed: bool) -> None:
         """Write the files; all lines but the slip have the same number either way."""
         for head, lines in self.files.items():
             name, _, encoding = head.partition(" ")
-            text = "".join(f"{_chosen(line, is_mended=is_mended)}\n" for line in lines)
-            (folder / name).parent.mkdir(parents=True, exist_ok=True)
-            (folder / name).write_text(text, encoding or "utf-8", newline=encoding and "\r\n")
+            text = "".join(f"{_chosen(line, is_fixed=is_fixed)}\n" for line in lines)
+            (directory / name).parent.mkdir(parents=True, exist_ok=True)
+            (directory / name).write_text(text, encoding or "utf-8", newline=encoding and "\r\n")
 
 
-def _chosen(line: str, *, is_mended: bool) -> str:
+def _chosen(line: str, *, is_fixed: bool) -> str:
     slip, mark, right = line.partition("  #=>")
-    return slip.removesuffix(slip.lstrip()) + right.strip() if mark and is_mended else slip
+    return slip.removesuffix(slip.lstrip()) + right.strip() if mark and is_fixed else slip
 
 
 def _projects() -> list[Project]:
@@ -80,20 +80,20 @@ async def host(tmp_path: Path) -> AsyncIterator[str]:
 
 
 @pytest.mark.parametrize("project", PROJECTS, ids=lambda project: project.name)
-async def test_the_slip_is_named_at_its_line_and_the_mended_project_passes(
+async def test_the_slip_is_named_at_its_line_and_the_fixed_project_passes(
     project: Project,
     host: str,
     tmp_path: Path,
     capsys: pytest.CaptureFixture[str],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    folder = tmp_path / project.name
-    folder.mkdir()
-    monkeypatch.chdir(folder)
+    directory = tmp_path / project.name
+    directory.mkdir()
+    monkeypatch.chdir(directory)
     monkeypatch.setenv("STACK_BUILD_HOST", host)  # no build may reach the engine of this machine
 
     def place(file: str, line: str | int) -> Place:
-        return str((folder / file).relative_to(folder)), int(line)
+        return str((directory / file).relative_to(directory)), int(line)
 
     async def stack(*arguments: str, code: int) -> tuple[str, str]:
         found = await asyncio.to_thread(run, ["-H", host, *arguments, *project.options])
@@ -117,14 +117,14 @@ async def test_the_slip_is_named_at_its_line_and_the_mended_project_passes(
     config = ("config", "--strict", "--quiet", *builds)
     dry_run = ("deploy", "--dry-run", "--resolve-image", "never")
 
-    project.write(folder, is_mended=False)
+    project.write(directory, is_fixed=False)
     assert await checked(code=1) == {project.slip}
     assert await named(*config, code=2) == {project.slip}
     assert await named(*dry_run, *builds, code=10 if project.name in WARNED else 2) == {
         project.slip
     }
 
-    project.write(folder, is_mended=True)
+    project.write(directory, is_fixed=True)
     assert await checked(code=0) == set()
     assert await named(*config, code=0) == set()
     assert await named(*dry_run, code=10) == set()  # a dry run with --build needs a builder

@@ -48,7 +48,7 @@ class Volumes:
         ]
         self.archive = archive(b"tar" * 1024)
         self.error = ""
-        self.copies: list[dict[str, Any]] = []
+        self.backups: list[dict[str, Any]] = []
         self.requests: list[str] = []
         self._others = cli.engine.answer
         cli.engine.answer = self.answer  # type: ignore[method-assign]
@@ -58,7 +58,7 @@ class Volumes:
         if not found:
             return self._others(method, path, query, body)
         if rest == "s":
-            return {"Volumes": self.listed, "Copies": self.copies, "Unreported": ["h9"]}
+            return {"Volumes": self.listed, "Copies": self.backups, "Unreported": ["h9"]}
         if rest.endswith("/archive"):
             return self.archive
         if rest.startswith("-jobs"):
@@ -88,7 +88,7 @@ def test_copies_are_listed_with_their_volume_or_alone(cli: Cli, volumes: Volumes
     copy = {"Node": "h3", "NodeID": "id-h3", "NodeState": "ready", "Size": 2_000_000}
     copy |= {"TakenAt": "2020-01-01T00:00:00Z", "IsDump": False, "IsDamaged": False}
     trouble = {"Trouble": "has only copies that are too old", "Error": "no room"}
-    volumes.copies = [
+    volumes.transfers = [
         {"Name": "data", "Kept": [{**copy, "IsRenewed": True}], **trouble},
         {"Name": "gone", "Kept": [{**copy, "IsRenewed": False}]},
     ]

@@ -143,7 +143,7 @@ def test_builds_that_need_each_other_are_refused_at_a_line() -> None:
         load(source(text), builds=True)
 
 
-def test_keys_for_ssh_are_in_the_folder_of_the_project() -> None:
+def test_keys_for_ssh_are_in_the_directory_of_the_project() -> None:
     text = "services: {a: {build: {ssh: [default, git=keys/git, own=/etc/key]}}}"
     (build,) = load(source(text), builds=True).builds
     assert build.ssh == {"default": None, "git": "/srv/shop/keys/git", "own": "/etc/key"}

@@ -279,7 +279,7 @@ def test_long_input_is_read_quickly(text: str) -> None:
 
 
 def with_included_files(text: str, others: dict[str, str]) -> Source:
-    """A project whose file names others in its folder."""
+    """A project whose file names others in its directory."""
     contents = {f"/srv/shop/{name}": other.encode() for name, other in others.items()}
     return Source((SourceFile("0.yml", text.encode()),), "/srv/shop", {}, "/home/u", contents.get)
 

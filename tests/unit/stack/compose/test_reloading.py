@@ -106,7 +106,7 @@ def warnings(source: Source, words: str) -> list[str]:
 
 
 def project(text: str, environment: dict[str, str] | None = None, **others: str) -> Source:
-    """A project in /srv/shop; the other files are in its folder sub."""
+    """A project in /srv/shop; the other files are in its directory sub."""
     files = {f"/srv/shop/sub/{name}": other.encode() for name, other in others.items()}
     main = (SourceFile("a.yml", text.encode()),)
     return Source(main, "/srv/shop", environment or {}, "/home/u", files.get)

@@ -14,7 +14,7 @@ from stack.errors import ComposeError
 
 
 def given(source: Source) -> dict[str, str]:
-    """Its variables, without the folder of the shell, which is always there."""
+    """Its variables, without the directory of the shell, which is always there."""
     return {name: value for name, value in source.environment.items() if name != "PWD"}
 
 
@@ -98,17 +98,17 @@ def test_the_default_file_is_searched_in_parent_directories(
 def test_the_project_directory_can_be_chosen(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for folder in ("here", "there"):
-        (tmp_path / folder).mkdir()
-        (tmp_path / folder / "compose.yml").write_text(folder)
-        (tmp_path / folder / ".env").write_text(f"A={folder}\n")
+    for directory in ("here", "there"):
+        (tmp_path / directory).mkdir()
+        (tmp_path / directory / "compose.yml").write_text(directory)
+        (tmp_path / directory / ".env").write_text(f"A={directory}\n")
     monkeypatch.chdir(tmp_path)
     found = read_source(("here/compose.yml",), {}, directory="there")
     assert (found.directory, given(found)) == (f"{tmp_path}/there", {"A": "there"})
     assert [file.content for file in found.files] == [b"here"]
     found = read_source((), {}, directory="there")
     assert [file.content for file in found.files] == [b"there"]
-    (tmp_path / "x.env").write_text("A=x\n")  # by the folder of the shell
+    (tmp_path / "x.env").write_text("A=x\n")  # by the directory of the shell
     assert given(read_source((), {}, ("x.env",), directory="there")) == {"A": "x"}
 
 
@@ -135,7 +135,7 @@ def top(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 @pytest.mark.parametrize(
-    ("folder", "arguments", "values"),
+    ("directory", "arguments", "values"),
     [  # as Compose 5.5 has them
         (".", {}, "top low-top unknown"),
         (".", {"shell": {"A": "shell"}}, "shell low-shell unknown"),
@@ -149,9 +149,13 @@ def top(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     ],
 )
 def test_the_env_file_of_the_current_directory_comes_before_that_of_the_project(
-    top: Path, monkeypatch: pytest.MonkeyPatch, folder: str, arguments: dict[str, Any], values: str
+    top: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    directory: str,
+    arguments: dict[str, Any],
+    values: str,
 ) -> None:
-    monkeypatch.chdir(top / folder)
+    monkeypatch.chdir(top / directory)
     found = read_source(**{"names": (), "shell": {}, **arguments})
     assert " ".join(found.environment.get(name, "-") for name in "ABC") == values
 

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from stack.deploy.fixed_settings import other_modes, other_networks, other_volumes
-from stack.engine_api.copy_policy import CopyPolicy
+from stack.engine_api.backup_policy import BackupPolicy
 from stack.engine_api.well_known import NAMESPACE_LABEL, SCRATCH, VOLUME_LABEL
 
 OWN = {NAMESPACE_LABEL: "shop"}
@@ -63,7 +63,7 @@ def test_volumes_are_named_with_the_nodes_on_which_they_differ() -> None:
         return [text.partition(":")[0] for text in other_volumes([spec], volumes)]
 
     assert found({VOLUME_LABEL: SCRATCH}, "/old") == []
-    assert found(CopyPolicy(copies=1).labels(), "/old") == []
+    assert found(BackupPolicy(backups=1).labels(), "/old") == []
     assert found({"a": "b"}, "/new") == [
         "volume v on h1, h2 has device '/old' instead of '/new'",
         "volume v on h1, h2 keeps label a none instead of 'b'",

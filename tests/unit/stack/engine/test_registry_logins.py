@@ -31,17 +31,17 @@ def test_the_registry_is_taken_from_the_image_name(image: str, registry: str) ->
     assert registry_of(image) == registry
 
 
-def logins(folder: Path, config: dict[str, Any]) -> RegistryLogins:
-    (folder / "config.json").write_text(json.dumps(config))
-    return RegistryLogins({"DOCKER_CONFIG": str(folder), "PATH": f"{folder}:/usr/bin:/bin"})
+def logins(directory: Path, config: dict[str, Any]) -> RegistryLogins:
+    (directory / "config.json").write_text(json.dumps(config))
+    return RegistryLogins({"DOCKER_CONFIG": str(directory), "PATH": f"{directory}:/usr/bin:/bin"})
 
 
 def decoded(text: str) -> Any:
     return json.loads(base64.urlsafe_b64decode(text)) if text else None
 
 
-def helper(folder: Path, name: str, script: str) -> None:
-    program = folder / f"docker-credential-{name}"
+def helper(directory: Path, name: str, script: str) -> None:
+    program = directory / f"docker-credential-{name}"
     program.write_text(f"#!/bin/sh\n{script}\n")
     program.chmod(0o755)
 

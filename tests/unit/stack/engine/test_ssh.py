@@ -26,10 +26,10 @@ DIAL = f"exec {sys.executable} -m stack system dial-stdio"
 @pytest.fixture
 def program(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """A shell script that is found as `ssh`."""
-    folder = tmp_path / "bin"
-    folder.mkdir()
-    monkeypatch.setenv("PATH", str(folder))
-    return folder / "ssh"
+    directory = tmp_path / "bin"
+    directory.mkdir()
+    monkeypatch.setenv("PATH", str(directory))
+    return directory / "ssh"
 
 
 def write(program: Path, script: str) -> None:

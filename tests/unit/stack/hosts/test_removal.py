@@ -1,4 +1,4 @@
-"""What a removal names, deletes and refuses. The steps on copies run, in a folder of the test."""
+"""What a removal names, deletes and refuses. The steps on copies run, in a directory of the test."""
 
 from __future__ import annotations
 

@@ -9,7 +9,7 @@ from cluster.api.payloads.member_versions import SINCE, without_newer_members
 from cluster.api.payloads.services import decode_service_spec
 from cluster.api.versions import NEWEST, OLDEST
 from cluster.engine.api_version import ApiVersion
-from tests.support.lab_host import ROOT
+from tools.lab.host import ROOT
 
 MEMBERS = (ROOT / "tests/compat/traces/service-members-1.50.txt").read_text().split()
 SET: dict[str, Any] = {

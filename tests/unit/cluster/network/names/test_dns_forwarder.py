@@ -38,10 +38,10 @@ def test_only_name_servers_are_read_from_resolv_conf() -> None:
 
 @asynccontextmanager
 async def before_silent_resolvers(
-    folder: Path, monkeypatch: pytest.MonkeyPatch
+    directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[tuple[Forwarder, socket.socket]]:
     """A forwarder, and the socket of the only resolver that it knows."""
-    resolv_conf = folder / "resolv.conf"
+    resolv_conf = directory / "resolv.conf"
     resolv_conf.write_text("nameserver 127.0.0.1\n")
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as silent:
         silent.bind(("127.0.0.1", 0))

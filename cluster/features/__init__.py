@@ -1,0 +1,1 @@
+"""What Stackyard adds to an orchestrator, one package each; `interface` plugs them in."""

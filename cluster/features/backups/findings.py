@@ -1,0 +1,72 @@
+"""Finds copies of volumes that are too old, missing or left over, for `diagnosis`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from cluster.features.backups.rules.groups import backed_up_names, left_backups
+from cluster.features.backups.rules.health import healths
+from cluster.features.backups.rules.lost_volumes import age_of
+from cluster.features.backups.rules.offsite import PAUSED
+from cluster.features.backups.rules.offsite_health import offsite_statuses
+from cluster.features.backups.rules.plans import lack_of_nodes, targets
+from cluster.features.volumes.rules import companions
+from cluster.model.diagnosis import Finding, Severity
+from cluster.model.ids import NodeId
+from cluster.model.units import Timestamp
+from cluster.model.volume import LINK_PORT
+from cluster.store.state import ClusterState
+
+
+def backup_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
+    """Yield what is wrong with the copies of all volumes."""
+    relayed: dict[NodeId, str] = {}
+    for one in healths(state):
+        where = one.home.node_id, one.home.node_name
+        if trouble := one.trouble(now):
+            text = f"volume {one.name} {trouble}"
+            for newest in one.sets[:1]:
+                age = age_of(newest.taken_at, now).text
+                text += f": the newest is {age} old, on {newest.node.shown_name}"
+            is_safe = bool(one.sets) and now - one.sets[0].taken_at <= one.max_age_ns
+            remedy = one.home.backup_error or (
+                "wait until its node is ready and a copy has arrived; for a large volume raise"
+                " every, or `stack volume rate`"
+            )
+            source = state.node(one.home.node_id)
+            if source and (found := len(targets(state, one.group, source))) < one.group.backups:
+                remedy = one.home.backup_error or lack_of_nodes(state, one.group, found)
+            is_bad = not is_safe and bool(one.sets or one.home.backup_error)
+            yield _finding("error" if is_bad else "warning", *where, text, remedy)
+        is_first = one.name == one.group.names[0]
+        if is_first and (rest := sorted(set(companions(state, one.name)) - set(one.group.names))):
+            text = f"volume {one.name} gets copies, but not {rest[0]}, which is needed with it"
+            yield _finding("warning", *where, text, "give that copies or scratch in x-stack")
+        relayed |= {s.node.id: s.node.shown_name for s in one.sets if s.backups[0].is_relayed}
+    for where in relayed.items():
+        text = "copies of volumes reach this node through the leader"
+        yield _finding("warning", *where, text, f"open TCP port {LINK_PORT} between all nodes")
+    for there in offsite_statuses(state, now):
+        if there.trouble and (there.reason != PAUSED or not there.name):
+            what = f"volume {there.name}" if there.name else "the cluster"
+            is_bad = now - there.saved.at > there.max_age_ns and there.reason != PAUSED
+            text, remedy = f"{what} {there.trouble}", there.reason or "wait until it has arrived"
+            yield _finding("error" if is_bad else "warning", NodeId(""), "", text, remedy)
+    copied = backed_up_names(state)
+    for node, copy in left_backups(state):
+        is_asked = copy.volume in copied
+        why = "the volume has other data since" if is_asked else "no service asks for copies"
+        yield _finding(
+            "warning",
+            node.id,
+            node.shown_name,
+            f"a copy of volume {copy.volume} is kept, but not renewed, as {why};"
+            f" it is {age_of(copy.taken_at, now).text} old",
+            f"if nobody needs it: stack volume rm --old-copies {copy.volume}",
+        )
+
+
+def _finding(severity: Severity, node_id: NodeId, node: str, text: str, remedy: str) -> Finding:
+    return Finding(
+        severity=severity, check="volumes", node_id=node_id, node=node, text=text, remedy=remedy
+    )

@@ -1,0 +1,1 @@
+"""Runs backups, restore tests and failovers from the leader."""

@@ -1,0 +1,383 @@
+"""Saves volumes, the cluster's backup and its images elsewhere, and brings them back.
+
+The leader alone has the administrator's password. It creates repositories, saves the backup and the
+images, and removes old generations. A node gets, with each step, a password for one volume only.
+`cluster.features.backups.rules.offsite` decides, and `OffsiteBackups` implements the API's
+`OffsiteControl`.
+"""
+
+# ruff: noqa: D102 - described in the port
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import shutil
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from cluster.clock import Clock
+from cluster.daemon.state_dir import StateDir
+from cluster.dispatcher.node_requests import NodeRequests
+from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unauthenticated
+from cluster.features.backups.leader.recovery import leave_behind
+from cluster.features.backups.node.restic import Restic
+from cluster.features.backups.rules import offsite as rules
+from cluster.features.backups.rules.groups import Group, backed_up_names, desired_backups
+from cluster.features.registry.storage.image_store import ImageStore
+from cluster.features.volumes.leader.control import VolumeControl
+from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S
+from cluster.features.volumes.leader.transfers import Report, Step
+from cluster.features.volumes.rules import companions, why_not_on
+from cluster.locality.homes import homes_of, set_home
+from cluster.log import log
+from cluster.model.node import Node
+from cluster.model.offsite import CLUSTER, FEATURE, Destination, Offsite, OffsiteSnapshot, Saved
+from cluster.model.units import Timestamp
+from cluster.model.volume import VolumeStep
+from cluster.replication.backup_file import decrypt_backup, encrypt_backup
+from cluster.store.formats import use_format
+from cluster.store.state import ClusterState
+from cluster.store.transaction import ClusterStore, Transaction
+from cluster.task_group import TaskGroup
+
+LOOK_S: Final = 2.0
+RETRY_S: Final = 30.0
+LONGEST_RETRY_S: Final = 600.0
+"""Each failure doubles the wait, as each attempt pauses a service."""
+
+PRUNE_EVERY_S: Final = 24 * 3600.0
+AT_ONCE: Final = 2
+"""Groups of volumes that are saved or fetched at a time, in the whole cluster."""
+
+_BACKUP: Final = "cluster.backup"
+_Work = Callable[[], Awaitable[None]]
+_Due = dict[tuple[str, ...], _Work]
+
+
+async def fetch_cluster(source: Destination, generation: str, state_dir: StateDir) -> ClusterState:
+    """Put the images of a generation, "" for the newest, in place; return its state.
+
+    Raises:
+        ClusterError: the destination does not have it, or cannot be read.
+    """
+    restic = Restic(source.repository(CLUSTER), state_dir.tasks)
+    try:
+        chosen = rules.choose({CLUSTER: await restic.generations()}, generation)[CLUSTER]
+        backup = await restic.read(chosen.id, _BACKUP)
+        state = await asyncio.to_thread(decrypt_backup, backup, source.password)
+        state_dir.images.mkdir(mode=0o700, exist_ok=True)
+        await restic.fetch(chosen, state_dir.images)
+    except BaseException:
+        shutil.rmtree(state_dir.images, ignore_errors=True)
+        raise
+    return state
+
+
+class OffsiteBackups:
+    """The leader's part. Methods without a docstring are described in the API's port."""
+
+    def __init__(
+        self,
+        store: ClusterStore,
+        requests: NodeRequests,
+        volumes: VolumeControl,
+        images: ImageStore,
+        state_dir: StateDir,
+        clock: Clock,
+    ) -> None:
+        """Work on the volumes in `store`, and on the images in `state_dir`."""
+        self._store = store
+        self._requests = requests
+        self._volumes = volumes
+        self._images = images
+        self._state_dir = state_dir
+        self._clock = clock
+        self._turns = asyncio.Semaphore(AT_ONCE)
+        self._busy: set[str] = set()  # names whose repositories are in use
+        self._retries_s: dict[str, tuple[float, float]] = {}  # the wait after a failure, its end
+        self._pruned_s: defaultdict[str, float] = defaultdict(lambda: -PRUNE_EVERY_S)
+
+    async def run(self) -> None:
+        """Do what is due, until cancelled; run while this manager leads."""
+        self._busy.clear()  # of tasks that were cancelled before they began
+        before: object = None
+        async with TaskGroup() as tasks:
+            while True:
+                state, now = self._store.view(), self._clock.now()
+                setting = rules.offsite_of(state)
+                usable = [
+                    (n.id, n.spec) for n in state.nodes if n.volumes is not None and n.accepts_tasks
+                ]
+                if before != (before := (usable, setting and setting.destination)):
+                    self._retries_s.clear()  # what has failed may work now
+                due: _Due = {
+                    **{g.names: partial(self._save, g) for g in rules.due_groups(state, now)},
+                    **{names: partial(self._bring_back, names) for names in rules.awaited(state)},
+                }
+                if rules.is_backup_due(state, now):
+                    due[CLUSTER,] = self._back_up
+                for names, work in due.items():
+                    is_early = self._clock.monotonic_s() < self._retries_s.get(names[0], (0, 0))[1]
+                    if not is_early and self._busy.isdisjoint(names):
+                        self._busy.update(names)
+                        tasks.create_task(self._attempt(names, work), name="copy elsewhere")
+                await asyncio.sleep(LOOK_S)
+
+    async def _attempt(self, names: Sequence[str], work: _Work) -> str:
+        """Work on names that are marked as busy; record and return why it has failed."""
+        setting = rules.offsite_of(self._store.view())
+        waited_s, _ = self._retries_s.pop(names[0], (0, 0))
+        try:
+            await work()
+        except (ClusterError, OSError) as error:
+            text = "".join(filter(str.isprintable, str(error)[:600]))
+            log.warning("a copy elsewhere failed", volumes=",".join(names), error=text)
+            wait_s = min(2 * waited_s or RETRY_S, LONGEST_RETRY_S)
+            self._retries_s[names[0]] = wait_s, self._clock.monotonic_s() + wait_s
+            with suppress(ClusterError):
+                if setting is not None:
+                    await self._note(setting, names, error=text)
+            return text
+        finally:
+            self._busy.difference_update(names)
+        return ""
+
+    async def _note(self, setting: Offsite, names: Sequence[str], **outcome: Any) -> None:
+        url = setting.destination.url
+        for name in names:
+            await self._store.update(partial(rules.note, url=url, name=name, **outcome))
+
+    # -- for the API -------------------------------------------------------------------------
+
+    async def prepare(self, destination: Destination, keep: Mapping[str, int]) -> Offsite:
+        await self._store.update(lambda tx: use_format(tx, 2, "copies elsewhere"))
+        state, restic = self._store.view(), self._restic(destination, CLUSTER)
+        assert state.cluster is not None
+        await restic.create()
+        found, former = await restic.generations(), rules.offsite_of(state)
+        if any(one.cluster_id != state.cluster.id for one in found):
+            raise FailedPrecondition(
+                f"{destination.url} has the copies of another cluster: choose another directory, or"
+                " bring that one back with `stack cluster restore --from` on a node in no cluster"
+            )
+        keep = keep or (former.keep if former else rules.DEFAULT_KEEP)
+        if former is not None and found:
+            saved = former.saved if former.destination.url == destination.url else {}
+            return replace(former, destination=destination, keep=keep, saved=saved)
+        key = secrets.token_hex(32)
+        return Offsite(destination=destination, key=key, line=self._clock.now(), keep=keep)
+
+    async def check_nodes(self) -> list[str]:
+        async def check(node: Node) -> str:
+            try:
+                await self._carry_out(node, VolumeStep(action="restic"), RETRY_S)
+            except ClusterError as error:
+                return str(error)
+            return ""
+
+        async with TaskGroup() as group:
+            checks = [group.create_task(check(node)) for node in self._store.view().nodes]
+        return sorted(filter(None, (one.result() for one in checks)))
+
+    async def save_now(self, names: Sequence[str]) -> None:
+        rules.the_offsite(self._store.view(), writes=True)
+        groups = rules.groups_with(self._store.view(), names)
+        due: _Due = {one.names: partial(self._save, one, is_ordered=True) for one in groups}
+        if not names:
+            due[CLUSTER,] = partial(self._back_up, is_ordered=True)
+        errors = []
+        for some, work in due.items():
+            while not self._busy.isdisjoint(some):  # noqa: ASYNC110
+                await asyncio.sleep(LOOK_S / 10)
+            self._busy.update(some)
+            errors.append(await self._attempt(some, work))
+        if any(errors):
+            raise FailedPrecondition("; ".join(dict.fromkeys(filter(None, errors))))
+
+    async def generations(self, name: str) -> list[OffsiteSnapshot]:
+        destination = rules.the_offsite(self._store.view()).destination
+        try:
+            return await self._restic(destination, name).generations()
+        except NotFound:
+            await self._restic(destination, CLUSTER).open()
+            raise NotFound(f"{destination.url} has no volume {name}") from None
+
+    async def choose(self, names: Sequence[str], wanted: str) -> dict[str, OffsiteSnapshot]:
+        return rules.choose({name: await self.generations(name) for name in names}, wanted)
+
+    def restore(self, chosen: Mapping[str, OffsiteSnapshot], node: Node) -> str:
+        return self._volumes.start(tuple(chosen), partial(self._fetch, chosen, node))
+
+    # -- saving ------------------------------------------------------------------------------
+
+    async def _back_up(self, *, is_ordered: bool = False) -> None:
+        setting = rules.the_offsite(self._store.view(), writes=True)
+        restic = self._restic(setting.destination, CLUSTER)
+        await self._check_line(setting)
+        state, now, images = self._store.view(), self._clock.now(), self._state_dir.images
+        assert state.cluster is not None
+        backup = await asyncio.to_thread(encrypt_backup, state, setting.destination.password, now)
+        lacking = await self._images.incomplete()
+        images.mkdir(mode=0o700, exist_ok=True)
+        new = OffsiteSnapshot(at=now, line=setting.line, cluster_id=state.cluster.id)
+        await restic.save(images, new, {_BACKUP: backup}, but=("blobs/*.part",))
+        await self._note(setting, (CLUSTER,), at=now, error="")
+        if lacking:
+            raise FailedPrecondition(f"the leader lacks image {lacking[0]}: see `stack image ls`")
+        await self._forget(setting, CLUSTER, setting.line, is_ordered=is_ordered)
+
+    async def _save(self, group: Group, *, is_ordered: bool = False) -> None:
+        async with self._turns:
+            setting = rules.the_offsite(self._store.view(), writes=True)
+            for name in group.names:
+                await self._admit_nodes(setting, name)
+            lines = {}
+            # copies on nodes must not wait for the destination; they take companions along
+            is_shared = backed_up_names(self._store.view()).isdisjoint(group.names)
+            async with self._volumes.rounds.frozen(group, is_shared=is_shared) as frozen:
+                for name, record in frozen.records.items():
+                    size = 0 if record.is_empty else max(1, record.size_bytes)
+                    if not (size or is_ordered) and setting.saved.get(name, Saved()).size_bytes:
+                        raise FailedPrecondition(
+                            f"volume {name} is empty, so its generations stay as they are: if that"
+                            f" is right, run `stack cluster elsewhere save {name}`"
+                        )
+                    lines[name] = Timestamp(max(setting.line, record.generation))
+                    new = OffsiteSnapshot(
+                        at=frozen.taken_at, line=lines[name], is_dump=record.is_dump
+                    )
+                    step = frozen.step(
+                        action="backup", volume=name, repository=setting.for_node(name), saved=new
+                    )
+                    await self._carry_out(frozen.source, step, TRANSFER_TIMEOUT_S)
+                    await self._note(setting, (name,), at=new.at, size_bytes=size, error="")
+            for name, line in lines.items():
+                await self._forget(setting, name, line, is_ordered=is_ordered)
+
+    async def _check_line(self, setting: Offsite) -> None:
+        found = await self._restic(setting.destination, CLUSTER).generations()
+        if any(one.line > setting.line for one in found):
+            await self._store.update(lambda tx: rules.pause(tx, is_replaced=True))
+            raise FailedPrecondition("a cluster that was restored from here writes there now")
+
+    async def _admit_nodes(self, setting: Offsite, name: str) -> None:
+        """Give a volume a repository that the password for nodes opens, unless it had one."""
+        if name in setting.saved and not setting.saved[name].error:
+            return
+        try:
+            await Restic(setting.for_node(name), self._state_dir.tasks).open()
+        except (NotFound, Unauthenticated):
+            await self._restic(setting.destination, CLUSTER).open()  # a share may not be mounted
+            restic = self._restic(setting.destination, name)
+            await restic.create()
+            await restic.add_password(setting.for_node(name).password)
+
+    async def _forget(
+        self, setting: Offsite, name: str, line: Timestamp, *, is_ordered: bool
+    ) -> None:
+        """Apply the rules; a user's order frees no room, as it would go on under another leader."""
+        now_s = self._clock.monotonic_s()
+        prunes = not is_ordered and now_s - self._pruned_s[name] >= PRUNE_EVERY_S
+        if prunes and name != CLUSTER:
+            await self._check_line(setting)
+        await self._restic(setting.destination, name).forget(line, setting.keep, prunes=prunes)
+        if prunes:
+            self._pruned_s[name] = now_s
+
+    # -- fetching ----------------------------------------------------------------------------
+
+    async def _bring_back(self, names: tuple[str, ...]) -> None:
+        _node_for(self._store.view(), names)  # says at once what it waits for
+        async with self._turns:
+            chosen = await self.choose(names, "")
+            node = await self._store.update(lambda tx: _begin_restore(tx, names))
+            work = partial(self._fetch, chosen, node, is_awaited=True)
+            job_id = self._volumes.start(names, work)
+            while not (job := self._volumes.job(job_id)).is_done:  # noqa: ASYNC110
+                await asyncio.sleep(LOOK_S / 10)
+        if job.error:
+            raise FailedPrecondition(job.error)
+
+    async def _fetch(
+        self,
+        chosen: Mapping[str, OffsiteSnapshot],
+        node: Node,
+        report: Report,
+        *,
+        is_awaited: bool = False,
+    ) -> None:
+        state = self._store.view()
+        setting = rules.the_offsite(state)
+
+        async def fill(step: Step) -> None:
+            name = step(action="").volume
+            report(f"fetching generation {chosen[name].id[:8]} of {name} to {node.shown_name}")
+            await self._admit_nodes(replace(setting, saved={}), name)
+            fetch = step(action="fetch", repository=setting.for_node(name), saved=chosen[name])
+            if wish := desired_backups(state).get(name):
+                fetch = replace(fetch, service=wish.service.spec.name)
+            await self._carry_out(node, fetch, TRANSFER_TIMEOUT_S)
+            if is_awaited and tuple(chosen) not in rules.awaited(self._store.view()):
+                raise FailedPrecondition(f"volume {name} has got other data meanwhile")
+
+        def end(tx: Transaction) -> None:
+            leave_behind(tx, tuple(chosen), node)
+            for name in chosen if is_awaited else ():
+                rules.note(tx, setting.destination.url, name, at=chosen[name].at, error="")
+
+        labels = {name: rules.labels_of(state, name) for name in chosen}
+        await self._volumes.transfers.replace(labels, node, fill, report, end)
+        report(f"restored on {node.shown_name}")
+
+    def _restic(self, destination: Destination, name: str) -> Restic:
+        return Restic(destination.repository(name), self._state_dir.tasks)
+
+    async def _carry_out(self, node: Node, step: VolumeStep, timeout_s: float) -> None:
+        if not node.supports(FEATURE):
+            raise FailedPrecondition(f"node {node.shown_name} has an older release: upgrade it")
+        await self._requests.carry_out(node, step, timeout_s=timeout_s)
+
+
+def _begin_restore(tx: Transaction, names: Sequence[str]) -> Node:
+    """Choose a node, and record that what a failure leaves there is not the volumes' data."""
+    if tuple(names) not in rules.awaited(tx.state):
+        raise FailedPrecondition(f"volume {names[0]} has got other data meanwhile")
+    node = _node_for(tx.state, names)
+    for name in names:
+        home = homes_of(tx.state)[name]
+        set_home(
+            tx,
+            name,
+            replace(home, former_nodes=tuple(dict.fromkeys((*home.former_nodes, node.id)))),
+        )
+    return node
+
+
+def _node_for(state: ClusterState, names: Sequence[str]) -> Node:
+    """Return the node with the fewest volumes among those where the services may run.
+
+    One that has their other volumes comes first, and one that was tried last: it may lack room.
+    """
+    homes, ready = homes_of(state), [n for n in state.nodes if n.status.state == "ready"]
+    tried = {node_id for name in names if name in homes for node_id in homes[name].former_nodes}
+    for node in ready:
+        for name in {one.name for one in node.volumes or () if node.id not in tried} & set(names):
+            raise FailedPrecondition(
+                f"{node.shown_name} has a volume {name}, which may be newer: take it with `stack"
+                f" volume use {name} {node.shown_name}`, or run `stack volume restore`"
+            )
+    reasons = {n.id: why_not_on(state, n, names) for n in ready if n.volumes is not None}
+    fitting = [node for node in ready if reasons.get(node.id) == ""]
+    if not fitting:
+        why = "; ".join(f"{n.shown_name}: {reasons[n.id]}" for n in ready if n.id in reasons)
+        raise FailedPrecondition(f"no node can run its services: add one ({why[:300]})")
+    beside = {homes[name].node_id for name in companions(state, names[0]) if name in homes}
+    return min(
+        fitting, key=lambda n: (n.id not in beside, n.id in tried, len(n.volumes or ()), n.id)
+    )

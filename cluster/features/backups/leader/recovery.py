@@ -1,0 +1,293 @@
+"""Lets copies take the place of lost volumes, and sets the old ones aside when they are back.
+
+It runs on the leader; `cluster.features.backups.rules.lost_volumes` decides. One log entry changes
+the homes, ends the tasks on the old node, and records what was left there. It checks that the node
+is still away.
+
+A volume with `recover_after` never has two writers. Its containers run on leases
+(`cluster.features.backups.node.fences`), which count from the node's request. A lease is granted in
+a transaction, so by a leader whom a majority confirms after the request, and not to a node that is
+down. Every lease was therefore requested before the entry that marked the node down. A leader that
+has seen this entry waits on its own monotonic clock for longer than a lease lasts, and a new leader
+begins that wait anew. No wall clock counts.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Final
+
+from msgspec.structs import replace
+
+from cluster.ca.identity import NodeIdentity
+from cluster.clock import Clock
+from cluster.dispatcher.node_requests import NodeRequests
+from cluster.errors import ClusterError, FailedPrecondition, Unavailable
+from cluster.features.backups.rules.groups import BackupSet, desired_backups
+from cluster.features.backups.rules.lost_volumes import (
+    age_of,
+    check_lost,
+    choose_backups,
+    lost_with,
+    stops_after_s,
+    users_of,
+)
+from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S
+from cluster.features.volumes.leader.transfers import Report, Step, VolumeTransfers
+from cluster.features.volumes.rules import companions, users_on, why_not_on
+from cluster.locality.homes import homes_of, left_volumes, set_home
+from cluster.log import log
+from cluster.model.audit import CLUSTER_ITSELF
+from cluster.model.ids import NodeId
+from cluster.model.node import Node
+from cluster.model.task_state import TaskState
+from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.volume import VolumeStep
+from cluster.model.volume_mounts import volumes_of
+from cluster.model.volume_recovery import Lease, LeftVolume
+from cluster.orchestrator.slots import with_desired_state
+from cluster.store.audit_log import record_volume
+from cluster.store.formats import use_format
+from cluster.store.state import ClusterState
+from cluster.store.transaction import ClusterStore, Transaction
+from cluster.task_group import run_beside
+
+LOOK_S: Final = 1.0
+RETRY_S: Final = 15.0
+ASIDE_TIMEOUT_S: Final = 60.0
+DRIFT: Final = 1.05
+MARGIN_S: Final = 5.0
+"""The leader waits for a lease times `DRIFT`, as clocks differ, and this long for the kill."""
+
+KEPT_LEFT: Final = 1000
+_SHOWN: Final = 300  # characters of an error
+
+Start = Callable[[str], object]
+"""Begins a job that recovers a volume by itself."""
+
+
+class VolumeRecovery:
+    """Recovers volumes on the leader."""
+
+    def __init__(
+        self, store: ClusterStore, requests: NodeRequests, copies: VolumeTransfers, clock: Clock
+    ) -> None:
+        """Work on the nodes in `store`."""
+        self._store = store
+        self._requests = requests
+        self._copies = copies
+        self._clock = clock
+        self._down_s: dict[tuple[NodeId, Timestamp], float] = {}  # when it was seen in this term
+        self._tried_s: dict[object, float] = {}
+
+    async def run(self, start: Start) -> None:
+        """Recover what is due, and set aside what has come back; run while this manager leads."""
+        try:
+            await run_beside(self._recover_due(start), self._set_aside())
+        finally:
+            self._down_s, self._tried_s = {}, {}
+
+    async def lease(self, caller: NodeIdentity, request: Lease) -> Lease:
+        """Return those volumes with which the caller may go on."""
+
+        def work(tx: Transaction) -> Lease:
+            node, homes = tx.state.node(caller.node_id), homes_of(tx.state)
+            if node is None or node.status.state == "down":
+                raise Unavailable("this node counts as down")
+            others = {name for name, home in homes.items() if home.node_id != node.id}
+            return Lease(volumes=request.volumes - others)
+
+        return await self._store.update(work)
+
+    def plan(self, name: str, node: Node | None) -> tuple[BackupSet, list[str]]:
+        """Return the copies that `recover` would take, and what a user must know; raises as it."""
+        state, now = self._store.view(), self._clock.now()
+        chosen = choose_backups(state, name, node, now)
+        check_lost(state, name, chosen.names, chosen.node)
+        return chosen, _consequences(state, chosen, now)
+
+    async def recover(
+        self, name: str, node: Node | None, report: Report, *, is_automatic: bool = False
+    ) -> None:
+        """Make the newest copies, or those on `node`, the data of a volume and its companions.
+
+        Raises:
+            ClusterError: their services wait as before.
+        """
+
+        def check(tx: Transaction, chosen: BackupSet) -> None:
+            check_lost(tx.state, name, chosen.names, chosen.node)
+            if is_automatic and not self._is_due(tx.state, name):
+                raise Unavailable(f"the node of volume {name} was back meanwhile")
+
+        def begin(tx: Transaction) -> BackupSet:
+            chosen = choose_backups(tx.state, name, node, tx.now)
+            check(tx, chosen)
+            use_format(tx, 2, "recoveries")
+            if is_automatic and (reason := why_not_on(tx.state, chosen.node, chosen.names)):
+                raise FailedPrecondition(f"{chosen.node.shown_name} has the copy, but {reason}")
+            _expect_data(tx, chosen)
+            return chosen
+
+        async def fill(step: Step) -> None:
+            copy = next(one for one in chosen.backups if one.volume == step(action="").volume)
+            report(f"checking and cloning the copy of {copy.volume} on {chosen.node.shown_name}")
+            wish = desired_backups(self._store.view()).get(copy.volume)
+            take = step(
+                action="recover", record=copy, service=wish.service.spec.name if wish else ""
+            )
+            await self._requests.carry_out(chosen.node, take, timeout_s=TRANSFER_TIMEOUT_S)
+
+        def leave(tx: Transaction) -> None:
+            check(tx, chosen)
+            leave_behind(tx, chosen.names, chosen.node)
+
+        def end(tx: Transaction) -> None:
+            for copy in chosen.backups:
+                home = homes_of(tx.state)[copy.volume]
+                set_home(tx, copy.volume, replace(home, origin=copy))
+                if is_automatic:
+                    _record(tx, "volume recover", copy.volume, chosen.node)
+
+        try:
+            chosen = await self._store.update(begin)
+            labels = {copy.volume: copy.labels for copy in chosen.backups}
+            await self._copies.replace(labels, chosen.node, fill, report, leave, settled=end)
+        except ClusterError as error:
+            if is_automatic:  # nobody reads its job
+                await self._store.update(partial(_note_failure, name=name, text=str(error)))
+            raise
+        log.warning("volume recovered from a copy", volume=name, node=chosen.node.id)
+        report(f"recovered on {chosen.node.shown_name}")
+
+    async def _recover_due(self, start: Start) -> None:
+        while True:
+            state, now_s = self._store.view(), self._clock.monotonic_s()
+            down = [(n.id, n.status.since) for n in state.nodes if n.status.state == "down"]
+            self._down_s = {one: self._down_s.get(one, now_s) for one in down}
+            for name in _awaited(state) if down else ():
+                if self._is_due(state, name) and self._may_try(lost_with(state, name)):
+                    with contextlib.suppress(FailedPrecondition):  # it is being recovered
+                        start(name)
+            await asyncio.sleep(LOOK_S)
+
+    def _is_due(self, state: ClusterState, name: str) -> bool:
+        """Whether every lease for a volume has run out, and its containers have ended."""
+        home = homes_of(state).get(name)
+        node = state.node(home.node_id) if home is not None else None
+        if node is None or node.status.state != "down":
+            return False
+        now_s = self._clock.monotonic_s()
+        down_s = now_s - self._down_s.get((node.id, node.status.since), now_s)
+        try:
+            return 0 < stops_after_s(state, name) * DRIFT < down_s - MARGIN_S
+        except FailedPrecondition:  # the task that waits says why
+            return False
+
+    def _may_try(self, what: object) -> bool:
+        now_s = self._clock.monotonic_s()
+        self._tried_s = {one: at_s for one, at_s in self._tried_s.items() if now_s - at_s < RETRY_S}
+        return what not in self._tried_s and self._tried_s.setdefault(what, now_s) == now_s
+
+    async def _set_aside(self) -> None:
+        while True:
+            for left, node in left_volumes(self._store.view()):
+                try:
+                    await self._settle_left(left, node)
+                except ClusterError as error:
+                    log.warning("cannot set a volume aside", volume=left.name, error=str(error))
+            await asyncio.sleep(LOOK_S)
+
+    async def _settle_left(self, left: LeftVolume, node: Node) -> None:
+        state = self._store.view()
+        home = homes_of(state).get(left.name)
+        if node.status.state != "ready" or (home is not None and home.hold is not None):
+            return
+        is_chosen = home is not None and node.id in (
+            home.node_id,
+            *home.former_nodes,
+        )  # by a user since
+        if not is_chosen:
+            is_there = any(one.name in (left.name, left.aside) for one in node.volumes or ())
+            if not is_there or users_on(state, left.name, node.id) or not self._may_try(left):
+                return
+            step = VolumeStep(action="aside", volume=left.name, copy=left.aside)
+            await self._requests.carry_out(node, step, timeout_s=ASIDE_TIMEOUT_S)
+
+        def end(tx: Transaction) -> None:
+            assert tx.state.cluster is not None
+            others = tuple(one for one in tx.state.cluster.left_volumes if one != left)
+            tx.update(replace(tx.state.cluster, left_volumes=others))
+            if not is_chosen:
+                _record(tx, "volume set aside", left.aside, node)
+
+        await self._store.update(end)
+
+
+def _consequences(state: ClusterState, chosen: BackupSet, now: Timestamp) -> list[str]:
+    """Return what a user must know before copies are taken, a sentence each."""
+    name, there = chosen.names[0], chosen.node.shown_name
+    age, home = age_of(chosen.taken_at, now).text, homes_of(state).get(name)
+    at = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(chosen.taken_at // SECOND_NS))
+    said = [f"The copy on {there} is of {at}, {age} old. What was written since is not in it."]
+    if home is not None and (old := state.node(home.node_id)) and old.status.state == "down":
+        said.append(
+            f"If {old.shown_name} is only out of reach, the service may still run and write there"
+            " until the node is back. Then it is stopped, and the volume is set aside, not merged."
+        )
+    if reason := why_not_on(state, chosen.node, chosen.names):
+        said.append(f"The service cannot start on {there}, as {reason}: move the volume on.")
+    wishes = desired_backups(state)
+    return said + [
+        f"Volume {other} has no copies, and the service waits for it: load it, or begin empty with"
+        f" `stack volume use {other} {there}`."
+        for other in companions(state, name)[1:]
+        if other not in wishes
+    ]
+
+
+def _awaited(state: ClusterState) -> list[str]:
+    """Return the volumes of the tasks that wait for a node."""
+    waiting = state.tasks.find("state", TaskState.PENDING.name)
+    return sorted({v.name for task in waiting if task.is_wanted for v in volumes_of(task)})
+
+
+def _expect_data(tx: Transaction, chosen: BackupSet) -> None:
+    """Record that whatever a failure leaves in the volumes of the copies' node is an old copy."""
+    for name, home in homes_of(tx.state).items():
+        if name in chosen.names and chosen.node.id not in (home.node_id, *home.former_nodes):
+            set_home(tx, name, replace(home, former_nodes=(*home.former_nodes, chosen.node.id)))
+
+
+def leave_behind(tx: Transaction, names: Sequence[str], target: Node) -> None:
+    """Record the volumes of the former home, and keep its tasks from going on when it is back."""
+    assert tx.state.cluster is not None
+    left = list(tx.state.cluster.left_volumes)
+    stamp = time.strftime("%Y%m%d-%H%M%S", time.gmtime(tx.now // SECOND_NS))
+    for name in names:
+        home = homes_of(tx.state)[name]
+        if home.node_id in ("", target.id):
+            continue
+        left = [one for one in left if (one.name, one.node_id) != (name, home.node_id)]
+        aside = f"{name[:200]}-aside-{stamp}"
+        left.append(
+            LeftVolume(name=name, node_id=home.node_id, node_name=home.node_name, aside=aside)
+        )
+        node = tx.state.node(home.node_id)
+        for task in list(users_of(tx.state, node, [name])) if node is not None else ():
+            if task.is_wanted:
+                tx.update(with_desired_state(task, TaskState.SHUTDOWN, tx.now))
+    tx.update(replace(tx.state.cluster, left_volumes=tuple(left[-KEPT_LEFT:])))
+
+
+def _note_failure(tx: Transaction, name: str, text: str) -> None:
+    for one in filter(homes_of(tx.state).__contains__, lost_with(tx.state, name)):
+        set_home(tx, one, replace(homes_of(tx.state)[one], failover_error=text[:_SHOWN]))
+
+
+def _record(tx: Transaction, action: str, name: str, node: Node) -> None:
+    record_volume(tx, CLUSTER_ITSELF, action, name, deed="updated", node=node)

@@ -1,0 +1,284 @@
+"""Keeps copies of volumes on other nodes, in rounds that the leader begins.
+
+A round freezes the volumes of a group in their mirrors, and sends them to each target, where they
+grow beside the copies before. When all have arrived and their checksums are those of the source,
+they become whole copies. Only then are older ones removed. So whatever dies, a node that had a copy
+of all volumes at one moment still has one. `copy_plans` decides,
+`cluster.features.backups.node.steps` is the nodes' side.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import re
+from collections import defaultdict
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from cluster.clock import Clock
+from cluster.dispatcher.node_requests import NodeRequests
+from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
+from cluster.features.backups.rules import plans
+from cluster.features.backups.rules.groups import Group, groups_of, left_backups
+from cluster.features.backups.rules.health import with_data
+from cluster.features.volumes.leader.pipes import NODE_TIMEOUT_S, TRANSFER_TIMEOUT_S, pipe
+from cluster.features.volumes.rules import common_source
+from cluster.locality.homes import check_free, homes_of
+from cluster.log import log
+from cluster.model.ids import NewId, NodeId
+from cluster.model.node import Node
+from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.volume import BACKUPS_FEATURE, FrozenVolume, VolumeBackup, VolumeStep
+from cluster.store.transaction import ClusterStore
+from cluster.task_group import TaskGroup
+from stack.engine_api.backup_policy import rate_of
+from stack.engine_api.well_known import NAMESPACE_LABEL
+
+LOOK_EVERY_S: Final = 1.0
+AT_ONCE: Final = 8
+OF_ONE_STACK: Final = 4
+"""Rounds in the whole cluster, and of one stack: its dumps may take as long as they like."""
+
+SETTLE_S: Final = 5.0
+"""After a round, nodes have so long to report its copies. Each failure doubles the wait."""
+
+SPARE_TARGETS: Final = 2
+"""So many nodes may fail in a round, and the next ones are tried."""
+
+ATTEMPTS: Final = 3
+"""A transfer trusts sizes and times of the copy before; then its contents; then nothing."""
+
+_ERROR_CHARACTERS: Final = 600
+_FOR_COMMANDS: Final = re.compile(", or use --no-mirror|: run the command again")
+
+
+class Frozen(NamedTuple):
+    """Volumes at one moment on their node; `step` makes the steps that read them there."""
+
+    source: Node
+    step: Callable[..., VolumeStep]
+    taken_at: Timestamp
+    records: Mapping[str, VolumeBackup]
+
+
+class BackupRuns:
+    """Carries out the rounds while this manager leads."""
+
+    def __init__(
+        self, store: ClusterStore, requests: NodeRequests, clock: Clock, new_id: NewId
+    ) -> None:
+        """Copy between the nodes in `store` by `requests`."""
+        self._store = store
+        self._requests = requests
+        self._clock = clock
+        self._new_id = new_id
+        self._slots = asyncio.Semaphore(AT_ONCE)
+        self._mirrored: dict[str, NodeId] = {}  # where volumes have a lasting mirror
+        self._sent_until_s = 0.0
+
+    async def run(self) -> None:
+        """Begin the rounds that are due, until cancelled."""
+        busy: set[str] = set()
+        failures: defaultdict[tuple[str, ...], int] = defaultdict(int)
+        waits_s: dict[tuple[str, ...], float] = {}
+        shares = defaultdict[str, asyncio.Semaphore](lambda: asyncio.Semaphore(OF_ONE_STACK))
+
+        async def carry_out(group: Group) -> None:
+            stack = group.wishes[group.names[0]].service.spec.labels.get(NAMESPACE_LABEL, "")
+            async with shares[stack], self._slots:
+                error = await self._round(group)
+            with contextlib.suppress(Unavailable, FailedPrecondition):  # the next round tries again
+                await self._store.update(lambda tx: plans.note_error(tx, group, error))
+            failures[group.names] = min(failures[group.names] + 1, 8) if error else 0
+            wait_s = min(SETTLE_S * 2 ** failures[group.names], group.every_ns / SECOND_NS)
+            if plans.next_moment(self._store.view(), group, now := self._clock.now()) > now:
+                wait_s = group.every_ns / SECOND_NS  # the ages of the copies say nothing
+            waits_s[group.names] = self._clock.monotonic_s() + wait_s
+            busy.difference_update(group.names)
+
+        services, groups = None, list[Group]()
+        async with TaskGroup() as tasks:
+            while True:
+                state = self._store.view()
+                if state.services is not services:
+                    former = {g.names: [w.policy for w in g.wishes.values()] for g in groups}
+                    services, groups = state.services, groups_of(state)
+                    for one in groups:  # a user may have fixed what has failed
+                        if former.get(one.names) != [w.policy for w in one.wishes.values()]:
+                            waits_s.pop(one.names, None)
+                for group in (with_data(state, one) for one in groups):
+                    is_free = bool(group.names and group.backups) and busy.isdisjoint(group.names)
+                    is_time = waits_s.get(group.names, 0) <= self._clock.monotonic_s()
+                    if is_free and is_time and plans.is_due(state, group, self._clock.now()):
+                        busy.update(group.names)
+                        tasks.create_task(carry_out(group), name="round of copies")
+                wanted = {name for group in groups for name in group.names}
+                for name, node_id in list(self._mirrored.items()):
+                    home = homes_of(state).get(name)
+                    if name not in wanted or home is None or home.node_id != node_id:
+                        tasks.create_task(self._unmirror(name, self._mirrored.pop(name)))
+                await asyncio.sleep(LOOK_EVERY_S)
+
+    @asynccontextmanager
+    async def frozen(self, group: Group, *, is_shared: bool = True) -> AsyncIterator[Frozen]:
+        """Keep the volumes of a group at one moment, or their dumps, until the context ends.
+
+        The lasting mirror `is_shared`: it is quickly brought up to date, but others wait for it.
+
+        Raises:
+            ClusterError: the volumes cannot be frozen, or their data must not replace a copy.
+        """
+        state, names = self._store.view(), group.names
+        source, homes = common_source(state, names, self._clock.now()), homes_of(state)
+        if not source.supports(BACKUPS_FEATURE):
+            raise FailedPrecondition(f"node {source.shown_name} makes no copies: upgrade it")
+        for name in names:
+            check_free(state, name)
+            if name not in homes:
+                raise Unavailable(f"no task has used volume {name} yet")
+        policies = {name: wish.policy for name, wish in group.wishes.items()}
+        dumps = {n: plans.dumping_task(state, group, n, source) for n in names if policies[n].dump}
+        copy_id, ask = (
+            self._new_id(),
+            partial(self._requests.ask, source, timeout_s=TRANSFER_TIMEOUT_S),
+        )
+        step = partial(VolumeStep, copy=copy_id, is_mirrored=True)
+        async with AsyncExitStack() as begun:
+            for name in names:
+                keep_s = 2 * group.every_ns / SECOND_NS + NODE_TIMEOUT_S
+                if is_shared and name not in dumps:
+                    self._mirrored[name] = source.id
+                    mirror = step(action="lend", volume=name, keep_s=keep_s)
+                else:
+                    mirror = step(action="mirror", volume=name)
+                await begun.enter_async_context(self._requests.begun(source, mirror))
+            taken_at = plans.next_moment(self._store.view(), group, self._clock.now())
+            for name, task_id in dumps.items():
+                dump = step(action="dump", volume=name, task_id=task_id)
+                await ask(replace(dump, command=policies[name].dump), int)
+            if files := tuple(name for name in names if name not in dumps):
+                limit_s = max(policies[name].max_pause_s for name in files)
+                await ask(step(action="freeze", volumes=files, pause_s=limit_s), float)
+            records = {}
+            for name in names:
+                found = await ask(step(action="describe", volume=name), FrozenVolume)
+                record = VolumeBackup(
+                    volume=name,
+                    id=copy_id,
+                    taken_at=taken_at,
+                    same_since=taken_at,
+                    source=source.shown_name,
+                    labels=next(v.labels for v in source.volumes or () if v.name == name),
+                    is_dump=name in dumps,
+                )
+                accept = partial(plans.accept, before=homes[name], frozen=found, copy=record)
+                records[name] = await self._store.update(accept)
+            yield Frozen(source, step, taken_at, records)
+
+    async def remove(self, name: str, *, only_left: bool) -> list[Node]:
+        """Remove the copies of a volume, or those that no round renews; return their nodes.
+
+        Raises:
+            ClusterError: there are none, or some remain.
+        """
+        state = self._store.view()
+        every = ((node, copy) for node in state.nodes for copy in node.backups)
+        found = [
+            one for one in (left_backups(state) if only_left else every) if one[1].volume == name
+        ]
+        if not found:
+            raise NotFound(f"volume {name} has no {'old ' * only_left}copies")
+        for node, copy in sorted(found, key=lambda one: one[0].status.state != "ready"):
+            await self._order(node, "drop", copy)
+        return list({node.id: node for node, _ in found}.values())
+
+    async def _round(self, group: Group) -> str:
+        """Renew the copies of a group; return what has gone wrong."""
+        errors: list[str] = []
+        kept: dict[NodeId, set[str]] = {}
+        try:
+            state = self._store.view()
+            source = common_source(state, group.names, self._clock.now())
+            nodes = plans.targets(state, group, source)[: group.backups + SPARE_TARGETS]
+            if not nodes:
+                return plans.lack_of_nodes(state, group, 0)
+            async with self.frozen(group) as frozen:
+                for node in nodes:
+                    try:
+                        if len(kept) < group.backups:
+                            kept[node.id] = await self._deliver(group, frozen, node)
+                    except ClusterError as error:
+                        log.warning("a node got no copy", node=node.shown_name, error=str(error))
+                        errors.append(str(error))
+            if len(kept) >= group.backups:
+                errors.clear()
+            for node, copy in plans.surplus(self._store.view(), group, kept):
+                if copy.taken_at < frozen.taken_at:
+                    await self._order(node, "drop", copy)
+        except ClusterError as error:
+            errors.append(str(error))
+        text = "; ".join(dict.fromkeys(errors)).replace("--max-pause", "max_pause in x-stack")
+        if text:
+            log.warning("a round of copies failed", volumes=",".join(group.names), error=text)
+        return _FOR_COMMANDS.sub("", text)[:_ERROR_CHARACTERS]
+
+    async def _deliver(self, group: Group, frozen: Frozen, node: Node) -> set[str]:
+        """Give a node copies of all volumes; return them as `plans.surplus` takes them."""
+        await self._store.update(lambda tx: plans.add_keeper(tx, group, node.id))
+        state, made = self._store.view(), []
+        node = state.node(node.id) or node
+        async with self._requests.begun(node, frozen.step(action="expect", volumes=group.names)):
+            for name, record in frozen.records.items():
+                had = [
+                    one for one in plans.current_backups(state, node, name) if not one.is_damaged
+                ]
+                if had and (had[-1].digest, had[-1].generation) == (
+                    record.digest,
+                    record.generation,
+                ):
+                    same = replace(had[-1], taken_at=record.taken_at, source=record.source)
+                    made.append(("renew", same))
+                else:
+                    basis = tuple(one.id for one in had[-1:])
+                    made.append(("publish", await self._send(frozen, node, record, basis)))
+            for action, record in made:
+                await self._order(node, action, record)
+        return {f"{record.volume}/{record.id}" for _, record in made}
+
+    async def _send(
+        self, frozen: Frozen, node: Node, record: VolumeBackup, basis: tuple[str, ...]
+    ) -> VolumeBackup:
+        for attempt in range(ATTEMPTS if basis else 1):
+            step = partial(frozen.step, volume=record.volume, attempt=attempt)
+            take = step(action="copy", record=record, replaces=basis * (attempt < ATTEMPTS - 1))
+            ends = (frozen.source, step(action="push")), (node, take)
+            sent = await pipe(self._requests, *ends, self._pace)
+            log.info("copy sent", volume=record.volume, node=node.shown_name, **sent._asdict())
+            sums = replace(take, action="sums")
+            if (
+                await self._requests.ask(node, sums, str, timeout_s=TRANSFER_TIMEOUT_S)
+                == record.digest
+            ):
+                return replace(record, is_relayed=sent.is_relayed)
+        raise FailedPrecondition(f"the copy of {record.volume} on {node.shown_name} differs")
+
+    async def _pace(self, size_bytes: int) -> None:
+        cluster, now_s = self._store.view().cluster, self._clock.monotonic_s()
+        rate = rate_of(cluster.spec.labels if cluster is not None else {})
+        self._sent_until_s = max(self._sent_until_s, now_s - 0.1) + size_bytes / rate
+        await asyncio.sleep(max(0.0, self._sent_until_s - now_s))
+
+    async def _order(self, node: Node, action: str, copy: VolumeBackup) -> None:
+        step = VolumeStep(action=action, volume=copy.volume, copy=copy.id, record=copy)
+        await self._requests.carry_out(node, step, timeout_s=NODE_TIMEOUT_S)
+
+    async def _unmirror(self, name: str, node_id: NodeId) -> None:
+        if node := self._store.view().node(node_id):
+            with contextlib.suppress(ClusterError):  # it goes by itself, later
+                step = VolumeStep(action="unmirror", volume=name)
+                await self._requests.carry_out(node, step, timeout_s=NODE_TIMEOUT_S)

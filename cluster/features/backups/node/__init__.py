@@ -1,0 +1,1 @@
+"""Makes, keeps, verifies and restores backups on one node."""

@@ -1,0 +1,100 @@
+"""Lists all that a copy keeps of the files of a volume, with the SHA-256 of their contents.
+
+Both ends of a transfer make the list, and a copy counts only if the digests of the two are equal.
+Each reads only the files that have changed since its last list. The receiver keeps its list beside
+the copy, so that damage can be found later.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import stat
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import msgspec
+
+from cluster.features.volumes.node.confinement import closed_directory, path_of
+from cluster.features.volumes.node.files import next_data, walk
+
+Known = Mapping[bytes, bytes]
+"""The checksums of files, by what tells that a file is still the same."""
+
+_BLOCK_BYTES: Final = 512
+_CHUNK_BYTES: Final = 1024 * 1024
+_ZEROS: Final = bytes(_CHUNK_BYTES)
+
+
+class Listing(NamedTuple):
+    """`files` has a checksum of attributes and content for each name, directories and links too."""
+
+    files: Mapping[bytes, bytes]
+    known: Known
+    size_bytes: int
+
+    @property
+    def digest(self) -> str:
+        """One checksum of everything."""
+        return hashlib.sha256(b"".join(self.files.values())).hexdigest()
+
+
+def list_files(root: Path, known: Known, *, is_written: bool = False) -> Listing:
+    """Return the list of a directory that stands still; files are read unless they are `known`.
+
+    In a mirror, files are written in place: it `is_written`, and their change times tell. In copies
+    a new content is a new file, and each new link sets the change time.
+    """
+    files, sums, size_bytes = {}, dict[bytes, bytes](), 0
+    with closed_directory(root) as directory:
+        for name, path, status, facts in walk(os.fsencode(path_of(directory))):
+            content = b""
+            if stat.S_ISREG(status.st_mode):
+                times = status.st_mtime_ns, status.st_ctime_ns * is_written
+                key = b"%x %x %x %x" % (status.st_ino, status.st_size, *times)
+                is_linked = key in sums
+                content = sums[key] = sums.get(key) or known.get(key) or _content(path)
+                size_bytes += 0 if is_linked else status.st_blocks * _BLOCK_BYTES
+            files[name] = hashlib.sha256(facts + content).digest()
+    return Listing(files, sums, size_bytes)
+
+
+def write_listing(path: Path, listing: Listing) -> None:
+    """Write a list to a file."""
+    path.write_bytes(msgspec.msgpack.encode(listing))
+
+
+def read_listing(path: Path) -> Listing:
+    """Return the list in a file; an empty one if that is missing or damaged."""
+    try:
+        return msgspec.msgpack.decode(path.read_bytes(), type=Listing)
+    except (OSError, msgspec.DecodeError):
+        return Listing({}, {}, 0)
+
+
+def damaged_files(root: Path, checksums: Path) -> list[str]:
+    """Read all files below `root`, and return those that differ from the list, or are missing."""
+    had, has = read_listing(checksums).files, list_files(root, {}).files
+    names = sorted(name for name in {*had, *has} if had.get(name) != has.get(name))
+    return [name.removeprefix(b"./").decode(errors="replace") for name in names]
+
+
+def _content(path: bytes) -> bytes:
+    """Return the checksum of a file's chunks that are not all zeros: holes may be terabytes."""
+    total, offset = hashlib.sha256(), 0
+    file = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NOATIME)
+    try:
+        while data := os.pread(file, _CHUNK_BYTES, offset):
+            if not _ZEROS.startswith(data):
+                total.update(b"%d " % offset)
+                total.update(data)
+                offset += len(data)
+            else:
+                found = next_data((file,), offset + len(data))
+                if found >= os.fstat(file).st_size:
+                    break
+                offset = found - found % _CHUNK_BYTES
+    finally:
+        os.close(file)
+    return total.digest()

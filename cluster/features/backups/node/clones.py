@@ -1,0 +1,43 @@
+"""Makes a private clone of a copy of a volume, to which a container may write.
+
+Copies on a node may share files by hard links, so none of them is ever used in place: a database
+would write into all. A clone shares no file with its copy; on XFS and btrfs it shares the blocks.
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from cluster.errors import FailedPrecondition
+from cluster.features.volumes.node.child_process import ChildProcess
+from cluster.features.volumes.node.files import ENVIRONMENT, disk_usage, in_thread, room_at
+from cluster.features.volumes.node.mirror import can_clone
+
+_CP = ("cp", "--archive", "--reflink=auto", "--no-target-directory", "--")
+
+
+async def clone_tree(source: Path, target: Path) -> None:
+    """Copy a directory that nobody changes to an empty or new one; links are copied as links.
+
+    Raises:
+        FailedPrecondition: it does not fit, or cannot be read; `target` may have a part of it.
+    """
+    if not await in_thread(can_clone, target):
+        needed, room = await in_thread(lambda: (disk_usage(source), room_at(target.parent)))
+        if needed > room:
+            raise FailedPrecondition(
+                f"a clone of the copy needs {needed / 1e6:,.0f} MB, and the disk has room for"
+                f" {room / 1e6:,.0f} MB: free some"
+            )
+    with open(os.memfd_create("messages"), "rb") as errors:  # noqa: PTH123, ASYNC230 - in memory
+        process = ChildProcess((*_CP, str(source), str(target)), errors, env=ENVIRONMENT)
+        try:
+            status = await process.wait()
+        finally:
+            process.kill()
+            process.close()
+            await process.wait()
+        if status:
+            said = " ".join(os.pread(errors.fileno(), 300, 0).decode(errors="replace").split())
+            raise FailedPrecondition(f"the copy cannot be cloned: {said or status}")

@@ -1,0 +1,119 @@
+"""Keeps the copies that this node has of other nodes' volumes, where no engine knows of them.
+
+    DOCKER_ROOT/stackyard-copies/VOLUME/ID/files/       as in the volume
+                                          /checksums    see
+                                          `cluster.features.backups.node.checksums` /copy.json    a
+                                          `VolumeBackup`
+
+A copy grows under a name that begins with a dot and gets its ID by a rename, and one that goes is
+renamed first: a directory without a dot is whole. Its files are never written again. Those that
+have not changed are hard links to the copy before, until that is removed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from cluster.durable_files import replace_file
+from cluster.engine.engine import Engine
+from cluster.errors import InvalidArgument
+from cluster.features.volumes.node.files import in_thread, remove_tree, write_out
+from cluster.log import log
+from cluster.model.ids import VOLUME_NAME
+from cluster.model.volume import VolumeBackup
+
+FILES: Final = "files"
+CHECKSUMS: Final = "checksums"
+_RECORD: Final = "copy.json"
+
+
+class BackupDirectories:
+    """The copies on one node.
+
+    Whoever reads or changes the copies of a volume holds its lock in `locks`, and does so briefly:
+    the next copy waits for it. `on_change` has them reported to the leader.
+    """
+
+    def __init__(self, engine: Engine) -> None:
+        """Keep them on the disk of `engine`, so that a copy can become a volume by a rename."""
+        self._engine = engine
+        self.locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self.on_change: Callable[[], None] = lambda: None
+
+    async def top(self) -> Path:
+        """Return the directory of all copies, which need not exist."""
+        return Path((await self._engine.info())["DockerRootDir"], "stackyard-copies")
+
+    async def directory(self, volume: str, copy_id: str = "") -> Path:
+        """Return the directory of a copy, or that of all copies of a volume.
+
+        Raises:
+            InvalidArgument: these are no names.
+        """
+        if not (VOLUME_NAME.fullmatch(volume) and VOLUME_NAME.fullmatch(copy_id or volume)):
+            raise InvalidArgument(f"{volume!r} and {copy_id!r} do not name a copy")
+        return await self.top() / volume / copy_id
+
+    async def list(self, volume: str = "*") -> tuple[VolumeBackup, ...]:
+        """Return the whole copies, of each volume the oldest first."""
+        return await in_thread(_records, await self.top(), volume)
+
+    async def write(self, copy: VolumeBackup) -> None:
+        """Replace the record of a whole copy."""
+        await in_thread(_write, await self.directory(copy.volume, copy.id), copy)
+        self.on_change()
+
+    async def publish(self, grown: Path, copy: VolumeBackup) -> None:
+        """Make a whole copy of a directory with files and checksums."""
+        await in_thread(_publish, grown, copy)
+        self.on_change()
+
+    async def remove(self, copy: VolumeBackup) -> None:
+        """Remove a copy, or what is left of it."""
+        directory = await self.directory(copy.volume, copy.id)
+        try:
+            await in_thread(_remove, directory)
+        finally:
+            self.on_change()
+
+    async def tidy(self) -> None:
+        """Remove what an earlier process has left half done."""
+        top = await self.top()
+        for left in await in_thread(lambda: sorted(top.glob("*/.*"))):
+            await in_thread(remove_tree, left)
+
+
+def _records(top: Path, volume: str) -> tuple[VolumeBackup, ...]:
+    found = []
+    for path in top.glob(f"{volume}/[!.]*/{_RECORD}"):
+        try:
+            copy = msgspec.json.decode(path.read_bytes(), type=VolumeBackup)
+        except FileNotFoundError:  # removed meanwhile
+            continue
+        except (OSError, msgspec.DecodeError) as error:
+            log.warning("cannot read the record of a copy", path=str(path), error=str(error))
+            continue
+        if path.parent == top / copy.volume / copy.id and path.with_name(FILES).is_dir():
+            found.append(copy)
+    return tuple(sorted(found, key=lambda one: (one.volume, one.generation, one.taken_at)))
+
+
+def _write(directory: Path, copy: VolumeBackup) -> None:
+    replace_file(directory / _RECORD, [msgspec.json.encode(copy)])
+
+
+def _publish(grown: Path, copy: VolumeBackup) -> None:
+    _write(grown, copy)
+    write_out(grown)
+    write_out(grown.rename(grown.with_name(copy.id)))
+
+
+def _remove(directory: Path) -> None:
+    if directory.exists():
+        remove_tree(directory.rename(directory.with_name(f".{directory.name}")))

@@ -1,0 +1,152 @@
+"""Fills an empty volume from a dump, with the `restore` command in the container of its service.
+
+The dump waits in a directory beside the volume's data. Its service restores it when the container
+has started, and the task runs only after that; other services wait. A restore that has not ended
+well is never continued: the next task finds the volume empty again.
+"""
+
+from __future__ import annotations
+
+import stat
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Final
+
+from cluster.engine.engine import Engine
+from cluster.errors import FailedPrecondition, NotFound, Unavailable
+from cluster.executor.hooks import exec_payload, shown_lines
+from cluster.features.backups.rules.lost_volumes import policies_of
+from cluster.features.volumes.node.files import (
+    chunks_of,
+    empty_directory,
+    in_thread,
+    remove_tree,
+    write_out,
+)
+from cluster.model.hooks import HookResult
+from cluster.model.task import Task
+from cluster.model.volume import DUMP_FILE
+from cluster.model.volume_mounts import volumes_of
+from stack.engine_api.extensions import Hook
+
+_WAITING: Final = ".stackyard-dump"
+_SERVICE: Final = "service"
+_BEGUN: Final = "begun"
+
+
+def check_dump(directory: Path) -> None:
+    """Check a dump from another node: this process will open it, and write beside it.
+
+    Raises:
+        FailedPrecondition: the directory has something else, such as a link.
+    """
+    file = directory / DUMP_FILE
+    if list(directory.iterdir()) != [file] or not stat.S_ISREG(file.lstat().st_mode):
+        raise FailedPrecondition("this is no dump, as it is not one plain file: check its node")
+
+
+def stage_dump(staged: Path, service: str) -> None:
+    """Take the dump out of a received directory; `service` is to restore it, "" for any."""
+    check_dump(staged)
+    directory = staged.rename(staged_dump(staged))
+    (directory / _SERVICE).write_text(service)
+    directory.chmod(0o700)
+    staged.mkdir()
+    staged.chmod(0o755)  # as the engine makes it
+
+
+def staged_dump(staged: Path) -> Path:
+    """Return where the dump of a received directory is until that becomes the volume's data."""
+    return staged.with_name(f"{staged.name}.dump")
+
+
+def place_dump(staged: Path) -> None:
+    """Let the dump of a directory that has become the volume's data wait, and no earlier one."""
+    remove_tree(staged.with_name(_WAITING))
+    if staged_dump(staged).exists():
+        staged_dump(staged).rename(staged.with_name(_WAITING))
+
+
+def check_restored(root: Path, name: str) -> None:
+    """Refuse to copy a volume whose data is still in a dump.
+
+    Raises:
+        FailedPrecondition: it is.
+    """
+    if (root.with_name(_WAITING) / DUMP_FILE).exists():
+        raise FailedPrecondition(
+            f"volume {name} is still to be restored from a dump: start its service there first"
+        )
+
+
+async def prepare_restore(engine: Engine, task: Task) -> None:
+    """Check that a task may have a container, and undo a restore that has failed.
+
+    Raises:
+        Unavailable: it must wait.
+        FailedPrecondition: it cannot restore the dump.
+    """
+    commands = {name: policy.restore for name, policy in policies_of(task)}
+    async for name, root, directory in _waiting(engine, task):
+        if (service := (directory / _SERVICE).read_text()) not in ("", task.service_name):
+            raise Unavailable(
+                f"waiting: {service} has not restored volume {name} from its dump yet"
+            )
+        if not commands.get(name):
+            raise FailedPrecondition(
+                f"volume {name} is a dump: give it dump and restore in x-stack"
+            )
+        if (directory / _BEGUN).exists():
+            if await engine.list_containers({"volume": [name], "status": ["running", "paused"]}):
+                raise Unavailable(f"waiting: a container has volume {name}, which is to be emptied")
+            await in_thread(_undo, root, directory)
+
+
+async def has_dump(engine: Engine, task: Task) -> bool:
+    """Whether a volume of a task is still to be restored."""
+    return bool([one async for one in _waiting(engine, task)])
+
+
+async def restore(engine: Engine, task: Task, container_id: str) -> HookResult:
+    """Restore the dumps that wait for a task; return the result of the first command that fails.
+
+    Raises:
+        FailedPrecondition: a restore was interrupted.
+    """
+    commands = {name: policy.restore for name, policy in policies_of(task)}
+    async for name, root, directory in _waiting(engine, task):
+        if (directory / _BEGUN).exists():
+            raise FailedPrecondition("it was interrupted, and the next task begins anew")
+        (directory / _BEGUN).touch()
+        await in_thread(write_out, directory)
+        payload = exec_payload(Hook(command=commands[name]))
+        with (directory / DUMP_FILE).open("rb") as dump:
+            code, output = await engine.execute(container_id, payload, chunks_of(dump))
+        if code:
+            return code, shown_lines(output)
+        await in_thread(_finish, root, directory)
+    return 0, ""
+
+
+async def _waiting(engine: Engine, task: Task) -> AsyncIterator[tuple[str, Path, Path]]:
+    """Yield the volumes of a task that are dumps: name, data, and the directory with the dump."""
+    for volume in volumes_of(task):
+        try:
+            root = Path((await engine.volume(volume.name)).get("Mountpoint") or "/none")
+        except NotFound:
+            continue
+        if (root.with_name(_WAITING) / DUMP_FILE).exists():
+            yield volume.name, root, root.with_name(_WAITING)
+
+
+def _undo(root: Path, directory: Path) -> None:
+    empty_directory(root)
+    write_out(root)
+    (directory / _BEGUN).unlink()
+
+
+def _finish(root: Path, directory: Path) -> None:
+    write_out(root)
+    (directory / DUMP_FILE).unlink()
+    remove_tree(directory)
+    write_out(root)

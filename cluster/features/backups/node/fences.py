@@ -1,0 +1,171 @@
+"""Lets containers whose volumes have `recover_after` run only while the leader renews their leases.
+
+A lease lasts for that time from the moment at which this node has *asked* for it, so it ends before
+the leader thinks so (`cluster.features.backups.leader.recovery`). No such container starts without
+one. Each has a `fence_guard`, a process that does not depend on this one; one that dies is
+replaced. Leases are files in memory: they outlast ``stackd``, and a reboot ends them with the
+containers.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import fcntl
+import os
+import subprocess
+import sys
+import time
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from cluster.errors import ClusterError, Unavailable
+from cluster.features.backups.rules.lost_volumes import limits_of
+from cluster.log import log
+from cluster.model.ids import TaskId
+from cluster.model.observed_container import ObservedContainer
+from cluster.model.task import Task
+from cluster.model.volume_recovery import Lease
+from cluster.task_group import run_beside
+
+LOOK_S: Final = 1.0
+RENEW_S: Final = 2.0
+ASK_TIMEOUT_S: Final = 4.0
+GUARD_START_S: Final = 60.0
+
+_GUARD: Final = (sys.executable, "-I", "-S", str(Path(__file__).with_name("fence_guard.py")))
+_OWN_UNIT: Final = ("systemd-run", "--scope", "--quiet", "--collect")
+"""systemd stops, kills and freezes all processes of a unit together."""
+
+AskLease = Callable[[Lease], Awaitable[Lease]]
+
+
+class _Fenced(NamedTuple):
+    container_id: str
+    volumes: frozenset[str]
+    limit_s: int
+
+
+class VolumeFences:
+    """The leases of one node."""
+
+    def __init__(self, directory: Path, ask: AskLease) -> None:
+        """Keep them in `directory`, which a reboot empties; `ask` calls the leader."""
+        self._directory = directory
+        self._ask = ask
+        self._fenced: dict[TaskId, _Fenced] = {}
+        self._has_any = asyncio.Event()
+
+    async def run(self) -> None:
+        """Renew the leases and keep their guards running, until cancelled."""
+        await run_beside(self._each(RENEW_S, self._renew), self._each(LOOK_S, self._guard_all))
+
+    async def arm(self, task: Task, container_id: str) -> None:
+        """Get a lease and a guard for a container that is to start, if its task needs them.
+
+        Raises:
+            Unavailable: it must not start yet.
+        """
+        if not (limits := limits_of(task)):
+            return
+        asked_s, volumes = _since_boot_s(), frozenset(limits)
+        try:
+            if refused := volumes - (await self._ask(Lease(volumes=volumes))).volumes:
+                raise Unavailable(f"volume {min(refused)} is not on this node any more")
+            self._write(task.id, self._add(task, container_id), asked_s)
+            await asyncio.to_thread(self._guard, task.id)
+        except (ClusterError, OSError, subprocess.SubprocessError) as error:
+            raise Unavailable(f"waiting for a lease, as recover_after is set: {error}") from error
+
+    def follow(self, task: Task, container: ObservedContainer | None) -> None:
+        """Keep a lease while a container runs; an earlier release may have started it without."""
+        if container is None or not limits_of(task):
+            return
+        if container.phase in {"ended", "removed"}:
+            self.end(task.id)
+        elif container.phase == "running" and task.id not in self._fenced:
+            fenced = self._add(task, container.container_id)
+            if not (self._directory / task.id).exists():
+                with contextlib.suppress(OSError):  # the next renewal writes it
+                    self._write(task.id, fenced, _since_boot_s())
+
+    def why_ended(self, task: Task) -> str:
+        """Return the reason if the guard has killed a task's container, else ""."""
+        if not (self._directory / f"{task.id}~killed").exists():
+            return ""
+        limit_s = min(limits_of(task).values(), default=0)
+        return f"its node has stopped it after {limit_s}s without a manager (recover_after)"
+
+    def end(self, task_id: TaskId) -> None:
+        """End the lease, and so the guard, of a container that has ended."""
+        self._fenced.pop(task_id, None)
+        (self._directory / task_id).unlink(missing_ok=True)
+
+    def forget(self, is_gone: Callable[[TaskId], bool]) -> None:
+        """Remove all that is left of tasks without containers."""
+        for path in self._directory.glob("*"):
+            if is_gone(task_id := TaskId(path.name.partition("~")[0])):
+                self.end(task_id)
+                path.unlink(missing_ok=True)
+
+    def _add(self, task: Task, container_id: str) -> _Fenced:
+        limits = limits_of(task)
+        self._fenced[task.id] = _Fenced(container_id, frozenset(limits), min(limits.values()))
+        self._has_any.set()
+        return self._fenced[task.id]
+
+    async def _each(self, pause_s: float, work: Callable[[], Awaitable[None]]) -> None:
+        while await self._has_any.wait():
+            with contextlib.suppress(ClusterError, OSError):  # the session logs why there is none
+                await work()
+            await asyncio.sleep(pause_s)
+            if not self._fenced:
+                self._has_any.clear()
+
+    async def _renew(self) -> None:
+        asked_s = _since_boot_s()
+        volumes = frozenset(name for one in self._fenced.values() for name in one.volumes)
+        granted = await self._ask(Lease(volumes=volumes))
+        for task_id, fenced in self._fenced.items():
+            if fenced.volumes <= granted.volumes:
+                self._write(task_id, fenced, asked_s)
+
+    async def _guard_all(self) -> None:
+        for task_id in tuple(self._fenced):
+            try:
+                await asyncio.to_thread(self._guard, task_id)
+            except (OSError, subprocess.SubprocessError) as error:
+                log.warning("cannot start the guard of a lease", task=task_id, error=str(error))
+
+    def _write(self, task_id: TaskId, fenced: _Fenced, asked_s: float) -> None:
+        self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        new = self._directory / f"{task_id}~new"
+        new.write_text(f"{fenced.container_id} {asked_s + fenced.limit_s}")
+        new.replace(self._directory / task_id)
+
+    def _guard(self, task_id: TaskId) -> None:
+        """Start a guard unless one runs: it holds a lock."""
+        path = self._directory / f"{task_id}~lock"
+        with path.open("w") as lock, contextlib.suppress(BlockingIOError):
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            is_unit = "INVOCATION_ID" in os.environ and os.getppid() == 1
+            subprocess.run(
+                (*_OWN_UNIT * is_unit, *_GUARD, str(self._directory / task_id)),
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.DEVNULL,
+                stderr=subprocess.DEVNULL,
+                pass_fds=(lock.fileno(),),
+                start_new_session=True,
+                timeout=GUARD_START_S,
+                check=True,
+            )
+
+
+async def no_lease(_: Lease) -> Lease:
+    """Ask nobody, and get nothing."""
+    return Lease()
+
+
+def _since_boot_s() -> float:
+    return time.clock_gettime(time.CLOCK_BOOTTIME)

@@ -1,0 +1,77 @@
+"""The steps of a recovery on a node: takes a copy for a volume, and sets a volume aside.
+
+`volume_steps` calls them for `cluster.features.backups.leader.recovery`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from cluster.engine.engine import Engine
+from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
+from cluster.features.backups.node.checksums import damaged_files
+from cluster.features.backups.node.clones import clone_tree
+from cluster.features.backups.node.directories import CHECKSUMS, FILES, BackupDirectories
+from cluster.features.backups.node.dumps import stage_dump
+from cluster.features.volumes.node.files import exchange, in_thread, write_out
+from cluster.model.volume import VolumeStep
+from cluster.model.volume_recovery import ASIDE_LABEL
+
+
+async def take_backup(directories: BackupDirectories, step: VolumeStep, staged: Path) -> None:
+    """Fill an empty directory with a clone of the step's copy, and check every file of that.
+
+    Raises:
+        NotFound: the copy is gone.
+        FailedPrecondition: it is damaged, or does not fit.
+    """
+    if step.record is None:
+        raise InvalidArgument("the step names no copy")
+    async with directories.locks[step.volume]:
+        kept = [one for one in await directories.list(step.volume) if one.id == step.record.id]
+        if not kept:
+            raise NotFound(f"the copy of volume {step.volume} is gone: run the command again")
+        directory = await directories.directory(step.volume, kept[0].id)
+        await clone_tree(directory / FILES, staged)
+        if names := await in_thread(damaged_files, staged, directory / CHECKSUMS):
+            if not await in_thread(damaged_files, directory / FILES, directory / CHECKSUMS):
+                raise FailedPrecondition(f"{names[0]!r} is not cloned as it is: check the disk")
+            with contextlib.suppress(OSError):
+                await directories.write(replace(kept[0], is_damaged=True))
+            more = f" and {len(names) - 1} more" * (len(names) > 1)
+            raise FailedPrecondition(
+                f"the copy of volume {step.volume} is damaged ({names[0][:200]!r}{more}), and"
+                " nothing was changed: run the command again, which names other copies"
+            )
+    if kept[0].is_dump:
+        await in_thread(stage_dump, staged, step.service)
+
+
+async def set_aside(
+    engine: Engine, name: str, aside: str, remove: Callable[[str], Awaitable[None]]
+) -> None:
+    """Give the data of an unused volume to a new one, and `remove` the old; it may be repeated.
+
+    Raises:
+        OSError: the volume has a disk of its own.
+    """
+    try:
+        root = Path((await engine.volume(name))["Mountpoint"])
+    except NotFound:
+        return
+    await engine.create_volume(aside, {ASIDE_LABEL: name})
+    await in_thread(_hand_over, root, Path((await engine.volume(aside))["Mountpoint"]))
+    with contextlib.suppress(FailedPrecondition):  # an ended container keeps it, without the data
+        await remove(name)
+
+
+def _hand_over(root: Path, aside: Path) -> None:
+    if not any(aside.iterdir()):
+        exchange(root, aside)
+        write_out(aside)
+    elif any(root.iterdir()):
+        raise FailedPrecondition(f"{aside} has data already")

@@ -1,0 +1,309 @@
+"""Runs restic on one repository, for nodes (`volume_steps`) and for the leader.
+
+It runs in a `closed_host`: whoever can write to a repository decides which paths are restored. The
+secrets are in files of that namespace, which is in memory, and in the environment.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import re
+import shutil
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import IO, Final
+
+import msgspec
+
+from cluster.errors import FailedPrecondition, NotFound, Unauthenticated
+from cluster.features.backups.node.dumps import check_dump
+from cluster.features.volumes.node.child_process import ChildProcess
+from cluster.features.volumes.node.confinement import (
+    DIRECTORY,
+    Extras,
+    check_mounts,
+    closed_host,
+    path_of,
+)
+from cluster.features.volumes.node.files import ENVIRONMENT, in_thread, remove_devices, write_out
+from cluster.model.offsite import Destination, OffsiteSnapshot
+from cluster.model.units import SECOND_NS, Timestamp
+from cluster.task_group import run_beside
+
+OPEN_TIMEOUT_S: Final = 30.0
+"""For a destination that is silent; one that refuses is reported sooner."""
+
+STALL_S: Final = 300.0
+"""For one that falls silent during a run. restic 0.14 would wait for ever."""
+
+_STALL_BYTES: Final = 64 * 1024  # a stalled run still renews its lock
+_RETRIES: Final = 4
+"""Of one request, which takes some seconds. restic itself would go on for a quarter of an hour."""
+
+_UNREADABLE: Final = 3  # an exit status
+_MOST_OUTPUT_BYTES: Final = 1 << 30
+_MOST_MESSAGE_BYTES: Final = 1 << 20
+_RETRY: Final = re.compile(r"^(.*) returned error, retrying after \S+ (.*)", re.MULTILINE)
+_MISSING: Final = re.compile(r"config.{0,400}(no such file|not exist)")
+_OF_HOST: Final = (
+    "etc/resolv.conf", "etc/hosts", "etc/nsswitch.conf", "etc/ssl", "etc/pki",
+    "etc/ca-certificates", "dev/urandom",
+)  # fmt: skip
+_SSH: Final = b"""IdentityFile /SSH_KEY
+UserKnownHostsFile /SSH_KNOWN_HOSTS
+StrictHostKeyChecking yes
+BatchMode yes
+ConnectTimeout 15
+ServerAliveInterval 15
+"""
+_FILES: Final = ("SSH_KEY", "SSH_KNOWN_HOSTS", "CA_CERT")
+
+
+class _Snapshot(msgspec.Struct):
+    id: str
+    time: datetime
+    tags: list[str] | None = None
+
+
+class _Incomplete(FailedPrecondition):
+    """restic could not read some files."""
+
+
+def find_restic() -> Path:
+    """Return the program.
+
+    Raises:
+        FailedPrecondition: it is missing.
+    """
+    program = shutil.which("restic")
+    if program is None:
+        raise FailedPrecondition(f"restic is missing on {os.uname().nodename}: install it there")
+    return Path(program)
+
+
+class Restic:
+    """One repository. All methods raise `FailedPrecondition` with restic's reason."""
+
+    def __init__(self, repository: Destination, state_dir: Path) -> None:
+        """Use `repository`; restic keeps its cache, which is encrypted, below `state_dir`."""
+        self._repository = repository
+        self._url = repository.url + repository.below
+        self._cache = state_dir / "restic"
+
+    async def open(self) -> None:
+        """Check that the repository responds, and that the password fits.
+
+        Raises:
+            NotFound: there is none.
+            Unauthenticated: the password is wrong.
+        """
+        await self._run("cat", "config", "--no-lock", timeout_s=OPEN_TIMEOUT_S)
+
+    async def create(self) -> None:
+        """Create the repository unless it exists."""
+        try:
+            await self.open()
+        except NotFound:
+            await self._run("init", timeout_s=2 * OPEN_TIMEOUT_S)
+
+    async def add_password(self, password: str) -> None:
+        """Let a further password open the repository."""
+        await self.unlock()
+        await self._run("key", "add", "--new-password-file=/new", files={"new": password.encode()})
+
+    async def unlock(self) -> None:
+        """Remove the locks of killed runs; the leader has only one run for each repository."""
+        await self._run("unlock", "--remove-all", timeout_s=OPEN_TIMEOUT_S)
+
+    async def generations(self) -> list[OffsiteSnapshot]:
+        """Return all generations, the one that counts as the newest last; raises as `open`."""
+        await self.open()
+        listed = await self._run("snapshots", "--json", "--no-lock")
+        try:
+            found = map(_generation, msgspec.json.decode(listed, type=list[_Snapshot]))
+            # a node may have written any numbers, also such that no message holds
+            valid = (one for one in found if all(0 <= n < 1 << 63 for n in (one.line, one.at)))
+            return sorted(valid, key=lambda one: (one.line, one.at))
+        except ValueError as error:
+            raise self._error(f"its list of generations is invalid: {error}") from None
+
+    async def save(
+        self,
+        directory: Path,
+        new: OffsiteSnapshot,
+        files: Mapping[str, bytes] = {},
+        but: Sequence[str] = (),
+    ) -> None:
+        """Add a generation with a directory, `but` for some patterns, and with further `files`."""
+        check_mounts(directory)
+        await self.unlock()
+        time = datetime.fromtimestamp(new.at // SECOND_NS, UTC).strftime("%F %T")
+        tags = f"line={new.line},cluster={new.cluster_id}" + ",dump" * new.is_dump
+        try:
+            await self._run(
+                "backup", "--quiet", "--cleanup-cache", "--host=stackyard", f"--time={time}",
+                f"--tag={tags}", *(f"--exclude={DIRECTORY}/{one}" for one in but), DIRECTORY,
+                *(f"/{name}" for name in files), directory=directory, files=files,
+            )  # fmt: skip
+        except _Incomplete:  # restic has saved the rest, which must not count as a generation
+            for one in await self.generations():
+                if (one.line, one.at) == (new.line, new.at - new.at % SECOND_NS):
+                    await self._run("forget", "--quiet", one.id)
+            raise
+
+    async def forget(self, line: Timestamp, keep: Mapping[str, int], *, prunes: bool) -> None:
+        """Remove the generations of a line that no rule keeps; `prunes` frees their room."""
+        rules = (f"--keep-{rule}={count}" for rule, count in {"last": 1, **keep}.items())
+        await self._run("forget", "--quiet", f"--tag=line={line}", *rules, *["--prune"] * prunes)
+
+    async def fetch(self, generation: OffsiteSnapshot, directory: Path) -> None:
+        """Fill an empty directory with that of a generation, and write it to the disk."""
+        await self.open()
+        has_holes = b"--sparse" in await self._run("restore", "--help")  # since restic 0.15
+        await self._run(
+            "restore", "--quiet", "--no-lock", "--target=/", f"--include={DIRECTORY}",
+            *["--sparse"] * has_holes, "--", generation.id, directory=directory, is_writable=True,
+        )  # fmt: skip
+        if generation.is_dump:
+            await in_thread(check_dump, directory)
+        await in_thread(remove_devices, directory)
+        await in_thread(write_out, directory)
+
+    async def read(self, generation: str, name: str) -> bytes:
+        """Return one of the further files of a generation."""
+        return await self._run("dump", "--quiet", "--no-lock", "--", generation, f"/{name}")
+
+    async def _run(
+        self,
+        *arguments: str,
+        directory: Path | None = None,
+        is_writable: bool = False,
+        files: Mapping[str, bytes] = {},
+        timeout_s: float = 24 * 3600.0,
+    ) -> bytes:
+        """Run restic, and return its output."""
+        command, variables, extras = self._surroundings(files)
+        host = closed_host(directory or self._cache, is_writable=is_writable, extras=extras)
+        with contextlib.ExitStack() as stack:
+            errors = stack.enter_context(os.fdopen(os.memfd_create("messages"), "rb"))
+            try:
+                async with asyncio.timeout(timeout_s):
+                    self._cache.mkdir(mode=0o700, parents=True, exist_ok=True)
+                    namespace = await in_thread(stack.enter_context, host)  # a share may hang
+                    # it must not outlive stackd, and save a directory that is being removed
+                    entering = ("setpriv", "--pdeathsig=KILL", "nsenter")
+                    process = ChildProcess(
+                        (*entering, f"--mount={path_of(namespace)}", *command, *arguments),
+                        errors,
+                        pass_fds=(namespace,),
+                        env=variables,
+                    )
+                    stack.callback(process.close)
+                    try:
+                        watch = self._watch(process, errors)
+                        output = await run_beside(self._output(process), watch)
+                    finally:
+                        process.kill()
+                        status = await process.wait()
+            except TimeoutError:
+                raise self._error(f"no response within {timeout_s:.0f} s") from None
+            except OSError as error:
+                if isinstance(error, FileNotFoundError) and "destination" in str(error.filename):
+                    raise self._error("the directory is missing: mount it on all nodes") from None
+                raise self._error(error.strerror or str(error)) from None
+            if status == _UNREADABLE:
+                raise _Incomplete(str(self._error(_text(errors))))
+            if status:
+                raise self._failure(_text(errors) or f"restic ended with status {status}")
+            return output
+
+    def _surroundings(
+        self, files: Mapping[str, bytes]
+    ) -> tuple[Sequence[str], Mapping[str, str], Extras]:
+        """Return how restic is called, its environment, and what it sees of the host."""
+        url, given = self._repository.url, self._repository.credentials
+        is_directory = url.startswith("/")
+        variables = {
+            **{name: value for name, value in given.items() if name not in _FILES},
+            **ENVIRONMENT,
+            "RESTIC_REPOSITORY": ("/destination" if is_directory else url) + self._repository.below,
+            "RESTIC_PASSWORD_FILE": "/password",
+            "RESTIC_CACHE_DIR": "/cache",
+            "TMPDIR": "/cache",
+            "TZ": "UTC",
+        }
+        extras = Extras(
+            read={"restic": find_restic(), **{name: Path("/", name) for name in _OF_HOST}},
+            written={"cache": self._cache, **({"destination": Path(url)} if is_directory else {})},
+            files={
+                "password": self._repository.password.encode(),
+                "etc/passwd": b"root:x:0:0::/:/bin/sh\n",
+                "etc/ssh/ssh_config": _SSH,
+                **{name: f"{given[name].strip()}\n".encode() for name in _FILES if name in given},
+                **files,
+            },
+        )
+        return ("/restic", *["--cacert=/CA_CERT"] * ("CA_CERT" in given)), variables, extras
+
+    async def _output(self, process: ChildProcess) -> bytes:
+        process.end_input()
+        output = bytearray()
+        while data := await process.read():
+            output += data
+            if len(output) > _MOST_OUTPUT_BYTES:
+                raise self._error(f"restic returns more than {_MOST_OUTPUT_BYTES >> 20} MiB")
+        await process.wait()
+        return bytes(output)
+
+    async def _watch(self, process: ChildProcess, errors: IO[bytes]) -> None:
+        """Fail when restic stands still, or keeps repeating a request as for a full destination."""
+        loop = asyncio.get_running_loop()
+        moved_before, since_s = 0, loop.time()
+        while True:
+            await asyncio.sleep(0.5)
+            if (moved := process.moved_bytes()) is None or moved - moved_before > _STALL_BYTES:
+                moved_before, since_s = moved or 0, loop.time()
+            elif loop.time() - since_s >= STALL_S:
+                raise self._error(f"it has stopped responding: no progress for {STALL_S:.0f} s")
+            retries = _RETRY.findall(_text(errors))
+            for request, count in Counter(request for request, _ in retries).most_common(1):
+                if count >= _RETRIES:
+                    raise self._failure(f"{request}: {dict(retries)[request]}")
+            if os.fstat(errors.fileno()).st_size > _MOST_MESSAGE_BYTES:
+                raise self._failure(_text(errors))
+
+    def _failure(self, said: str) -> Exception:
+        if "wrong password" in said:
+            return Unauthenticated(f"{self._url}: the password is wrong")
+        if _MISSING.search(said):
+            hint = ": all nodes must have the same share there" * self._url.startswith("/")
+            return NotFound(f"{self._url}: there is no repository{hint}")
+        if "unable to start the sftp session" in said:  # restic often loses what ssh says
+            said = f"ssh cannot log in: check the address, the key and the host's key ({said})"
+        said = said.partition("Is there a repository")[0].replace("/destination/", "")
+        said = said.partition('{"message_type"')[0]
+        return self._error(" ".join(dict.fromkeys(said.replace("Fatal: ", "").splitlines())))
+
+    def _error(self, text: str) -> FailedPrecondition:
+        for secret in (self._repository.password, *self._repository.credentials.values()):
+            text = text.replace(secret, "***")
+        return FailedPrecondition(f"{self._url}: {' '.join(text[:400].split())}")
+
+
+def _text(errors: IO[bytes]) -> str:
+    return os.pread(errors.fileno(), _MOST_MESSAGE_BYTES, 0).decode(errors="replace")
+
+
+def _generation(snapshot: _Snapshot) -> OffsiteSnapshot:
+    tags = dict(tag.partition("=")[::2] for tag in snapshot.tags or ())
+    return OffsiteSnapshot(
+        id=snapshot.id,
+        at=Timestamp(int(snapshot.time.timestamp()) * SECOND_NS),
+        line=Timestamp(int(tags.get("line", 0))),
+        cluster_id=tags.get("cluster", ""),
+        is_dump="dump" in tags,
+    )

@@ -1,0 +1,264 @@
+"""Proves the copies on this node, as `cluster.features.backups.leader.restore_tests` orders.
+
+"verify" reads every file of a copy. "prove" starts a service's container on clones, which are
+anonymous volumes and go with it. That container is made like a task's, so ``--forbid`` holds for
+it, and what a killed process has left is removed as a leftover.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import posixpath
+from collections.abc import AsyncIterator, Mapping
+from pathlib import Path
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from cluster.errors import ClusterError, FailedPrecondition, Unavailable
+from cluster.executor.container import ContainerController, NodeParts
+from cluster.executor.hooks import exec_payload, last_lines, shown_lines
+from cluster.executor.observed_container import without_secrets
+from cluster.executor.template_context import TemplateContext
+from cluster.features.backups.node.checksums import damaged_files
+from cluster.features.backups.node.clones import clone_tree
+from cluster.features.backups.node.directories import CHECKSUMS, FILES, BackupDirectories
+from cluster.features.backups.node.steps import Action
+from cluster.features.volumes.node.files import chunks_of, empty_directory, in_thread
+from cluster.model.container import Driver, Mount, VolumeOptions
+from cluster.model.hooks import extensions_of
+from cluster.model.ids import ConfigId, SecretId, ServiceId, TaskId
+from cluster.model.registry_login import RegistryAuth
+from cluster.model.restore_test import START_TIMEOUT_S, RestoreTestOrder, RestoreTestResult
+from cluster.model.secrets_configs import ConfigSpec, SecretSpec
+from cluster.model.service import NetworkAttachmentConfig, TaskExtensions
+from cluster.model.task import Task
+from cluster.model.volume import DUMP_FILE, VolumeBackup, VolumeStep
+from stack.engine_api.extensions import ContainerExtensions, Hook
+
+STEADY_S: Final = 10.0
+"""A container without a health check must not fail for so long."""
+
+_POLL_S: Final = 0.2
+_NAMED_FILES: Final = 3
+
+
+class RestoreTests:
+    """The proofs of one node; `running` are the IDs of their tasks."""
+
+    def __init__(self, node: NodeParts) -> None:
+        """Make containers as those of the tasks of `node`."""
+        self._node = node
+        self._engine = node.engine
+        self.running: set[TaskId] = set()
+
+    def actions(self, directories: BackupDirectories) -> dict[str, Action]:
+        """Return the steps for the copies in `directories`."""
+        return {
+            "verify": lambda step, *_: self._verify(directories, step),
+            "prove": lambda _step, received, _send: self._prove(directories, received),
+        }
+
+    async def _verify(self, directories: BackupDirectories, step: VolumeStep) -> str:
+        """Return what is damaged in the newest copy of a volume, "" if nothing is."""
+        assert step.record is not None
+        async with directories.locks[step.volume]:
+            copy = (await _newest(directories, {step.volume: step.record.generation}))[step.volume]
+            directory = await directories.directory(copy.volume, copy.id)
+            try:
+                names = await in_thread(damaged_files, directory / FILES, directory / CHECKSUMS)
+            except OSError as error:
+                names = [f"a file that cannot be read ({error.strerror})"]
+            if not names:
+                return ""
+            await directories.write(replace(copy, is_damaged=True))
+        more = len(names) - _NAMED_FILES
+        return ", ".join(names[:_NAMED_FILES]) + (f" and {more} more" if more > 0 else "")
+
+    async def _prove(
+        self, directories: BackupDirectories, received: AsyncIterator[bytes]
+    ) -> RestoreTestResult:
+        """Start the container of a `RestoreTestOrder` on clones of the newest copies, and remove it.
+
+        Raises:
+            Unavailable: nothing is known about the copies; try again.
+        """
+        order = msgspec.msgpack.decode(
+            b"".join([part async for part in received]), type=RestoreTestOrder
+        )
+        task = _isolated(order.task)
+        node = replace(self._node, source=_OrderSource(order))
+        controller = ContainerController(task, node, lambda: None)
+        self.running.add(task.id)
+        try:
+            await controller.examine()
+            await controller.prepare()
+            return await self._try(directories, order, controller)
+        except Unavailable:
+            raise
+        except ClusterError as error:
+            spec = task.spec.container_spec
+            contents = (secret.data for secret in order.secrets.values())
+            return RestoreTestResult(
+                error=without_secrets(str(error), spec.env if spec else (), contents)
+            )
+        finally:
+            self.running.discard(task.id)
+            with contextlib.suppress(ClusterError):  # then it is a leftover
+                await controller.remove()
+            controller.close()
+
+    async def _try(
+        self,
+        directories: BackupDirectories,
+        order: RestoreTestOrder,
+        controller: ContainerController,
+    ) -> RestoreTestResult:
+        name = controller.task.container_name
+        async with contextlib.AsyncExitStack() as opened:
+            dumps = {}
+            async with contextlib.AsyncExitStack() as locked:
+                for volume in sorted(order.generations):
+                    await locked.enter_async_context(directories.locks[volume])
+                sources = {}
+                for volume, copy in (await _newest(directories, order.generations)).items():
+                    files = await directories.directory(volume, copy.id) / FILES
+                    if copy.is_dump:  # it stays readable when a round replaces it
+                        dump = _within(files, DUMP_FILE).open("rb")
+                        dumps[volume] = opened.enter_context(dump)
+                    else:
+                        sources[volume] = files
+                await self._clone(order.task, sources)
+            await controller.start()
+            has_check = await self._wait_ready(controller)
+            for volume, dump in dumps.items():
+                if not order.restore.get(volume):
+                    raise FailedPrecondition(f"the copy of {volume} is a dump, and has no restore")
+                payload = exec_payload(Hook(command=order.restore[volume]))
+                code, output = await self._engine.execute(name, payload, chunks_of(dump))
+                if code:
+                    raise FailedPrecondition(f"restore exited with {code}: {shown_lines(output)}")
+        if dumps and has_check:  # it was healthy without the data
+            kind, *words = (await self._engine.inspect(name))["Config"]["Healthcheck"]["Test"]
+            command = ("/bin/sh", "-c", *words) if kind == "CMD-SHELL" else tuple(words)
+            code, said = await controller.run_hook(Hook(command=command))
+            if code:
+                raise FailedPrecondition(f"its health check failed after the restore: {said}")
+        return RestoreTestResult(reached="healthy" if has_check else "started")
+
+    async def _clone(self, task: Task, sources: Mapping[str, Path]) -> None:
+        """Fill the anonymous volumes that stand where the service has these volumes."""
+        assert task.spec.container_spec is not None
+        fill = TemplateContext(task, await self._node.describe()).fill
+        made = (await self._engine.inspect(task.container_name))["Mounts"]
+        roots = {
+            one["Destination"].strip("/"): Path(one["Source"]) for one in made if one.get("Name")
+        }
+        for mount in task.spec.container_spec.mounts:
+            if mount.type == "volume" and (files := sources.get(fill(mount.source, "source"))):
+                root = roots.get(posixpath.normpath(fill(mount.target, "target")).strip("/"))
+                if root is None:
+                    raise FailedPrecondition(f"the engine has made no volume at {mount.target}")
+                await in_thread(empty_directory, root)  # of the image's files
+                subpath = mount.volume_options.subpath if mount.volume_options else ""
+                await clone_tree(_within(files, subpath), root)
+
+    async def _wait_ready(self, controller: ContainerController) -> bool:
+        """Wait until the container is healthy, or steady; return whether it has a health check."""
+        loop = asyncio.get_running_loop()
+        began_s = loop.time()
+        while (seen := controller.container) is not None and seen.phase == "running":
+            waited_s = loop.time() - began_s
+            if seen.health == "healthy" or (seen.health == "none" and waited_s >= STEADY_S):
+                return seen.health == "healthy"
+            if seen.health == "unhealthy" or waited_s >= START_TIMEOUT_S:
+                said = await controller.check_output()
+                raise FailedPrecondition(f"it was not healthy after {waited_s:.0f} s: {said}")
+            await asyncio.sleep(_POLL_S)
+        if seen is None or seen.exit_code is None:
+            raise Unavailable("its container was removed")
+        if seen.exit_code == 0 and seen.health == "none":  # a job
+            return False
+        said = seen.cause or await last_lines(self._engine, controller.task)
+        raise FailedPrecondition(f"it exited with {seen.exit_code}: {said}")
+
+
+class _OrderSource:
+    """The `TaskSource` of a proof: only what has come with its order."""
+
+    def __init__(self, order: RestoreTestOrder) -> None:
+        self._order = order
+
+    def secret(self, secret_id: SecretId, name: str) -> SecretSpec:  # noqa: ARG002
+        return self._order.secrets[secret_id]
+
+    def config(self, config_id: ConfigId, name: str) -> ConfigSpec:  # noqa: ARG002
+        return self._order.configs[config_id]
+
+    def registry_auth(self, service_id: ServiceId) -> RegistryAuth | None:  # noqa: ARG002
+        return self._order.auth
+
+
+def _isolated(task: Task) -> Task:
+    """Return a task that reaches neither a network, nor the node, nor data of its service."""
+    container, extensions = task.spec.container_spec, extensions_of(task.spec)
+    assert container is not None
+    hostname = container.hostname or task.id
+    own_names = {task.service_name, *(alias for one in task.spec.networks for alias in one.aliases)}
+    own_names |= set() if "{{" in hostname else {hostname}
+    container = replace(
+        container,
+        labels=None,  # proxies and other tools would act on them
+        hostname=hostname,
+        hosts=(f"127.0.0.1 {' '.join(sorted(own_names))}", *container.hosts),
+        mounts=tuple(filter(None, map(_harmless, container.mounts))),
+    )
+    kept = {name: getattr(extensions.container, name) for name in _KEPT_SETTINGS}
+    spec = replace(
+        task.spec,
+        container_spec=container,
+        networks=(NetworkAttachmentConfig(target="none"),),
+        log_driver=Driver(name="json-file", options={"max-size": "1m", "max-file": "2"}),
+        extensions=TaskExtensions(
+            container=ContainerExtensions(**kept), pull_policy=extensions.pull_policy
+        ),
+    )
+    return replace(task, spec=spec, endpoint_spec=None, networks=(), steps=())
+
+
+_KEPT_SETTINGS: Final = ("domainname", "memswap_limit", "runtime", "security_opt", "shm_size")
+
+
+def _harmless(mount: Mount) -> Mount | None:
+    """Return what stands for a mount; of the node only single files, which cannot be written."""
+    if mount.type == "volume":
+        options = VolumeOptions(no_copy=bool(mount.volume_options and mount.volume_options.no_copy))
+        return Mount(target=mount.target, volume_options=options)
+    if mount.type == "bind":
+        return replace(mount, read_only=True) if Path(mount.source).is_file() else None
+    return mount
+
+
+async def _newest(
+    directories: BackupDirectories, generations: Mapping[str, int]
+) -> dict[str, VolumeBackup]:
+    """Return the copies of the newest moment that this node has of all these volumes."""
+    kept = [
+        one for one in await directories.list() if generations.get(one.volume) == one.generation
+    ]
+    for moment in sorted({one.taken_at for one in kept}, reverse=True):
+        shown = {one.volume: one for one in kept if one.same_since <= moment <= one.taken_at}
+        if len(shown) == len(generations):
+            return shown
+    raise Unavailable(f"it has no copy of {', '.join(generations)} any more")
+
+
+def _within(files: Path, name: str) -> Path:
+    """Return a path in a copy; its links were made by a container, and may lead anywhere."""
+    path = Path(os.path.realpath(files / name.replace("\0", "")))  # `resolve` raises in a loop
+    if not path.is_relative_to(files.resolve()) or not path.exists():
+        raise FailedPrecondition(f"the copy does not have {name}")
+    return path

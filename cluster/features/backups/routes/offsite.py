@@ -1,0 +1,132 @@
+"""Handles requests for copies outside the cluster, an extension of the API for administrators."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import partial
+
+from aiohttp import web
+
+from cluster.api.context import RequestContext
+from cluster.api.convert.objects import rfc3339
+from cluster.api.error_response import empty_response, json_response
+from cluster.api.payloads.decoding import decode_body
+from cluster.api.request import ApiRequest
+from cluster.api.routing import NOT_AUDITED, Routes
+from cluster.commands.lookup import find_node
+from cluster.errors import InvalidArgument, Unavailable
+from cluster.features.backups.rules import offsite as rules
+from cluster.features.backups.rules.offsite_health import offsite_statuses
+from cluster.locality.homes import homes_of, load_target
+from cluster.model.offsite import CLUSTER, Destination
+from cluster.model.spec_struct import SpecStruct
+from cluster.model.units import SECOND_NS, Timestamp
+from cluster.store.audit_log import record_volume
+
+ROUTES = Routes()
+
+
+class _Setting(SpecStruct, frozen=True, kw_only=True, gc=False):
+    destination: Destination = Destination()
+    keep: Mapping[str, int] = {}
+
+
+@ROUTES.add("GET", "/stackyard/elsewhere")
+async def show(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Show the destination without its secrets, and the newest generations there."""
+    state = api.state
+    setting, homes = rules.the_offsite(state), homes_of(state)
+    awaited = {name for name, home in homes.items() if home.is_awaited}
+    saved = {one.name: one.saved for one in offsite_statuses(state, api.clock.now())}
+    return json_response(
+        {
+            "Url": setting.destination.url,
+            "Keep": dict(setting.keep),
+            "IsPaused": setting.is_paused,
+            "Saved": [
+                {
+                    "Volume": name,
+                    "Time": rfc3339(Timestamp(one.at - one.at % SECOND_NS)) if one.at else "",
+                    "Size": one.size_bytes,
+                    "Error": one.error,
+                    "IsAwaited": name in awaited,
+                }
+                for name, one in sorted(saved.items())
+            ],
+        }
+    )
+
+
+@ROUTES.add("POST", "/stackyard/elsewhere", audit="cluster elsewhere set")
+async def set_destination(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Set the destination once it has been opened; the warnings name nodes without restic."""
+    control, given = api.node.offsite(), decode_body(await request.body(), _Setting)
+    rules.check_destination(given.destination, given.keep)
+    setting = await control.prepare(given.destination, given.keep)
+    await api.store.update(lambda tx: rules.write_offsite(tx, setting))
+    return json_response({"Warnings": await control.check_nodes()})
+
+
+@ROUTES.add("DELETE", "/stackyard/elsewhere", audit="cluster elsewhere rm")
+async def remove_destination(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Forget the destination and its secrets; what is there stays."""
+    await api.store.update(lambda tx: rules.write_offsite(tx, None))
+    return empty_response(204)
+
+
+@ROUTES.add("POST", "/stackyard/elsewhere/pause", audit="cluster elsewhere pause")
+async def pause(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Begin nothing more that writes to the destination."""
+    await api.store.update(rules.pause)
+    return empty_response(204)
+
+
+@ROUTES.add("POST", "/stackyard/elsewhere/resume", audit="cluster elsewhere resume")
+async def resume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Write to the destination again."""
+    await api.store.update(rules.resume)
+    return empty_response(204)
+
+
+@ROUTES.add("POST", "/stackyard/elsewhere/save", audit=NOT_AUDITED)
+async def save(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Save the ``volumes`` now, or all and the cluster's backup; respond when that is done."""
+    await api.node.offsite().save_now(_volumes(request))
+    return empty_response(204)
+
+
+@ROUTES.add("GET", "/stackyard/elsewhere/generations", audit=NOT_AUDITED)
+async def list_generations(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """List the generations of the first of ``volumes``, or of the cluster; the newest is last."""
+    found = await api.node.offsite().generations((*_volumes(request), CLUSTER)[0])
+    return json_response([{"ID": one.id, "Time": rfc3339(one.at)} for one in found])
+
+
+@ROUTES.add("POST", "/stackyard/elsewhere/restore", audit="volume restore")
+async def restore(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Begin to replace the data of ``volumes`` by a ``generation`` of the first, or the newest."""
+    state, names = api.store.view(), _volumes(request)
+    if not names:
+        raise InvalidArgument("volumes: name at least one")
+    node_text, control = request.query.get("node", ""), api.node.offsite()
+    chosen = await control.choose(names, request.query.get("generation", ""))
+    node = find_node(state, node_text) if node_text else None
+    for name in names:
+        node = load_target(state, name, node)
+    assert node is not None
+    if node.status.state != "ready":
+        raise Unavailable(
+            f"node {node.shown_name} is {node.status.state}: name another with --node"
+        )
+    job_id, author, action = control.restore(chosen, node), api.author, api.action
+    for name in names:
+        await api.store.update(
+            partial(
+                record_volume, author=author, action=action, name=name, deed="updated", node=node
+            )
+        )
+    return json_response({"ID": job_id}, status=201)
+
+
+def _volumes(request: ApiRequest) -> tuple[str, ...]:
+    return tuple(dict.fromkeys(filter(None, request.query.get("volumes", "").split(","))))

@@ -1,0 +1,1 @@
+"""Decides what is backed up, when and where, and which backup is restored; pure."""

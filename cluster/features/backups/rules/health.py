@@ -1,0 +1,73 @@
+"""Judges the copies of each volume, for listings, the diagnosis and metrics."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from cluster.features.backups.rules.groups import BackupSet, Group, backup_sets, groups_of
+from cluster.locality.homes import homes_of
+from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.volume import VolumeHome
+from cluster.store.state import ClusterState
+
+GRACE_NS: Final = 60 * SECOND_NS
+"""A copy is too old when two more should have been made, and this time has passed."""
+
+
+class Health(NamedTuple):
+    """How it stands with a volume that asks for copies on other nodes."""
+
+    name: str
+    group: Group
+    home: VolumeHome
+    sets: list[BackupSet]  # see `good_sets`
+
+    @property
+    def max_age_ns(self) -> int:
+        """The age beyond which a copy is too old."""
+        return max_age_ns(self.group)
+
+    def trouble(self, now: Timestamp) -> str:
+        """Return what is wrong, as the words that follow the volume's name; "" if nothing is."""
+        fresh = [one for one in self.sets if now - one.taken_at <= self.max_age_ns]
+        asked_at = self.group.wishes[self.name].service.meta.updated_at
+        is_under_way = not self.home.backup_error and (
+            now - max(asked_at, self.home.generation) <= GRACE_NS
+        )
+        if self.sets and not fresh:
+            return "has only copies that are too old"
+        if len(fresh) < self.group.backups and not is_under_way:
+            return (
+                f"has {len(fresh)} of {self.group.backups} copies" if fresh else "has no copy yet"
+            )
+        return "was not copied last time" if self.home.backup_error else ""
+
+
+def max_age_ns(group: Group) -> int:
+    """Return the age beyond which the copies of a group are too old."""
+    return 2 * group.every_ns + GRACE_NS
+
+
+def healths(state: ClusterState) -> Iterator[Health]:
+    """Yield the volumes that have data and ask for copies on other nodes."""
+    for group in (with_data(state, one) for one in groups_of(state)):
+        if group.names and group.backups:
+            sets = good_sets(state, group)
+            yield from (Health(name, group, homes_of(state)[name], sets) for name in group.names)
+
+
+def with_data(state: ClusterState, group: Group) -> Group:
+    """Return a group without the volumes that no task has made yet."""
+    homes = homes_of(state)
+    return Group({name: wish for name, wish in group.wishes.items() if name in homes})
+
+
+def good_sets(state: ClusterState, group: Group) -> list[BackupSet]:
+    """Return the undamaged copies that would outlive the volumes' node, the newest first."""
+    homes = {home.node_id for name in group.names if (home := homes_of(state).get(name))}
+    return [
+        one
+        for one in backup_sets(state, group.names)
+        if one.node.id not in homes and not any(copy.is_damaged for copy in one.backups)
+    ]

@@ -1,0 +1,230 @@
+"""Decides which copy can take the place of a lost volume, and whether by itself.
+
+`cluster.features.backups.leader.recovery` carries it out, and the scheduler tells the tasks that
+wait. Only the newest copy is taken unless a user names a node.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Iterator, Mapping, Sequence
+from shlex import quote
+from typing import Final, NamedTuple
+
+from cluster.errors import FailedPrecondition, NotFound
+from cluster.features.backups.rules.groups import (
+    BackupSet,
+    Group,
+    backup_sets,
+    groups_of,
+    policy_of,
+)
+from cluster.features.backups.rules.health import max_age_ns
+from cluster.locality.homes import check_free, homes_of
+from cluster.model.node import Node
+from cluster.model.service import Service
+from cluster.model.task import Task
+from cluster.model.task_state import TaskState
+from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.volume_mounts import volumes_of
+from cluster.model.volume_recovery import FEATURE
+from cluster.store.state import ClusterState
+from cluster.store.table import Table
+from stack.engine_api.backup_policy import BackupPolicy
+
+_UNITS: Final = (("day", 86400), ("hour", 3600), ("minute", 60))
+
+
+class Offer(NamedTuple):
+    """A text with an age in it, which is right `until` then."""
+
+    text: str
+    until: Timestamp
+
+
+def policies_of(task: Task) -> Iterator[tuple[str, BackupPolicy]]:
+    """Yield the volumes of a task that get copies, with the policy that it was made with."""
+    container = task.spec.container_spec
+    for mount in container.mounts if container is not None else ():
+        if mount.volume_options is not None and (policy := policy_of(mount)).is_wanted:
+            yield from ((volume.name, policy) for volume in volumes_of(task, mount))
+
+
+def limits_of(task: Task) -> dict[str, int]:
+    """Return for how many seconds a task may go on without a manager, by volume."""
+    return {name: one.failover_after_s for name, one in policies_of(task) if one.failover_after_s}
+
+
+def lost_with(state: ClusterState, name: str) -> tuple[str, ...]:
+    """Return the volumes that are recovered together: those of a group that were on one node."""
+    group, homes = _groups(state.services).get(name), homes_of(state)
+    nodes = {
+        n: homes[n].node_id if n in homes else None for n in (group.names if group else [name])
+    }
+    return tuple(one for one in nodes if nodes[one] == nodes[name])
+
+
+def check_lost(state: ClusterState, name: str, names: Sequence[str], target: Node) -> None:
+    """Check that a volume's data is out of reach, and that no task at work has one of `names`.
+
+    Raises:
+        FailedPrecondition: its own data can be used.
+    """
+    home = homes_of(state).get(name)
+    for node in state.nodes:
+        has_it = any(volume.name == name for volume in node.volumes or ())
+        is_home = node.id == home.node_id if home is not None else node.id != target.id
+        if has_it and is_home and node.status.state != "down":
+            if node.status.state != "ready":
+                raise FailedPrecondition(
+                    f"volume {name} is on {node.shown_name}, which has not registered yet: retry"
+                    " when it is down"
+                )
+            if not (home is not None and home.hold is not None and node.id == target.id):
+                raise FailedPrecondition(
+                    f"volume {name} is not lost: its data is on {node.shown_name}, which is ready"
+                )
+        for task in users_of(state, node, names) if node.status.state != "down" else ():
+            if task.is_wanted and not task.status.state.is_terminal:
+                raise FailedPrecondition(
+                    f"{task.name} still uses a volume that is recovered with {name}: stop it first"
+                )
+
+
+def choose_backups(state: ClusterState, name: str, node: Node | None, now: Timestamp) -> BackupSet:
+    """Return the newest copies of a volume and those that are lost with it, or those on `node`.
+
+    Raises:
+        NotFound: there are none.
+        FailedPrecondition: they cannot be taken; the text names others.
+    """
+    names = lost_with(state, name)
+    current, every = backup_sets(state, names), backup_sets(state, names, former=True)
+    if node is not None:
+        found = [one for one in (*current, *every) if one.node.id == node.id][:1]
+    else:
+        found = [one for one in current if one.taken_at == current[0].taken_at]
+    for one in names:
+        check_free(state, one)
+    if usable := [one for one in found if not _obstacle(state, one)]:
+        return min(usable, key=lambda one: not one.node.accepts_tasks)
+    others = "".join(
+        f"; one that is {age_of(one.taken_at, now).text} old is on {one.node.shown_name}:"
+        f" `stack volume recover {name} --from {quote(one.node.shown_name)}`"
+        for one in [one for one in current or every if not _obstacle(state, one)][:1]
+    )
+    if not found:
+        where = f" on {node.shown_name}" if node is not None else " of its last data" * bool(others)
+        raise NotFound(f"volume {' with '.join(names)} has no copy{where}{others}")
+    which = "copy" if node is not None else "newest copy"
+    raise FailedPrecondition(
+        f"the {which} of volume {name} is on {found[0].node.shown_name},"
+        f" {_obstacle(state, found[0])}{others}"
+    )
+
+
+def stops_after_s(state: ClusterState, name: str) -> int:
+    """Return after how long without a manager nothing can write to a volume on its node.
+
+    0 if it is not recovered by itself. What counts for the time is how tasks there were started.
+
+    Raises:
+        FailedPrecondition: its policy asks for that, but it is not safe.
+    """
+    group, home = _groups(state.services).get(name), homes_of(state).get(name)
+    wishes = group.wishes if group is not None else {}
+    node = state.node(home.node_id) if home is not None else None
+    if node is None or name not in wishes or not wishes[name].policy.failover_after_s:
+        return 0
+    names = lost_with(state, name)
+    users = list(users_of(state, node, names))
+    live = [
+        t for t in users if t.status.state is TaskState.ORPHANED or not t.status.state.is_terminal
+    ]
+    writers = [w for volume in node.volumes or () if volume.name in names for w in volume.writers]
+    assert group is not None
+    ages_ns = [node.status.since - one.taken_at for one in backup_sets(state, names)]
+    is_stale = homes_of(state)[name].backup_error and min(ages_ns, default=0) > max_age_ns(group)
+    reasons = (
+        *(
+            f"volume {n} has no recover_after"
+            for n in names
+            if not wishes[n].policy.failover_after_s
+        ),
+        *(f"{t.name} was started without recover_after" for t in live if not limits_of(t)),
+        *(f"container {writer} is no task and may write on" for writer in writers),
+        *[f"{node.shown_name} has an older stackd"] * (not node.supports(FEATURE)),
+        *[f"it is not known what runs on {node.shown_name}"] * (not any(map(limits_of, users))),
+        *["copies had been failing, and more would be lost than `every` says"] * bool(is_stale),
+    )
+    if reasons:
+        raise FailedPrecondition(reasons[0])
+    limits_s = (min(limits_of(task).values()) for task in live)
+    return max((wishes[name].policy.failover_after_s, *limits_s))
+
+
+def users_of(state: ClusterState, node: Node, names: Sequence[str]) -> Iterator[Task]:
+    """Yield the tasks of a node that mount one of the volumes, ended ones too."""
+    for task in state.tasks_of_node(node.id):
+        if any(volume.name in names for volume in volumes_of(task)):
+            yield task
+
+
+def offer_for(state: ClusterState, name: str, now: Timestamp) -> Offer | None:
+    """Return how old the newest copy of a lost volume is, and how it is taken."""
+    has_copies = any(node.backups for node in state.nodes)
+    if not (sets := backup_sets(state, lost_with(state, name)) if has_copies else []):
+        setting = state.cluster and state.cluster.offsite
+        if not (saved := setting and setting.saved.get(name)) or not saved.at:
+            return None
+        age, command = age_of(saved.at, now), f"stack volume restore {name} --node NODE"
+        return Offer(
+            f"the newest copy is {age.text} old, elsewhere: `{command}` takes it", age.until
+        )
+    newest = min(sets, key=lambda one: (-one.taken_at, bool(_obstacle(state, one))))
+    age, obstacle = age_of(newest.taken_at, now), _obstacle(state, newest)
+    text = f"the newest copy is {age.text} old, on {newest.node.shown_name}"
+    if obstacle:
+        return Offer(f"{text}, {obstacle}: see `stack volume recover {name}`", age.until)
+    text += f": `stack volume recover {name}` takes it"
+    try:
+        if (limit_s := stops_after_s(state, name)) and (
+            error := homes_of(state)[name].failover_error
+        ):
+            text += f"; the cluster has tried, and tries again: {error}"
+        elif limit_s:
+            text += f", as does the cluster once the node has been down for over {limit_s}s"
+    except FailedPrecondition as reason:
+        text += f"; the cluster does not, as {reason}"
+    return Offer(text, age.until)
+
+
+def age_of(moment: Timestamp, now: Timestamp) -> Offer:
+    """Return the time since a moment in words, and when they change."""
+    age_s = max(0, now - moment) // SECOND_NS
+    unit, unit_s = next((one for one in _UNITS if age_s >= 2 * one[1]), _UNITS[-1])
+    number = age_s // unit_s
+    text = f"{number} {unit}{'s' * (number > 1)}" if number else "less than a minute"
+    return Offer(text, Timestamp(moment + (number + 1) * unit_s * SECOND_NS))
+
+
+@functools.lru_cache(maxsize=1)
+def _groups(services: Table[Service]) -> Mapping[str, Group]:
+    """Return the group of each volume; every task that waits asks for one."""
+    return {name: one for one in groups_of(ClusterState(services=services)) for name in one.names}
+
+
+def _obstacle(state: ClusterState, copies: BackupSet) -> str:
+    """Return why copies cannot be taken, as what follows the name of their node; "" if they can."""
+    node, homes = copies.node, homes_of(state)
+    if any(copy.is_damaged for copy in copies.backups):
+        return "and is damaged"
+    if node.status.state != "ready":
+        return f"which is {node.status.state}"
+    if not node.supports(FEATURE):
+        return "which has an older stackd"
+    for name in {copy.volume for copy in copies.backups} & {one.name for one in node.volumes or ()}:
+        if name not in homes or node.id not in homes[name].former_nodes:
+            remove = f"stack volume rm --node {quote(node.shown_name)} {name}"
+            return f"which has other data in a volume {name} (`{remove}` removes it)"
+    return ""

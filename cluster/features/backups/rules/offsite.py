@@ -1,0 +1,224 @@
+"""Changes the setting for copies elsewhere, and decides what is saved and fetched there.
+
+A cluster that was restored from any backup is paused: it may be a trial beside the real one, or
+have older data. When an administrator lets it write, it begins a line of its own.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
+from cluster.features.backups.rules.groups import Group, desired_backups, groups_of, is_starting
+from cluster.locality.homes import homes_of, set_home
+from cluster.model.ids import NodeId
+from cluster.model.offsite import CLUSTER, Destination, Offsite, OffsiteSnapshot, Saved
+from cluster.model.spec_struct import Labels
+from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.volume import VolumeHome
+from cluster.store.state import ClusterState
+from cluster.store.transaction import Transaction
+from stack.engine_api.backup_policy import without_policy
+
+DEFAULT_KEEP: Final = {"last": 3, "hourly": 24, "daily": 7, "weekly": 4, "monthly": 6}
+BACKUP_EVERY_NS: Final = 3600 * SECOND_NS
+BACKUP_AFTER_CHANGE_NS: Final = 30 * SECOND_NS
+SHORTEST_PASSWORD: Final = 16
+NOT_SET: Final = "there is no destination: run `stack cluster elsewhere set`"
+PAUSED: Final = (
+    "copies elsewhere are paused, as after a restore: unless another cluster writes there, run"
+    " `stack cluster elsewhere resume`"
+)
+
+_RULES: Final = (*DEFAULT_KEEP, "yearly")
+_HOST: Final = r"(\w[\w.-]*|\[[0-9a-f:]+\])"
+_PATH: Final = r"[\w.+=-]+(/[\w.+=-]+)*"
+_USER: Final = r"\w[\w.-]*@"
+_DIRECTORY: Final = re.compile(rf"/{_PATH}", re.ASCII)
+_S3: Final = re.compile(rf"s3:(https?://)?{_HOST}(:\d+)?/{_PATH}", re.ASCII)
+_SFTP: Final = re.compile(rf"sftp:({_USER}{_HOST}:|//{_USER}{_HOST}(:\d+)?/)/?{_PATH}", re.ASCII)
+_OF_S3: Final = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
+_OF_SFTP: Final = ("SSH_KEY", "SSH_KNOWN_HOSTS")
+_MOST_CHARACTERS: Final = 65_536
+
+
+def check_destination(destination: Destination, keep: Mapping[str, int]) -> None:
+    """Check what an administrator has given; no error shows a value, as it may be a secret.
+
+    Raises:
+        InvalidArgument: something is missing or invalid.
+    """
+    url, password, given = destination.url, destination.password, destination.credentials
+    if len(url) > 500 or not (
+        _DIRECTORY.fullmatch(url) or _S3.fullmatch(url) or _SFTP.fullmatch(url)
+    ):
+        raise InvalidArgument(
+            "invalid destination: expected s3:https://HOST/BUCKET[/DIRECTORY], sftp:USER@HOST:/DIRECTORY,"
+            " sftp://USER@HOST:PORT//DIRECTORY or /DIRECTORY, without a password in it"
+        )
+    if len(password) < SHORTEST_PASSWORD or password != password.strip():
+        raise InvalidArgument(
+            f"the password needs at least {SHORTEST_PASSWORD} characters, and no space at its ends"
+        )
+    needed = {"s3": _OF_S3, "sftp": _OF_SFTP}.get(url.partition(":")[0], ())
+    further = ("AWS_DEFAULT_REGION", "CA_CERT") if needed == _OF_S3 else ()
+    if set(given) - {*needed, *further} or not all(map(given.get, (*needed, *given))):
+        raise InvalidArgument(f"{url} takes these credentials: {', '.join(needed) or 'none'}")
+    if sum(map(len, (password, *given.values()))) > _MOST_CHARACTERS:
+        raise InvalidArgument(f"the credentials have more than {_MOST_CHARACTERS} characters")
+    if not all(rule in _RULES and 0 < count <= 10_000 for rule, count in keep.items()):
+        raise InvalidArgument(f"invalid keep: expected 1 to 10000 for {', '.join(_RULES)}")
+
+
+def offsite_of(state: ClusterState) -> Offsite | None:
+    """Return the setting, None without one."""
+    return state.cluster.offsite if state.cluster is not None else None
+
+
+def the_offsite(state: ClusterState, *, writes: bool = False) -> Offsite:
+    """Return the setting.
+
+    Raises:
+        FailedPrecondition: there is none, or it is paused and the caller `writes`.
+    """
+    setting = offsite_of(state)
+    if setting is None:
+        raise FailedPrecondition(NOT_SET)
+    if writes and setting.is_paused:
+        raise FailedPrecondition(PAUSED)
+    return setting
+
+
+def write_offsite(tx: Transaction, setting: Offsite | None) -> None:
+    """Store the setting."""
+    assert tx.state.cluster is not None
+    tx.update(replace(tx.state.cluster, offsite=setting))
+
+
+def pause(tx: Transaction, *, is_replaced: bool = False) -> None:
+    """Stop writing to the destination; the line ends if another cluster has begun one."""
+    setting = the_offsite(tx.state)
+    write_offsite(tx, replace(setting, is_paused=True, line=0 if is_replaced else setting.line))
+
+
+def resume(tx: Transaction) -> None:
+    """Write to the destination again."""
+    setting = the_offsite(tx.state)
+    write_offsite(tx, replace(setting, is_paused=False, line=setting.line or tx.now))
+
+
+def after_restore(tx: Transaction, source: Destination | None) -> None:
+    """Pause a restored cluster; if it has come from `source`, its volumes are fetched there."""
+    if (setting := offsite_of(tx.state)) is None:
+        return
+    destination = source or setting.destination
+    saved = {name: replace(one, error="") for name, one in setting.saved.items()}
+    paused = replace(setting, destination=destination, is_paused=True, line=0, saved=saved)
+    write_offsite(tx, paused)
+    for name, wish in desired_backups(tx.state).items() if source else ():
+        if wish.policy.offsite:
+            set_home(tx, name, VolumeHome(node_id=NodeId(""), node_name="", is_awaited=True))
+
+
+def note(tx: Transaction, url: str, name: str, **outcome: Any) -> None:
+    """Record members of `Saved`, unless the destination is another one by now."""
+    setting = offsite_of(tx.state)
+    if setting is not None and setting.destination.url == url:
+        known = {CLUSTER, name, *homes_of(tx.state)}
+        saved = {one: what for one, what in setting.saved.items() if one in known}
+        saved[name] = replace(saved.get(name, Saved()), **outcome)
+        write_offsite(tx, replace(setting, saved=saved))
+
+
+def is_backup_due(state: ClusterState, now: Timestamp) -> bool:
+    """Whether the cluster's backup there is old, or lacks something that a user has done."""
+    setting = offsite_of(state)
+    if setting is None or setting.is_paused:
+        return False
+    last = setting.saved.get(CLUSTER, Saved())
+    if last.error or not 0 <= now - last.at < BACKUP_EVERY_NS:
+        return True
+    is_changed = any(entry.meta.created_at >= last.at for entry in state.audit)
+    return is_changed and now - last.at >= BACKUP_AFTER_CHANGE_NS
+
+
+def groups_with(state: ClusterState, names: Sequence[str]) -> list[Group]:
+    """Return the groups of volumes that go elsewhere: all, or those with one of the names.
+
+    Raises:
+        NotFound: a name is in none.
+    """
+    parts = ({n: w for n, w in g.wishes.items() if w.policy.offsite} for g in groups_of(state))
+    groups = [Group(part) for part in parts if part and (not names or part.keys() & names)]
+    if unknown := set(names).difference(*(group.names for group in groups)):
+        raise NotFound(
+            f"no service has a volume {min(unknown)} with `x-stack: {{elsewhere: true}}`"
+        )
+    return groups
+
+
+def due_groups(state: ClusterState, now: Timestamp) -> Iterator[Group]:
+    """Yield the groups that are to be saved; those that no task has made yet are not."""
+    setting, homes = offsite_of(state), homes_of(state)
+    if setting is None or setting.is_paused:
+        return
+    for group in groups_with(state, ()):
+        places = [homes.get(name) for name in group.names]
+        nodes = [home.node_id for home in places if home and home.node_id and not home.hold]
+        if len(nodes) < len(places):
+            continue
+        saved = [setting.saved.get(name, Saved()) for name in group.names]
+        is_overdue = all(0 < one.at < now - 2 * group.every_ns for one in saved)
+        if not is_overdue and is_starting(state, group, nodes[0]):
+            continue  # a database that is half set up makes no good copy
+        if any(one.error or not 0 <= now - one.at < group.every_ns for one in saved):
+            yield group
+
+
+def awaited(state: ClusterState) -> list[tuple[str, ...]]:
+    """Return the volumes that a restored cluster still lacks, by group."""
+    names = {name for name, home in homes_of(state).items() if home.is_awaited}
+    has_begun = any(n.status.state == "ready" and n.volumes is not None for n in state.nodes)
+    groups = groups_with(state, ()) if names and has_begun and offsite_of(state) else ()
+    return [found for group in groups if (found := tuple(n for n in group.names if n in names))]
+
+
+def labels_of(state: ClusterState, name: str) -> Labels:
+    """Return the labels with which a task would create a volume."""
+    wish = desired_backups(state).get(name)
+    container = wish.service.spec.task_template.container_spec if wish else None
+    for mount in container.mounts if container else ():
+        if mount.source == name and mount.volume_options is not None:
+            return without_policy(mount.volume_options.labels)
+    return {}
+
+
+def choose(
+    found: Mapping[str, Sequence[OffsiteSnapshot]], wanted: str
+) -> dict[str, OffsiteSnapshot]:
+    """Return a generation for each name, as far as possible all of one moment.
+
+    `wanted` begins the ID of one of the first name; with "" it is the newest moment that all have.
+
+    Raises:
+        NotFound: there is none.
+    """
+    first = next(iter(found))
+    if lacking := [name or "the cluster" for name in found if not found[name]]:
+        hint = ": `stack volume use` begins with an empty one" * (first != CLUSTER)
+        raise NotFound(f"the destination has no generation of {lacking[0]}{hint}")
+    fitting = [one for one in found[first] if one.id.startswith(wanted)]
+    if wanted and len(fitting) != 1:
+        raise NotFound(f"{first or 'the cluster'} has {len(fitting)} generations {wanted[:64]!r}")
+    by_time = {name: {one.at: one for one in generations} for name, generations in found.items()}
+    for one in reversed(fitting):
+        if all(one.at in times for times in by_time.values()):
+            return {**{name: times[one.at] for name, times in by_time.items()}, first: one}
+    raise NotFound(
+        f"the destination has no such moment of {', '.join(found)} together: take them one by one,"
+        " with `stack volume restore`"
+    )

@@ -1,0 +1,53 @@
+"""Judges the copies elsewhere, for listings, the diagnosis and metrics."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from cluster.features.backups.rules.health import GRACE_NS
+from cluster.features.backups.rules.offsite import (
+    BACKUP_EVERY_NS,
+    NOT_SET,
+    PAUSED,
+    groups_with,
+    offsite_of,
+)
+from cluster.locality.homes import homes_of
+from cluster.model.offsite import CLUSTER, Saved
+from cluster.model.units import Timestamp
+from cluster.store.state import ClusterState
+
+
+class OffsiteStatus(NamedTuple):
+    """How it stands with a volume or `CLUSTER`; `trouble` are the words that follow its name."""
+
+    name: str
+    saved: Saved
+    max_age_ns: int
+    trouble: str = ""
+    reason: str = ""
+
+
+def offsite_statuses(state: ClusterState, now: Timestamp) -> Iterator[OffsiteStatus]:
+    """Yield the cluster's backup if there is a destination, and the volumes that ask for one."""
+    setting, homes = offsite_of(state), homes_of(state)
+    asked = {CLUSTER: (BACKUP_EVERY_NS, setting.line)} if setting else {}
+    for group in groups_with(state, ()):
+        asked |= {n: (group.every_ns, w.service.meta.updated_at) for n, w in group.wishes.items()}
+    for name, (every_ns, asked_at) in asked.items():
+        saved = setting.saved.get(name, Saved()) if setting else Saved()
+        max_age_ns, trouble, reason = 2 * every_ns + GRACE_NS, "", saved.error
+        if setting is None:
+            trouble, reason = "is not saved elsewhere", NOT_SET
+        elif name in homes and homes[name].is_awaited:
+            trouble = "is not back from elsewhere yet"
+        elif setting.is_paused:
+            trouble, reason = "is not saved elsewhere", PAUSED
+        elif saved.error:
+            trouble = "was not saved elsewhere last time"
+        elif (name == CLUSTER or name in homes) and (
+            now - (saved.at or max(asked_at, setting.line)) > max_age_ns
+        ):
+            trouble, reason = "has no recent copy elsewhere", "wait for it, or raise every"
+        yield OffsiteStatus(name, saved, max_age_ns, trouble, reason)

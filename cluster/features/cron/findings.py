@@ -1,0 +1,50 @@
+"""Finds schedules that are not followed, and runs that did not complete; pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from cluster.features.cron.admission import why_not_followed
+from cluster.model.cron import time_text
+from cluster.model.diagnosis import Finding, Severity
+from cluster.model.ids import NodeId
+from cluster.model.service import Service
+from cluster.model.timetable import schedule_of
+from cluster.orchestrator.scheduled_services import has_swarm_cronjob
+from cluster.store.state import ClusterState
+
+
+def schedule_findings(state: ClusterState) -> Iterator[Finding]:
+    """Yield a finding for each schedule that needs attention."""
+    for service in state.services:
+        if found := _of_service(state, service):
+            severity, text, remedy = found
+            yield Finding(
+                severity=severity,
+                check="schedules",
+                node_id=NodeId(""),
+                node="",
+                text=f"service {service.spec.name}: {text}",
+                remedy=remedy,
+            )
+
+
+def _of_service(state: ClusterState, service: Service) -> tuple[Severity, str, str] | None:
+    table, name = service.timetable, service.spec.name
+    if table is None:
+        if schedule_of(service.spec.labels) is None or has_swarm_cronjob(state, service.spec):
+            return None
+        if why := why_not_followed(state, service.spec):
+            return "warning", why, ""
+        text = "its schedule is from before the upgrade, and no service swarm-cronjob follows it"
+        return "warning", text, f"let the cluster follow it: stack service update {name}"
+    if table.problem:
+        return "error", f"the leader cannot follow its schedule: {table.problem}", ""
+    if (run := table.trouble) is None:
+        return None
+    what = "failed" if run.outcome == "failed" else f"was {run.outcome}"
+    text = f"its run of {time_text(run.due_at)} {what}: {run.reason}"
+    if run.outcome == "skipped":
+        return "warning", text, f"stack service ps {name}"
+    logs = f"stack logs {name}, then " if run.outcome == "failed" else ""
+    return "error", text, f"{logs}stack service run {name}"

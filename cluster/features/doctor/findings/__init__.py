@@ -1,0 +1,1 @@
+"""Finds problems in the state and in the reports of the nodes; pure."""

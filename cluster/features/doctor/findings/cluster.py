@@ -1,0 +1,449 @@
+"""Decides what nodes check for `stack cluster doctor`, and finds problems in their reports; pure.
+
+Other problems show in the cluster's state. `node_queries` sends the orders. All nodes run their
+checks at the same time, as they answer each other's packets.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import combinations
+from shlex import quote
+from typing import Final
+
+from msgspec.structs import replace
+
+from cluster.dispatcher import node_status
+from cluster.dispatcher.network_views import mtu_of
+from cluster.dispatcher.node_queries import Response
+from cluster.features.backups.findings import backup_findings
+from cluster.features.backups.rules.restore_tests import restore_test_findings
+from cluster.features.cron.findings import schedule_findings
+from cluster.features.doctor.findings.encryption import encryption_findings
+from cluster.features.doctor.findings.limits import limit_findings
+from cluster.features.doctor.findings.open_ports import firewall_findings, open_ports
+from cluster.features.doctor.findings.services import (
+    mount_findings,
+    service_findings,
+    volume_findings,
+)
+from cluster.model.address_family import ONE_FAMILY, family_of
+from cluster.model.diagnosis import (
+    FIREWALL_CLOSED,
+    FIREWALL_FLUSHED,
+    FIREWALL_MISSING,
+    FIREWALL_OPEN,
+    FIREWALL_STRICT,
+    DiagnosisOrder,
+    Finding,
+    NetworkDiagnosis,
+    NodeDiagnosis,
+    PeerReach,
+    Severity,
+)
+from cluster.model.encryption import ENCRYPTION_OVERHEAD_BYTES, encryption_port
+from cluster.model.engine_version import keeps_internal_names
+from cluster.model.ids import NodeId
+from cluster.model.manager_lag import ManagerLag
+from cluster.model.network import MTU_OPTION
+from cluster.model.network_view import DEFAULT_DATA_PORT, PeerNode
+from cluster.model.node import Node
+from cluster.model.units import SECOND_NS, Timestamp
+from cluster.raft.quorum import majority
+from cluster.store.state import ClusterState
+from stack.engine_api.well_known import FREE_SPACE
+
+TIMEOUT_S: Final = 20.0
+"""Nodes take about five seconds; busy ones more."""
+
+CHECKS: Final = (
+    "nodes",
+    "managers",
+    "engine",
+    "disk",
+    "services",
+    "schedules",
+    "volumes",
+    "versions",
+    "stack-netd",
+    "manager port",
+    "data port",
+    "encryption",
+    "mtu",
+    "firewall",
+    "clock",
+    "certificates",
+    "leftovers",
+    "networks",
+)
+"""The checks, in the order in which findings are shown."""
+
+SKEW_WARNING_S: Final = 1.0
+SKEW_ERROR_S: Final = 30.0
+_SMALLEST_MTU: Final = 576
+RENEWAL_OVERDUE: Final = 0.1
+"""A certificate is overdue when less than this part of its lifetime is left."""
+
+FIREWALLS: Final = {
+    FIREWALL_OPEN: (
+        "forwards packets from its neighbours, also to unpublished ports of containers",
+        "iptables -P FORWARD DROP; on a router, net.ipv4.ip_forward=1 in /etc/sysctl.d",
+    ),
+    FIREWALL_MISSING: (
+        "forwards packets from its neighbours, as its engine has no iptables rules",
+        "drop them with your own firewall, then set net.ipv4.ip_forward=1 in /etc/sysctl.d",
+    ),
+    FIREWALL_CLOSED: (
+        "drops packets in iptables that its engine accepts in nftables: ports may not respond",
+        "iptables -P FORWARD ACCEPT, or restart the host",
+    ),
+    FIREWALL_FLUSHED: (
+        "has lost its engine's iptables rules, as when firewalld starts: ports do not respond",
+        "restart the Docker Engine there",
+    ),
+    FIREWALL_STRICT: (
+        "runs firewalld, which drops packets to published ports",
+        "StrictForwardPorts=no in /etc/firewalld/firewalld.conf, then firewall-cmd --reload",
+    ),
+}
+"""The finding and the remedy for each firewall problem that a node may report."""
+
+
+def orders_for(state: ClusterState, order_id: str) -> dict[NodeId, DiagnosisOrder]:
+    """Return what each node is to check."""
+    cluster = state.cluster
+    ready = [node for node in state.nodes if node.status.state == "ready"]
+    common = DiagnosisOrder(
+        id=order_id,
+        peers=tuple(
+            PeerNode(index=node.network_index, address=node.status.addr, node_id=node.id)
+            for node in ready
+            if node.network_index and node.status.addr
+        ),
+        managers=tuple(
+            sorted(node.manager_status.addr for node in state.nodes if node.manager_status)
+        ),
+        data_port=cluster.data_port if cluster is not None else DEFAULT_DATA_PORT,
+        mtu=max((mtu_of(one) for one in state.networks if not one.is_encrypted), default=0),
+    )
+    ports = open_ports(state)
+    has_encryption = any(network.is_encrypted for network in state.networks)
+    return {
+        node.id: replace(
+            common,
+            has_encryption=has_encryption and node.encrypts,
+            own_index=node.network_index,
+            own_address=node.status.addr,
+            ports=tuple(ports[node.id]),
+        )
+        for node in state.nodes
+    }
+
+
+def findings(
+    state: ClusterState,
+    responses: Mapping[NodeId, Response[NodeDiagnosis]],
+    now: Timestamp,
+    lagging: Sequence[ManagerLag] = (),
+    hosts: Mapping[NodeId, bool] = {},
+) -> tuple[Finding, ...]:
+    """Return all problems, sorted by check and node.
+
+    Args:
+        state: the cluster's.
+        responses: those that arrived in time.
+        now: the leader's time.
+        lagging: managers that lag behind the leader.
+        hosts: for nodes that are down, whether their hosts respond.
+    """
+    found: list[Finding] = [*_lagging_managers(state, lagging)]
+    for node in state.nodes:
+        if node.status.state == "ready" or node.status.has_left:
+            found += _of_node(node, responses.get(node.id), state, now)
+        else:
+            found += _absence(node, state, now, responds=hosts.get(node.id))
+    found += _versions(state)
+    found += service_findings(state, now)
+    found += schedule_findings(state)
+    found += volume_findings(state)
+    found += backup_findings(state, now)
+    found += restore_test_findings(state, now)
+    found += mount_findings(state)
+    found += limit_findings(state, responses)
+    found += encryption_findings(state)
+    networks = {node_id: one.content.network for node_id, one in responses.items()}
+    found += firewall_findings(state, {key: one.bypassed for key, one in networks.items() if one})
+    found += dict.fromkeys(_between(state, responses))
+    return tuple(sorted(found, key=lambda f: (CHECKS.index(f.check), f.node, f.text)))
+
+
+def clock_offset_s(response: Response[NodeDiagnosis]) -> tuple[float, float]:
+    """Return how far a node's clock is ahead of the leader's, and the error of that measurement.
+
+    Both directions are assumed to take equally long, as in NTP (RFC 5905, section 8).
+    """
+    diagnosis = response.content
+    there = diagnosis.asked_at - response.sent_at
+    back = diagnosis.answered_at - response.received_at
+    round_trip = (response.received_at - response.sent_at) - (
+        diagnosis.answered_at - diagnosis.asked_at
+    )
+    return (there + back) / 2 / SECOND_NS, max(0, round_trip) / 2 / SECOND_NS
+
+
+def _lagging_managers(state: ClusterState, lagging: Sequence[ManagerLag]) -> Iterator[Finding]:
+    by_raft_id = {n.manager_status.raft_id: n for n in state.nodes if n.manager_status}
+    for lag in lagging:
+        node = by_raft_id.get(lag.raft_id)
+        if node is not None:
+            remedy = "check its disk and network; stop no other manager until it has caught up"
+            yield _finding("error", "managers", node, f"is {lag}", remedy)
+
+
+def _typed_name(node: Node, state: ClusterState) -> str:
+    """Return a node's host name for a command; its ID if that is ambiguous or no plain word."""
+    name = node.hostname
+    is_taken = any(name in {n.id, n.spec.name, n.hostname} for n in state.nodes if n.id != node.id)
+    return name if re.fullmatch(r"[A-Za-z0-9][\w.-]*", name) and not is_taken else node.id
+
+
+def _of_node(
+    node: Node, response: Response[NodeDiagnosis] | None, state: ClusterState, now: Timestamp
+) -> Iterator[Finding]:
+    if node.status.has_left:
+        remedy = f"remove its entry: stack node rm {_typed_name(node, state)}"
+        yield _finding("warning", "nodes", node, "has left the cluster", remedy)
+        return
+    yield from _certificate(node, state, now)
+    if response is None:
+        yield _finding("error", "nodes", node, "did not respond in time", "check the node's log")
+        return
+    yield from _of_ready_node(node, response, state)
+
+
+def _of_ready_node(
+    node: Node, response: Response[NodeDiagnosis], state: ClusterState
+) -> Iterator[Finding]:
+    if node.status.message and node.manager_status is None:
+        remedy = f"stack node promote {quote(node.shown_name)}"
+        yield _finding("warning", "nodes", node, node.status.message, remedy)
+    diagnosis = response.content
+    yield from _engine(node, diagnosis)
+    down = {  # they have a finding of their own, and no port of this node is the cause
+        one.manager_status.addr
+        for one in state.nodes
+        if one.manager_status is not None and one.status.state == "down"
+    }
+    for addr, error in sorted(diagnosis.managers.items()):
+        if error and addr not in down:
+            text = f"cannot connect to the manager at {addr}: {error}"
+            remedy = f"open TCP {addr.rpartition(':')[2]} from this node to the manager"
+            yield _finding("error", "manager port", node, text, remedy)
+    yield from _clock(node, response)
+    yield from _internal_names(node, state)
+    if diagnosis.network is None and diagnosis.engine_error:
+        return  # stack-netd waits for the engine
+    if diagnosis.network is None:
+        text = f"gets no tasks with networks: {diagnosis.error}"
+        remedy = "start stack-netd, then the Docker Engine, then stackd"
+        yield _finding("error", "stack-netd", node, text, remedy)
+        return
+    for problem in diagnosis.network.firewall:
+        if problem in FIREWALLS:  # a later release may report others
+            yield _finding("warning", "firewall", node, *FIREWALLS[problem])
+    for leftover in diagnosis.network.leftovers:
+        text = f"leftover: {leftover}"
+        remedy = "stack-netd removes it within two minutes; if not, check its log"
+        yield _finding("warning", "leftovers", node, text, remedy)
+    for where, problem in sorted(diagnosis.network.problems.items()):
+        text = f"network {where} is not set up correctly: {problem}"
+        yield _finding("error", "networks", node, text, "check the log of stack-netd")
+    for problem in diagnosis.network.ports:  # it contains the remedy
+        yield _finding("error", "networks", node, problem, "")
+
+
+def _absence(
+    node: Node, state: ClusterState, now: Timestamp, *, responds: bool | None
+) -> Iterator[Finding]:
+    """Say why a node is not ready, and what to do about it.
+
+    Args:
+        node: the node.
+        state: the cluster's.
+        now: the leader's time.
+        responds: whether its host responds, None if unknown.
+    """
+    yield from _certificate(node, state, now)
+    message = node.status.message or node_status.DOWN_MESSAGE
+    ready = {other.hostname for other in state.nodes if other.status.state == "ready"}
+    host = ""
+    if node.status.state != "down":
+        remedy = "wait a few seconds"
+    elif node.hostname in ready:
+        remedy = f"if this host has joined again, remove the old entry: stack node rm {node.id}"
+    elif node.status.has_outage:
+        remedy = "start the Docker Engine there; 'journalctl -u docker' says why it stopped"
+    elif responds:
+        host = "; its host responds"
+        remedy = (
+            "start stackd there ('journalctl -u stackd' says why it stopped); if it runs, "
+            "'docker -H unix:///run/stackyard/stackd.sock info' there says what keeps it away"
+        )
+        if node.manager_status is not None and _is_locking(state):
+            remedy = f"if it is locked: 'stack cluster unlock' there; otherwise {remedy}"
+    else:
+        host = "; its host does not respond" if responds is not None else ""
+        name = _typed_name(node, state)
+        demote = f"stack node demote {name}, then " if node.manager_status is not None else ""
+        removal = f"{demote}stack node rm {name}"
+        remedy = f"start the host or repair its network; if it is lost: {removal}"
+    text = f"is {node.status.state}: {message}{host}"
+    if node.manager_status is not None:
+        managers = [other for other in state.nodes if other.manager_status is not None]
+        up = sum(other.is_reporting for other in managers)
+        text += f"; {up} of {len(managers)} managers are up, {majority(len(managers))} are needed"
+    yield _finding("error", "nodes", node, text, remedy)
+
+
+def _is_locking(state: ClusterState) -> bool:
+    """Whether restarted managers wait for the unlock key."""
+    return state.cluster is not None and state.cluster.spec.encryption_config.auto_lock_managers
+
+
+def _engine(node: Node, diagnosis: NodeDiagnosis) -> Iterator[Finding]:
+    if diagnosis.engine_error:
+        remedy = "see 'journalctl -u docker' there, and restart the Docker Engine"
+        yield _finding("error", "engine", node, diagnosis.engine_error, remedy)
+    for directory in sorted({*diagnosis.full_disks, *node.full_disks}):
+        free = diagnosis.full_disks.get(directory)
+        amount = "" if free is None else f": {free // 1_000_000} MB are free"
+        text = f"the disk of {directory} is nearly full{amount}; it gets no new tasks or images"
+        yield _finding("error", "disk", node, text, FREE_SPACE)
+
+
+def _versions(state: ClusterState) -> Iterator[Finding]:
+    """Name the nodes whose stackd is of another release than on most nodes."""
+    ready = [node for node in state.nodes if node.status.state == "ready"]
+    known = Counter(node.stackd_version for node in ready if node.stackd_version)
+    if not known:
+        return
+    [(usual, _)] = known.most_common(1)
+    for node in ready:
+        if node.stackd_version != usual:
+            text = f"runs stackd {node.stackd_version or 'of an older release'}, others {usual}"
+            remedy = "finish the upgrade: install the same release on all nodes"
+            yield _finding("warning", "versions", node, text, remedy)
+
+
+def _clock(node: Node, response: Response[NodeDiagnosis]) -> Iterator[Finding]:
+    offset_s, error_s = clock_offset_s(response)
+    least_s = abs(offset_s) - error_s
+    if least_s < SKEW_WARNING_S:
+        return
+    severity: Severity = "error" if least_s >= SKEW_ERROR_S else "warning"
+    relation = "ahead of" if offset_s > 0 else "behind"
+    text = f"its clock is {abs(offset_s):.1f} s {relation} the cluster's"
+    yield _finding(severity, "clock", node, text, "synchronize the clocks of all nodes with NTP")
+
+
+def _internal_names(node: Node, state: ClusterState) -> Iterator[Finding]:
+    version = node.engine_version
+    internal = sorted(n.spec.name for n in state.networks if n.spec.internal)
+    if internal and keeps_internal_names(version):
+        text = f"has Docker Engine {version}: tasks only in {internal[0]} cannot resolve names"
+        remedy = (
+            "install Docker Engine 26.1.3 or newer, or add a second, non-internal network to them"
+        )
+        yield _finding("error", "networks", node, text, remedy)
+
+
+def _certificate(node: Node, state: ClusterState, now: Timestamp) -> Iterator[Finding]:
+    cluster = state.cluster
+    if cluster is None or not node.certificates:
+        return
+    left_ns = node.certificates[0].not_after - now
+    remedy = "find the reason in the node's log; once it has expired, leave and join again"
+    if left_ns <= 0:
+        yield _finding("error", "certificates", node, "its certificate has expired", remedy)
+    elif left_ns < cluster.node_cert_expiry_ns * RENEWAL_OVERDUE:
+        hours = left_ns / SECOND_NS / 3600
+        text = f"its certificate expires in {hours:.1f} hours and should have been renewed"
+        yield _finding("warning", "certificates", node, text, remedy)
+
+
+def _between(
+    state: ClusterState, responses: Mapping[NodeId, Response[NodeDiagnosis]]
+) -> Iterator[Finding]:
+    tested: list[tuple[Node, NetworkDiagnosis]] = []
+    for node in state.nodes:
+        response = responses.get(node.id)
+        if response is not None and response.content.network is not None and node.network_index:
+            tested.append((node, response.content.network))
+    tested.sort(key=lambda one: (one[0].hostname, one[0].id))
+    kinds, cluster = {network.is_encrypted for network in state.networks}, state.cluster
+    if kinds != {True}:  # otherwise the port of plain networks may well be closed
+        yield from _of_pairs(tested, cluster.data_port if cluster else DEFAULT_DATA_PORT, 0)
+    encrypted = [(node, own.encrypted) for node, own in tested if own.encrypted is not None]
+    port = encryption_port(cluster.spec.labels if cluster else {})
+    yield from _of_pairs(encrypted, port, ENCRYPTION_OVERHEAD_BYTES)
+
+
+def _of_pairs(
+    tested: Sequence[tuple[Node, NetworkDiagnosis]], port: int, encryption_bytes: int
+) -> Iterator[Finding]:
+    """Yield the problems of plain networks, or of encrypted ones, whose packets are smaller."""
+    networks = "encrypted networks" if encryption_bytes else "networks"
+    for (node, own), (other, others) in combinations(tested, 2):
+        reach = _reach(own, other.network_index)
+        back = _reach(others, node.network_index)
+        name = other.shown_name
+        family, other_family = family_of(node.status.addr), family_of(other.status.addr)
+        if family != other_family:
+            text = f"uses {family} and {name} {other_family}: their networks are apart"
+            remedy = f"{ONE_FAMILY}: start stackd on one of them with another --advertise-addr"
+            yield _finding("error", "data port", node, text, remedy)
+        elif not (reach.has_small or back.has_small):
+            text = f"and {name} do not reach each other's {networks}"
+            remedy = f"open UDP {port} between the nodes, in both directions"
+            yield _finding("error", "data port", node, text, remedy)
+        elif any(one.has_small and not one.has_large for one in (reach, back)):
+            ways = ((own.mtu, reach), (others.mtu, back))
+            size, passing = max((mtu, way.largest) for mtu, way in ways if not way.has_large)
+            text = f"and {name} lose packets of {size} bytes, which tasks may send"
+            remedy = _smaller_mtu(passing, family, encryption_bytes)
+            yield _finding("error", "mtu", node, text, remedy)
+        elif own.mtu != others.mtu:
+            text = f"has {networks} with an MTU of {own.mtu}, {name} of {others.mtu}"
+            remedy = "set the same MTU on all nodes, or a fixed one on networks"
+            yield _finding("warning", "mtu", node, text, remedy)
+
+
+def _smaller_mtu(passing: int, family: str, encryption_bytes: int) -> str:
+    """Return what to do about a path on which tunnels carry `passing` bytes, if that is known."""
+    if passing < _SMALLEST_MTU:
+        return (
+            "set the same MTU on all nodes and the devices between them, or a smaller one on"
+            f" networks: -o {MTU_OPTION}=BYTES"
+        )
+    link = passing + encryption_bytes + (70 if family == "IPv6" else 50)  # the headers of vxlan
+    return (
+        f"the path carries {link} bytes: raise its MTU, or run 'ip link set DEVICE mtu {link}' on"
+        f" all nodes and restart the tasks; no network's {MTU_OPTION} may be above {passing}"
+    )
+
+
+def _reach(diagnosis: NetworkDiagnosis, index: int) -> PeerReach:
+    return next((p for p in diagnosis.peers if p.index == index), PeerReach(index=index))
+
+
+def _finding(severity: Severity, check: str, node: Node, text: str, remedy: str) -> Finding:
+    return Finding(
+        severity=severity,
+        check=check,
+        node_id=node.id,
+        node=node.shown_name,
+        text=text,
+        remedy=remedy,
+    )

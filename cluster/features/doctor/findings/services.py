@@ -1,0 +1,198 @@
+"""Finds services whose tasks do not run or fail again and again, and volumes that they miss; pure.
+
+`diagnosis` adds these findings to those about nodes. A service is judged by the rules for
+deployments (`cluster.orchestrator.rollout_outcome`), as if it had been deployed ten minutes ago.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from cluster.features.backups.rules.groups import backup_sets
+from cluster.locality.homes import homes_of, left_volumes
+from cluster.locality.mount_conflicts import other_options, other_writers
+from cluster.model.diagnosis import Finding, Severity
+from cluster.model.hooks import IS_RUNNING
+from cluster.model.ids import NodeId, TaskId
+from cluster.model.node import Node
+from cluster.model.stack import Rollout, stack_of
+from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.volume_mounts import volumes_of_service
+from cluster.model.volume_recovery import ASIDE_LABEL
+from cluster.orchestrator.rollout_outcome import service_facts
+from cluster.store.state import ClusterState
+from stack.engine_api.rollout_rules import (
+    MOST_CRASHES,
+    NOT_HEALTHY_YET,
+    PAUSED,
+    ServiceFacts,
+    TaskFacts,
+)
+from stack.engine_api.volume_options import way_out
+from stack.engine_api.well_known import FREE_SPACE
+
+MINUTES: Final = 10
+"""Failures of tasks that run again count for so long."""
+
+_REMEDIES: Final = (
+    ("no room for image", ""),  # the error has the remedy
+    ("keeps the options", ""),
+    ("still writes to volume", ""),
+    ("--with-registry-auth", ""),
+    ("pull_policy is never", ""),
+    ("network of that name already", ""),
+    ("bind source path does not exist", ""),
+    ("`stack volume ", ""),
+    ("disk nearly full", FREE_SPACE),
+    ("no suitable node", "bring nodes back, add some, or change its placement and reservations"),
+    ("no space left on device", FREE_SPACE),
+    ("pull access denied", "check the image's name, and deploy with --with-registry-auth"),
+    ("No such image", "check the image's name, and deploy with --with-registry-auth"),
+    ("manifest", "check the image's name and tag"),
+)
+
+
+def service_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
+    """Yield a finding for each service that does not run as requested."""
+    began_at = Timestamp(max(0, now - MINUTES * 60 * SECOND_NS))
+    recent = Rollout(revision=0, former=0, began_at=began_at, timeout_ns=0, stable_ns=0)
+    for service in state.services:
+        update = service.update_status
+        is_paused = update is not None and update.state in PAUSED
+        facts = service_facts(state, service, recent, now)._replace(
+            update=update.state if update is not None and is_paused else "",
+            update_message=update.message if update is not None and is_paused else "",
+        )
+        if facts.stopped:
+            remedy = f"stack service rollback {facts.name}"
+            if stack := stack_of(service.spec.labels):  # its previous spec may have failed too
+                remedy = f"go back as 'stack status {stack}' says"
+            yield _finding(state, facts, "warning", facts.stopped, remedy, facts.culprits)
+        elif not facts.is_done:
+            yield from _not_running(state, facts)
+        elif facts.crashes >= MOST_CRASHES:
+            text = f"a task has failed {facts.crashes} times within {MINUTES} minutes"
+            text += _reason(facts.failed)
+            yield _finding(state, facts, "warning", text, _remedy(facts, text), facts.failed)
+
+
+def volume_findings(state: ClusterState) -> Iterator[Finding]:
+    """Yield the volumes that services need and miss, and those that recoveries have left."""
+    yield from _left_findings(state)
+    needed = {
+        name
+        for service in state.services
+        if service.spec.is_global or service.spec.replicas
+        for name in volumes_of_service(service)
+    }
+    for name, home in homes_of(state).items():
+        node = state.node(home.node_id)
+        if name not in needed or home.may_create:
+            continue
+        if node is None:
+            text = f"volume {name} was on this node, which was removed from the cluster"
+        elif node.volumes is not None and all(volume.name != name for volume in node.volumes):
+            text = f"volume {name} is missing, and its services wait for it"
+        else:
+            continue
+        way = "recover {}" if backup_sets(state, [name]) else "load {} -i FILE --node NODE"
+        yield Finding(
+            severity="error",
+            check="volumes",
+            node_id=home.node_id,
+            node=home.node_name,
+            text=text,
+            remedy=f"stack volume {way.format(name)}, or begin empty: stack volume use {name} NODE",
+        )
+
+
+def mount_findings(state: ClusterState) -> Iterator[Finding]:
+    """Yield volumes that have other options than a service asks for, or a second writer."""
+    for service in state.services:
+        for one in other_options(state, service.spec):
+            name = one.mount.source
+            text = f"volume {name} has {one.text}, which service {service.spec.name} asks for"
+            severity: Severity = "error" if one.is_other_data else "warning"
+            yield _of_volume(one.node, severity, text, way_out(name))
+        if service.spec.is_global or service.spec.replicas:
+            for node, text, remedy in other_writers(state, service.spec):
+                yield _of_volume(node, "warning", text, remedy)
+
+
+def _left_findings(state: ClusterState) -> Iterator[Finding]:
+    left = {(one.name, node.id) for one, node in left_volumes(state)}
+    for node in state.nodes:
+        for volume in node.volumes or () if node.status.state == "ready" else ():
+            name = volume.name
+            if (name, node.id) in left:
+                text = f"volume {name} was recovered elsewhere, and is not set aside here yet"
+                remedy = "stop the containers that have it there, or see the leader's log"
+                yield _of_volume(node, "warning", text, remedy)
+            elif former := volume.labels.get(ASIDE_LABEL):
+                text = f"volume {name} was set aside: it has what {former} had here after its copy"
+                remedy = f"save what you need of it, then: stack volume rm {name}"
+                yield _of_volume(node, "warning", text, remedy)
+
+
+def _of_volume(node: Node, severity: Severity, text: str, remedy: str) -> Finding:
+    return Finding(
+        severity=severity,
+        check="volumes",
+        node_id=node.id,
+        node=node.shown_name,
+        text=text,
+        remedy=remedy,
+    )
+
+
+def _not_running(state: ClusterState, facts: ServiceFacts) -> Iterator[Finding]:
+    starting = {task.place for task in facts.tasks if _is_starting(task)}
+    with_error = [t for t in facts.tasks if t.is_present and t.error and t.place not in starting]
+    culprits = facts.recoverable or facts.hopeless or facts.failed or facts.unplaced or with_error
+    if not culprits:  # it is starting
+        return
+    text = f"{facts.filled} of {facts.wanted or 0} tasks run{_reason(culprits)}"
+    yield _finding(state, facts, "error", text, _remedy(facts, text), culprits)
+
+
+def _is_starting(task: TaskFacts) -> bool:
+    is_free_of_errors = not task.error or task.error.endswith(IS_RUNNING)
+    is_free_of_errors |= task.error.startswith(NOT_HEALTHY_YET)
+    return task.is_present and task.is_wanted and task.is_new and is_free_of_errors
+
+
+def _reason(culprits: Sequence[TaskFacts]) -> str:
+    last = culprits[-1]
+    return f": {last.error or last.message}"
+
+
+def _remedy(facts: ServiceFacts, text: str) -> str:
+    if "unhealthy container" in text or NOT_HEALTHY_YET in text:  # logs lack the check's output
+        return "fix what its health check reports, or the check, and deploy again"
+    return next((remedy for sign, remedy in _REMEDIES if sign in text), f"stack logs {facts.name}")
+
+
+def _finding(
+    state: ClusterState,
+    facts: ServiceFacts,
+    severity: Severity,
+    text: str,
+    remedy: str,
+    culprits: Sequence[TaskFacts],
+) -> Finding:
+    """Return a finding on the node of the last culprit."""
+    task = state.task(TaskId(culprits[-1].id)) if culprits else None
+    node_id = task.node_id if task is not None else NodeId("")
+    node = state.node(node_id)
+    shown = node.shown_name if node is not None else node_id
+    if task is not None:  # the message of an update has the ID
+        text = text.replace(f"task {task.id}", f"task {facts.name}.{task.slot or shown}")
+    return Finding(
+        severity=severity,
+        check="services",
+        node_id=node_id,
+        node=shown,
+        text=f"service {facts.name}: {text}",
+        remedy=remedy,
+    )

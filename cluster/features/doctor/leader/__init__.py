@@ -1,0 +1,1 @@
+"""Queries the nodes from the leader, for the doctor and for network statistics."""

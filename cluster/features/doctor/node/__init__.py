@@ -1,0 +1,1 @@
+"""The checks that each node runs for the doctor."""

@@ -1,0 +1,1 @@
+"""The reverse proxy: serves the domains of services over HTTPS."""

@@ -1,0 +1,1 @@
+"""The built-in registry: managers keep pushed images, and every node's engine pulls them."""

@@ -1,0 +1,1 @@
+"""Keeps pushed images on the disk of every manager."""

@@ -1,0 +1,104 @@
+"""Finds the blobs of images among the files of a manager, by reading manifests.
+
+What a manifest may cost is limited, as users write them. All functions block.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final, NamedTuple
+
+from cluster.errors import InvalidArgument
+from cluster.features.registry.manifest import MAX_MANIFEST_BYTES, read_manifest, read_platform
+from cluster.features.registry.storage.blob_files import BlobFiles
+from cluster.log import log
+from cluster.model.placement import Platform
+from cluster.model.pushed_image import PushedImage
+
+MOST_BLOBS: Final = 5000
+"""Of one image, in all its platforms."""
+
+_MOST_BYTES: Final = 16 << 20  # of its manifests
+
+
+class Blobs(NamedTuple):
+    """The blobs of an image that are here, with their sizes, and those that are missing.
+
+    What a missing manifest names is unknown, and thus in neither.
+    """
+
+    found: dict[str, int]
+    missing: tuple[str, ...]
+
+
+class Survey(NamedTuple):
+    """The blobs of the images that are kept, those of removed ones only, and what tokens take."""
+
+    kept: set[str]
+    removed: set[str]
+    bytes_by_token: dict[str, int]
+
+
+def blobs_of(files: BlobFiles, digest: str) -> Blobs:
+    """Find the blobs of an image.
+
+    Raises:
+        InvalidArgument: a manifest is none, or the image has too many parts.
+    """
+    found: dict[str, int] = {}
+    missing: list[str] = []
+    read: set[str] = set()
+    waiting = [(digest, True)]
+    manifest_bytes = 0
+    while waiting:
+        one, is_manifest = waiting.pop()
+        if one in (read if is_manifest else found):
+            continue
+        state = files.state(one)
+        if not state.is_complete:
+            missing.append(one)
+            continue
+        found[one] = state.received_bytes
+        if not is_manifest:
+            continue
+        read.add(one)
+        manifest_bytes += state.received_bytes
+        if state.received_bytes > MAX_MANIFEST_BYTES or manifest_bytes > _MOST_BYTES:
+            raise InvalidArgument(
+                f"image {digest}: its manifests have more than {MAX_MANIFEST_BYTES >> 20} MiB, or "
+                f"{_MOST_BYTES >> 20} MiB together"
+            )
+        manifest = read_manifest(files.read(one, 0, MAX_MANIFEST_BYTES)[0])
+        waiting += [(below, manifest.is_index) for below in manifest.references]
+        if len(found) + len(waiting) > MOST_BLOBS:
+            raise InvalidArgument(f"image {digest}: it has more than {MOST_BLOBS} layers")
+    return Blobs(found, tuple(dict.fromkeys(missing)))
+
+
+def platforms_of(files: BlobFiles, digest: str) -> tuple[Platform, ...]:
+    """Return the platforms that an image is made for."""
+    manifest = read_manifest(files.read(digest, 0, MAX_MANIFEST_BYTES)[0])
+    if not manifest.config:
+        return manifest.platforms
+    return read_platform(files.read(manifest.config, 0, MAX_MANIFEST_BYTES)[0])
+
+
+def survey(files: BlobFiles, images: Iterable[PushedImage]) -> Survey:
+    """Find the blobs of all images."""
+    kept: set[str] = set()
+    removed: set[str] = set()
+    by_token: dict[str, dict[str, int]] = {}
+    tokens: dict[str, set[str]] = {}  # by digest
+    for image in images:
+        tokens.setdefault(image.digest, set()).update({image.token} if image.is_kept else ())
+    for digest, owners in tokens.items():
+        try:
+            found, missing = blobs_of(files, digest)
+        except InvalidArgument as error:
+            log.warning("an image cannot be read", image=digest, error=str(error))
+            continue
+        (kept if owners else removed).update(found, missing)
+        for token in owners:
+            by_token.setdefault(token, {}).update(found)
+    taken = {token: sum(sizes.values()) for token, sizes in by_token.items()}
+    return Survey(kept, removed - kept, taken)

@@ -1,0 +1,381 @@
+"""Stores the images that users push to the cluster, on the disk of one manager.
+
+The blobs are files (`blob_files`), the names are records in one file beside them. `replication`
+brings both to the other managers.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Final, TypeVar
+
+import msgspec
+
+from cluster.clock import Clock
+from cluster.durable_files import replace_file
+from cluster.errors import FailedPrecondition, InvalidArgument
+from cluster.features.registry.storage.blob_files import BlobFiles, NoSpace
+from cluster.features.registry.storage.image_blobs import Blobs, blobs_of, platforms_of, survey
+from cluster.features.registry.storage.push_quota import PushQuota, check_images
+from cluster.log import log
+from cluster.model.image_origin import tagged_name
+from cluster.model.pushed_image import BlobState, PushedImage
+from cluster.model.units import SECOND_NS, Timestamp
+
+RECORDS_FILE: Final = "images.json"
+UNUSED_FOR_NS: Final = 7 * 24 * 3600 * SECOND_NS
+"""An image that no service uses is removed this long after its last push."""
+
+UNFINISHED_FOR_NS: Final = 24 * 3600 * SECOND_NS
+"""A push that broke off can go on this long, unless a user prunes."""
+
+_DAY_NS: Final = 24 * 3600 * SECOND_NS
+_FORGOTTEN_AFTER_NS: Final = 30 * _DAY_NS  # the record of a removal
+_MOST_REMOVED: Final = 2000  # records that are older than a day
+_SWEEP_INTERVAL_NS: Final = 3600 * SECOND_NS  # unless something was removed
+_QUIET_NS: Final = 600 * SECOND_NS  # a push without a request for so long has broken off
+_MOST_PUSHES: Final = 100  # that are followed for one token
+_THREADS: Final = 4
+
+T = TypeVar("T")
+
+_Key = tuple[str, str, str]
+"""Name, digest, and the token that has pushed it: its push must not replace an administrator's."""
+
+_Records = dict[_Key, PushedImage]
+
+
+class _Push(msgspec.Struct):
+    """The blobs of a push that runs: it `needs` those that it has sent, or has found here."""
+
+    heard_at: Timestamp = Timestamp(0)
+    needs: set[str] = set()
+    sent: set[str] = set()
+
+
+class ImageStore:
+    """Blobs and names on this manager's disk."""
+
+    def __init__(self, directory: Path, clock: Clock) -> None:
+        """Read the names in `directory`, which need not exist yet."""
+        self._clock = clock
+        self._path = directory / RECORDS_FILE
+        self._files = BlobFiles(directory / "blobs")
+        self._quota = PushQuota()
+        # a disk that hangs must not take the threads of the rest of the manager
+        self._threads = ThreadPoolExecutor(_THREADS, thread_name_prefix="images")
+        self._writing: dict[tuple[str, str], asyncio.Lock] = {}  # by digest and token
+        self._pushes: defaultdict[str, dict[str, _Push]] = defaultdict(dict)  # by token and ID
+        self._saving = asyncio.Lock()
+        self._sweeping = asyncio.Lock()  # nothing is named while unnamed blobs are removed
+        self._images, self._record_bytes = _read(self._path)
+        self._saved = self._images
+        self._indexed: _Records = {}  # the records that are in `_by_name`
+        self._by_name: dict[str, list[PushedImage]] = {}
+        self._complete: set[str] = set()  # digests of images that need no other look until a sweep
+        self._swept: Collection[PushedImage] = ()  # the removed images at the last sweep
+        self._next_sweep = Timestamp(0)
+
+    @property
+    def images(self) -> tuple[PushedImage, ...]:
+        """All records, also those of removed images."""
+        return tuple(self._images.values())
+
+    def named(self, image: str) -> tuple[PushedImage, ...]:
+        """Return the images that were pushed under a name, and are kept."""
+        if self._indexed is not self._images:
+            self._by_name = defaultdict(list)
+            for one in self._images.values():
+                self._by_name[one.name].append(one)
+            self._indexed = self._images
+        return tuple(one for one in self._by_name.get(tagged_name(image), ()) if one.is_kept)
+
+    async def check_room(self, token: str) -> None:
+        """Check that a deploy token may push a further image; see `push_quota`."""
+        check_images(token, self._images.values(), self._record_bytes)
+        limit_bytes = await self._in_thread(self._files.limit_bytes)
+        self._quota.check(token, "", 1, limit_bytes)
+
+    async def blob(self, digest: str, token: str = "", push: str = "") -> BlobState:
+        """Return how much of a blob is here, which then stays for `push`; see `BlobFiles.state`."""
+        loop = asyncio.get_running_loop()
+        state = await loop.run_in_executor(self._threads, self._files.state, digest, token)
+        if state.received_bytes:
+            self._heard(token, push).needs.add(digest)
+        return state
+
+    async def write(
+        self, digest: str, offset: int, size: int, data: bytes, token: str = "", push: str = ""
+    ) -> BlobState:
+        """Take a chunk of a blob; see `BlobFiles.write`.
+
+        `push` is the ID that a client has given its push. Managers and older clients give none.
+
+        Raises:
+            NoSpace: the disk does not take it. Blobs that only the push of this ID needs go.
+            PermissionDenied: the deploy token that sends it has no room left.
+        """
+        try:
+            return await self._write(digest, offset, size, data, token, push)
+        except NoSpace:
+            if push:
+                await self._remove_sent(token, push)
+            raise
+
+    async def _write(
+        self, digest: str, offset: int, size: int, data: bytes, token: str, push: str
+    ) -> BlobState:
+        if token and not self._quota.knows(token, digest, size):
+            limit_bytes = await self._in_thread(self._files.limit_bytes)
+            self._quota.reserve(token, digest, size, limit_bytes)
+        lock = self._writing.setdefault((digest, token), asyncio.Lock())
+        async with lock:
+            if token and (state := await self.blob(digest, token, push)).is_complete:
+                return state  # another one has sent it: it is not this token's to lose
+            try:
+                state = await self._in_thread(self._files.write, digest, offset, size, data, token)
+            except (InvalidArgument, NoSpace):  # it was removed
+                self._quota.release((digest,))
+                raise
+            if state.received_bytes:
+                running = self._heard(token, push)
+                running.needs.add(digest)
+                if state.received_bytes > offset:
+                    running.sent.add(digest)
+        if state.is_complete:
+            self._writing.pop((digest, token), None)
+        return state
+
+    def _heard(self, token: str, push: str) -> _Push:
+        """Note that a push still runs, and return it."""
+        pushes = self._pushes[token]
+        running = pushes[push] = pushes.pop(push, _Push())
+        running.heard_at = self._clock.now()
+        if len(pushes) > _MOST_PUSHES:
+            del pushes[next(iter(pushes))]
+        return running
+
+    def _needed(self) -> set[str]:
+        """Return the blobs of the pushes that still run, and forget the other pushes."""
+        since = self._clock.now() - _QUIET_NS
+        needed: set[str] = set()
+        for pushes in self._pushes.values():
+            for push in [push for push, one in pushes.items() if one.heard_at <= since]:
+                del pushes[push]
+            needed.update(*(one.needs for one in pushes.values()))
+        return needed
+
+    async def _remove_sent(self, token: str, push: str) -> None:
+        """Remove the layers of a push that cannot end."""
+        async with self._sweeping:
+            if sent := self._pushes[token].pop(push, _Push()).sent:
+                kept = (await self._in_thread(survey, self._files, self.images)).kept
+                sent -= self._needed()
+                await self._in_thread(self._files.sweep, kept, sent - kept, 0.0)
+                self._quota.release(sent)
+
+    async def check_space(self, more_bytes: int) -> None:
+        """Check that further blobs fit; see `BlobFiles.check_space`."""
+        await self._in_thread(self._files.check_space, more_bytes)
+
+    async def read(self, digest: str, offset: int, limit: int) -> tuple[bytes, int]:
+        """Return a part of a blob, and the blob's size; see `BlobFiles.read`."""
+        loop = asyncio.get_running_loop()
+        return await loop.run_in_executor(self._threads, self._files.read, digest, offset, limit)
+
+    async def add(
+        self, image: str, digest: str, author: str, stacks: tuple[str, ...] = ()
+    ) -> PushedImage:
+        """Record that a complete image was pushed under a name; see `PushedImage`.
+
+        Raises:
+            FailedPrecondition: a blob is missing, or the disk is full.
+            InvalidArgument: it is no image.
+            PermissionDenied: the deploy token that pushes it has too many.
+        """
+        async with self._sweeping:
+            return await self._add(image, digest, author, stacks)
+
+    async def _add(
+        self, image: str, digest: str, author: str, stacks: tuple[str, ...]
+    ) -> PushedImage:
+        blobs, missing = await self.blobs_of(digest)
+        if missing:
+            raise FailedPrecondition(f"image {image}: blob {missing[0]} has not been sent")
+        pushed = PushedImage(
+            name=tagged_name(image),
+            digest=digest,
+            pushed_at=self._clock.now(),
+            size_bytes=sum(blobs.values()),
+            author=author,
+            platforms=await self._in_thread(platforms_of, self._files, digest),
+            stacks=stacks,
+        ).cleaned()
+        if pushed.token and _key(pushed) not in self._images:
+            check_images(pushed.token, self._images.values(), self._record_bytes)
+        await self.merge((pushed,))
+        self._quota.name(pushed.token, blobs)
+        return pushed
+
+    async def merge(self, images: Iterable[PushedImage]) -> None:
+        """Add the records of another manager.
+
+        Raises:
+            FailedPrecondition: they cannot be stored.
+        """
+        merged = dict(self._images)
+        for sent in images:
+            if sent == merged.get(_key(sent)):
+                continue
+            one = sent.cleaned()
+            known = merged.get(_key(one))
+            merged[_key(one)] = one if known is None else _merged(known, one)
+        self._images = _without_forgotten(merged, self._clock.now())
+        await self._save()
+
+    async def blobs_of(self, digest: str) -> Blobs:
+        """Find the blobs of an image; see `image_blobs`."""
+        return await self._in_thread(blobs_of, self._files, digest)
+
+    async def incomplete(self) -> tuple[str, ...]:
+        """Return the digests of the images of which a blob is missing."""
+        found = []
+        kept = dict.fromkeys(one.digest for one in self._images.values() if one.is_kept)
+        for digest in kept:
+            if digest in self._complete:
+                continue
+            try:
+                missing = (await self.blobs_of(digest)).missing
+            except InvalidArgument as error:  # an earlier release took it
+                log.warning("an image cannot be read", image=digest, error=str(error))
+                missing = ()
+            if missing:
+                found.append(digest)
+            else:
+                self._complete.add(digest)
+        return tuple(found)
+
+    async def remove_unused(
+        self, used: Collection[str], *, unused_for_ns: int
+    ) -> list[PushedImage]:
+        """Remove images that are not `used` (digests) and were pushed longer ago than that.
+
+        One that another user has pushed again stays with all its names: managers of older releases
+        know only one push of each image.
+        """
+        now = self._clock.now()
+        kept = [one for one in self._images.values() if one.is_kept]
+        recent = {one.digest for one in kept if one.pushed_at + unused_for_ns > now}
+        removed = [
+            msgspec.structs.replace(one, removed_at=now)
+            for one in kept
+            if one.digest not in used and one.digest not in recent
+        ]
+        if removed:
+            await self.merge(removed)
+            log.info("removing unused images", images=[one.name for one in removed])
+        return removed
+
+    async def sweep(self, unfinished_for_ns: int = UNFINISHED_FOR_NS) -> int:
+        """Remove the blobs of removed images, and what is left of pushes that never ended.
+
+        To look at all images takes a while, so this does it once an hour if none was removed.
+        A push that broke off can go on for `unfinished_for_ns`; with less than a day it looks now.
+
+        Returns:
+            How many bytes that has freed.
+        """
+        async with self._sweeping:
+            now = self._clock.now()
+            removed = {one for one in self._images.values() if not one.is_kept}
+            is_due = now >= self._next_sweep or unfinished_for_ns < UNFINISHED_FOR_NS
+            if removed == self._swept and not is_due:
+                return 0
+            freed = await self._remove_unnamed((now - unfinished_for_ns) / SECOND_NS)
+            self._swept, self._next_sweep = removed, Timestamp(now + _SWEEP_INTERVAL_NS)
+            return freed
+
+    async def _remove_unnamed(self, before_s: float) -> int:
+        found = await self._in_thread(survey, self._files, self.images)
+        kept = self._needed().union(found.kept)
+        freed = await self._in_thread(self._files.sweep, kept, found.removed, before_s)
+        present = await self._in_thread(self._files.digests)
+        self._quota.count(found.bytes_by_token, present - found.kept)
+        self._complete.clear()
+        self._writing = {key: lock for key, lock in self._writing.items() if lock.locked()}
+        return freed
+
+    async def _save(self) -> None:
+        """Write the records, also if that has failed before."""
+        async with self._saving:
+            images = self._images
+            if images == self._saved:
+                return
+            try:
+                self._record_bytes = await self._in_thread(_write, self._path, images)
+            except OSError as error:
+                raise FailedPrecondition(
+                    f"cannot store the names of images in {self._path}: {error.strerror}"
+                ) from error
+            self._saved = images
+
+    async def _in_thread(self, work: Callable[..., T], *arguments: object) -> T:
+        """Run `work` in a thread, and wait for its end even if cancelled.
+
+        A thread cannot be stopped, so the caller must not release a lock before.
+        """
+        running = asyncio.get_running_loop().run_in_executor(self._threads, work, *arguments)
+        try:
+            return await asyncio.shield(running)
+        except asyncio.CancelledError:
+            await asyncio.wait([running])
+            raise
+
+
+def _key(image: PushedImage) -> _Key:
+    return image.name, image.digest, image.token
+
+
+def _merged(one: PushedImage, other: PushedImage) -> PushedImage:
+    newer = max(one, other, key=lambda image: (image.pushed_at, image.size_bytes, image.author))
+    return msgspec.structs.replace(
+        newer,
+        removed_at=max(one.removed_at, other.removed_at),
+        stacks=tuple(sorted({*one.stacks, *other.stacks})),
+    )
+
+
+def _without_forgotten(images: Mapping[_Key, PushedImage], now: Timestamp) -> _Records:
+    """Leave out records of removals that all managers know: old ones, and if many are a day old."""
+    removed = [one.removed_at for one in images.values() if not one.is_kept]
+    since = now - _FORGOTTEN_AFTER_NS
+    if len(removed) > _MOST_REMOVED:
+        since = max(since, min(now - _DAY_NS, sorted(removed)[-_MOST_REMOVED]))
+    return {key: one for key, one in images.items() if one.is_kept or one.removed_at > since}
+
+
+def _read(path: Path) -> tuple[_Records, int]:
+    """Return the records, and the size of the file."""
+    try:
+        content = path.read_bytes()
+        images = msgspec.json.decode(content, type=tuple[PushedImage, ...])
+    except FileNotFoundError:
+        return {}, 0
+    except (OSError, msgspec.DecodeError) as error:  # the other managers have the records too
+        log.warning("cannot read the records of images", path=str(path), error=str(error))
+        return {}, 0
+    return {_key(one): one for one in (image.cleaned() for image in images)}, len(content)
+
+
+def _write(path: Path, images: _Records) -> int:
+    """Write the records; returns their size."""
+    path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    # managers of older releases read the last one of each name and digest
+    images_by_age = sorted(images.values(), key=lambda one: one.pushed_at)
+    content = msgspec.json.format(msgspec.json.encode(images_by_age))
+    replace_file(path, [content])
+    return len(content)

@@ -1,0 +1,297 @@
+"""Copies pushed images to all managers, and removes those that no service uses any more.
+
+So an image survives what the cluster's state survives: the loss of any minority of the managers.
+Managers exchange their records, and each fetches the blobs that it lacks. Managers of release 0.1.0
+do not know these methods, and are passed over.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
+from contextlib import aclosing
+from typing import Final
+
+from msgspec.structs import replace
+
+from cluster.ca.identity import NodeIdentity
+from cluster.errors import ClusterError
+from cluster.features.registry.blob_source import BlobSource
+from cluster.features.registry.manifest import MAX_MANIFEST_BYTES
+from cluster.features.registry.storage.blob_files import NoSpace
+from cluster.features.registry.storage.image_store import (
+    UNFINISHED_FOR_NS,
+    UNUSED_FOR_NS,
+    ImageStore,
+)
+from cluster.log import log
+from cluster.model.hooks import images_of
+from cluster.model.image_origin import registry_host
+from cluster.model.node_images import UsedImages
+from cluster.model.pushed_image import BlobState, ImageCopies, PushedImage
+from cluster.model.registry_login import RegistryAuth
+from cluster.model.service import TaskSpec
+from cluster.model.token import DeployToken
+from cluster.rpc import methods
+from cluster.rpc.channel import NodeChannel
+from cluster.rpc.messages import BlobChunk, BlobRequest, ImagesRequest, ImagesResponse
+from cluster.rpc.server import RpcServer
+from cluster.store.state import ClusterState
+from cluster.store.table import Table
+from cluster.store.transaction import ClusterStore
+from cluster.task_group import TaskGroup
+
+CHUNK_BYTES: Final = 1024 * 1024
+STREAMS: Final = 16
+"""Blobs that a manager sends at a time; others wait, as it also has to send heartbeats."""
+
+EXCHANGE_INTERVAL_S: Final = 60.0
+CALL_TIMEOUT_S: Final = 25.0
+FETCH_WAIT_S: Final = 20.0
+"""How long another manager fetches what it lacks before it responds; then it is asked again."""
+
+
+class ImageReplication:
+    """The images of one manager, and its part in spreading them.
+
+    Methods without a docstring are described in the API's port `PushedImages`.
+    """
+
+    def __init__(
+        self,
+        images: ImageStore,
+        store: ClusterStore,
+        others: Callable[[], Sequence[str]],
+        connect: Callable[[str], NodeChannel],
+    ) -> None:
+        """Replicate `images`; the state in `store` says which are used.
+
+        `others` returns the addresses (host:port) of the other managers.
+        """
+        self._images = images
+        self._store = store
+        self._others = others
+        self._connect = connect
+        self._source = BlobSource(others, connect, asks_all=True)
+        self._fetching = asyncio.Lock()
+        self._refused: dict[str, str] = {}  # by digest: why an image does not fit here
+        self._streams = asyncio.Semaphore(STREAMS)
+
+    def serve_on(self, server: RpcServer) -> None:
+        """Add the handlers to a server that is not started yet."""
+        server.handle_stream(methods.IMAGES_BLOB, self.blob)
+        server.handle(methods.IMAGES_EXCHANGE, self.exchange)
+
+    async def run(self) -> None:
+        """Exchange images with the other managers, and remove unused ones, until cancelled."""
+        while True:
+            for work in (self._spread, self._clean_up):
+                try:
+                    await work()
+                except (ClusterError, OSError) as error:
+                    log.warning("cannot replicate images, retrying", error=str(error))
+            await asyncio.sleep(EXCHANGE_INTERVAL_S)
+
+    async def _spread(self) -> None:
+        await self._exchange_with_all()
+        await self._images.merge(self.images)  # with the stacks of tokens that exist now
+        await self._fetch_missing()
+
+    async def _clean_up(self) -> None:
+        if self._images.images:
+            try:
+                await self.remove_unused(UNUSED_FOR_NS)
+            except ClusterError:  # another manager leads, or the disk is full
+                await self._images.sweep()
+
+    # -- for the API -------------------------------------------------------------------------
+
+    @property
+    def images(self) -> tuple[PushedImage, ...]:
+        tokens = self._store.view().tokens
+        return tuple(_with_stacks(one, tokens) for one in self._images.images if one.is_kept)
+
+    def named(self, image: str) -> tuple[PushedImage, ...]:
+        tokens = self._store.view().tokens
+        return tuple(_with_stacks(one, tokens) for one in self._images.named(image))
+
+    async def blob_state(self, digest: str, token: str = "", push: str = "") -> BlobState:
+        return await self._images.blob(digest, token, push)
+
+    async def write_blob(
+        self, digest: str, offset: int, size: int, data: bytes, token: str = "", push: str = ""
+    ) -> BlobState:
+        return await self._images.write(digest, offset, size, data, token, push)
+
+    async def check_room(self, token: str) -> None:
+        await self._images.check_room(token)
+
+    async def push(
+        self, image: str, digest: str, author: str, stacks: tuple[str, ...] = ()
+    ) -> ImageCopies:
+        pushed = await self._images.add(image, digest, author, stacks)
+        others = self._others()
+        responses = await self._exchange_with_all()
+        complete = sum(digest not in one.incomplete for one in responses.values())
+        state = self._store.view()
+        names = {node.manager_addr: node.shown_name for node in state.nodes}
+        refusals = tuple(
+            f"manager {names.get(addr, addr)} does not take it: {one.refused[digest]}"
+            for addr, one in responses.items()
+            if digest in one.refused
+        )
+        if len(refusals) * 2 > len(others) and digest not in used_digests(state):
+            # nodes look for an image on a majority, so its name must not lead to it
+            await self._images.merge((replace(pushed, removed_at=pushed.pushed_at),))
+            await self._exchange_with_all()
+            await self._images.sweep()
+            raise NoSpace(f"image {image}: a majority must have it; {'; '.join(refusals)}")
+        return ImageCopies(
+            image=pushed,
+            managers=1 + len(others),
+            copies=1 + complete,
+            pending=len(responses) - complete - len(refusals),
+            refusals=refusals,
+        )
+
+    def used(self) -> UsedImages:
+        return used_images(self._store.view())
+
+    async def remove_unused(self, unused_for_ns: int) -> tuple[tuple[PushedImage, ...], int]:
+        used = await self._store.update(lambda tx: used_digests(tx.state))
+        removed = await self._images.remove_unused(used, unused_for_ns=unused_for_ns)
+        if removed:
+            await self._exchange_with_all()
+        return tuple(removed), await self._images.sweep(min(unused_for_ns, UNFINISHED_FOR_NS))
+
+    # -- between managers --------------------------------------------------------------------
+
+    async def blob(
+        self, caller: NodeIdentity, request: BlobRequest
+    ) -> AsyncGenerator[BlobChunk, None]:
+        """Stream a blob to a node, which must know its digest.
+
+        Raises:
+            NotFound: this manager does not have it.
+        """
+        del caller
+        offset = request.offset
+        async with self._streams:
+            while True:
+                data, size = await self._images.read(request.digest, offset, CHUNK_BYTES)
+                yield BlobChunk(size=size, data=data)
+                offset += len(data)
+                if offset >= size or not data:
+                    return
+
+    async def exchange(self, caller: NodeIdentity, request: ImagesRequest) -> ImagesResponse:
+        """Merge the records of another manager, and fetch what that one has more."""
+        del caller
+        await self._images.merge(request.images)
+        await self._images.sweep()
+        try:
+            async with asyncio.timeout(FETCH_WAIT_S):
+                await self._fetch_missing()
+        except TimeoutError:
+            pass
+        incomplete = await self._images.incomplete()
+        return ImagesResponse(
+            images=self._images.images,
+            incomplete=incomplete,
+            refused={one: self._refused[one] for one in incomplete if one in self._refused},
+        )
+
+    async def _exchange_with_all(self) -> dict[str, ImagesResponse]:
+        """Return the responses by address."""
+        async with TaskGroup() as group:
+            calls = {addr: group.create_task(self._exchange_with(addr)) for addr in self._others()}
+        responses = {addr: found for addr, call in calls.items() if (found := call.result())}
+        await self._images.merge(image for one in responses.values() for image in one.images)
+        return responses
+
+    async def _exchange_with(self, addr: str) -> ImagesResponse | None:
+        request = ImagesRequest(images=self._images.images)
+        try:
+            async with self._connect(addr) as channel:
+                return await channel.call(
+                    methods.IMAGES_EXCHANGE, request, timeout_s=CALL_TIMEOUT_S
+                )
+        except ClusterError as error:
+            log.debug("cannot exchange images", manager=addr, error=str(error))
+            return None
+
+    async def _fetch_missing(self) -> None:
+        """Fetch the blobs that this manager lacks, as far as others have them."""
+        async with self._fetching:
+            known, self._refused = self._refused, {}
+            for digest in await self._images.incomplete():
+                try:
+                    await self._fetch_image(digest)
+                except NoSpace as error:
+                    self._refused[digest] = str(error)
+                    if digest not in known:
+                        log.warning("no space for an image", image=digest, error=str(error))
+                except ClusterError as error:
+                    log.info("cannot fetch an image, retrying", image=digest, error=str(error))
+
+    async def _fetch_image(self, digest: str) -> None:
+        sizes = (one.size_bytes for one in self._images.images if one.digest == digest)
+        size = max(sizes, default=0)
+        while (blobs := await self._images.blobs_of(digest)).missing:  # manifests name further ones
+            lacking = size - sum(blobs.found.values())
+            for blob in blobs.missing:
+                lacking -= (await self._images.blob(blob)).received_bytes
+            for blob in blobs.missing:
+                lacking -= await self._fetch_blob(blob, lacking)
+
+    async def _fetch_blob(self, digest: str, lacking_bytes: int) -> int:
+        """Fetch a blob, a large one only if all fits that its image lacks; return the bytes."""
+        first = offset = (await self._images.blob(digest)).received_bytes
+        async with aclosing(self._source.chunks(digest, offset)) as chunks:
+            async for chunk in chunks:
+                if offset == first and chunk.size > MAX_MANIFEST_BYTES:
+                    await self._images.check_space(lacking_bytes)
+                state = await self._images.write(digest, offset, chunk.size, chunk.data)
+                offset += len(chunk.data)
+                if state.received_bytes != offset:
+                    break  # a client sends the same blob; the caller continues from there
+        return offset - first
+
+
+def _with_stacks(image: PushedImage, tokens: Table[DeployToken]) -> PushedImage:
+    """Add the stacks of a token's push that a manager of an older release has recorded."""
+    if image.stacks or not image.token:
+        return image
+    stacks = {stack for token in tokens.find("name", image.token) for stack in token.stacks}
+    return replace(image, stacks=tuple(sorted(stacks)))
+
+
+def used_digests(state: ClusterState) -> frozenset[str]:
+    """Return the digests of images that must stay on the managers."""
+    return frozenset(image.partition("@")[2] for image in used_images(state).all if "@" in image)
+
+
+def used_images(state: ClusterState) -> UsedImages:
+    """Return the images of services, of their tasks, and of revisions to which one can return."""
+    live = (task for task in state.tasks if task.is_wanted or not task.status.state.is_terminal)
+    templates = (*(one.spec.task_template for one in state.services), *(t.spec for t in live))
+    needed = frozenset(image for template in templates for image in images_of(template) if image)
+    spare: dict[str, str] = {}
+    for template, auth in _former_templates(state):
+        own = registry_host(template.container_spec.image) if template.container_spec else ""
+        for image in images_of(template):
+            if image and image not in needed and not spare.get(image):
+                spare[image] = auth.encoded if auth and registry_host(image) == own else ""
+    return UsedImages(needed, spare)
+
+
+def _former_templates(state: ClusterState) -> Iterator[tuple[TaskSpec, RegistryAuth | None]]:
+    """Yield what has run before, with the login that a rollback would have."""
+    for service in state.services:
+        if service.previous_spec is not None:
+            yield service.previous_spec.task_template, service.previous_registry_auth
+    for revision in state.revisions:
+        for spec in revision.services:
+            yield spec.task_template, revision.login_of(spec.name)
+    for task in state.tasks:
+        yield task.spec, None

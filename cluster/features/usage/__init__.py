@@ -1,0 +1,1 @@
+"""Resource usage: the CPU, memory, network and disk that nodes and tasks use."""

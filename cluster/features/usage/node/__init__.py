@@ -1,0 +1,1 @@
+"""Measures resource usage on every node."""

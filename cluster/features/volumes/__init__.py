@@ -1,0 +1,1 @@
+"""Volumes across nodes: list, remove, move, save and load them."""

@@ -1,0 +1,260 @@
+"""Carries out the API's operations on volumes of all nodes: sizes, removal, backups and moves.
+
+It runs on the leader, to which nodes report their volumes. Copies take long, so they run as jobs,
+whose progress clients poll. Jobs end with the term: `volume_copies` says what that means for the
+data.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from cluster.ca.identity import NodeIdentity
+from cluster.ca.revocation import not_a_member
+from cluster.clock import Clock
+from cluster.dispatcher.node_requests import NodeRequests
+from cluster.errors import ClusterError, FailedPrecondition, NotFound, NotLeader, Unavailable
+from cluster.features.backups.leader.recovery import VolumeRecovery
+from cluster.features.backups.leader.restore_tests import RestoreTests
+from cluster.features.backups.leader.runs import BackupRuns
+from cluster.features.backups.rules.groups import BackupSet, with_backups
+from cluster.features.backups.rules.lost_volumes import lost_with
+from cluster.features.volumes.leader.pipes import Write
+from cluster.features.volumes.leader.transfers import Report, VolumeTransfers
+from cluster.features.volumes.rules import companions
+from cluster.locality.homes import check_free, forget_home, release_all, report_volumes
+from cluster.log import log
+from cluster.model.ids import NewId, NodeId
+from cluster.model.node import Node
+from cluster.model.volume import SaveOptions, VolumeJob, VolumeStep
+from cluster.rpc import methods
+from cluster.rpc.bounded_stream import BoundedStream
+from cluster.rpc.messages import Empty, VolumesReport
+from cluster.rpc.server import RpcServer
+from cluster.store.transaction import ClusterStore, Transaction
+from cluster.task_group import TaskGroup
+
+SIZES_TIMEOUT_S: Final = 60.0
+REMOVE_TIMEOUT_S: Final = 60.0
+KEPT_JOBS: Final = 100
+MAX_CHUNKS: Final = 8
+"""Chunks of a client's archive in memory; the client waits when there are so many."""
+
+
+class VolumeControl:
+    """Works on volumes through requests to their nodes.
+
+    Methods without a docstring are described in the API's port.
+    """
+
+    def __init__(
+        self, store: ClusterStore, requests: NodeRequests, clock: Clock, new_id: NewId
+    ) -> None:
+        """Work on the nodes in `store`."""
+        self._store = store
+        self._requests = requests
+        self._new_id = new_id
+        self.transfers = VolumeTransfers(store, requests, clock, new_id)
+        self._recovery = VolumeRecovery(store, requests, self.transfers, clock)
+        self.rounds = BackupRuns(store, requests, clock, new_id)
+        self._proofs = RestoreTests(store, requests, clock, new_id)
+        self._group: TaskGroup | None = None
+        self._jobs: dict[str, _Job] = {}
+
+    def serve_on(self, server: RpcServer) -> None:
+        """Add the handler to a server that is not started yet."""
+        server.handle(methods.REPORT_VOLUMES, self.report)
+        server.handle(methods.RENEW_LEASE, self._recovery.lease)
+
+    async def run(self) -> None:
+        """Run jobs until cancelled; run while this manager leads.
+
+        Copies that an earlier leader has begun have ended with it: their services continue where
+        the data was.
+        """
+        await self._store.update(release_all)
+        try:
+            async with TaskGroup() as self._group:
+                by_itself = partial(self.recover, node=None, is_automatic=True)
+                self._group.create_task(self._recovery.run(by_itself), name="recovery")
+                self._group.create_task(self._proofs.run(), name="proofs")
+                await self.rounds.run()
+        finally:
+            self._group = None
+            self._jobs.clear()
+            self._requests.end_steps("the leader changed")
+
+    async def report(self, caller: NodeIdentity, request: VolumesReport) -> Empty:
+        """Store the volumes of the caller's engine.
+
+        Raises:
+            NotLeader: report to the leader.
+        """
+
+        def work(tx: Transaction) -> None:
+            node = tx.state.node(caller.node_id)
+            if node is None:
+                raise not_a_member(caller.node_id)
+            node = with_backups(tx.state, node, request.backups)
+            report_volumes(tx, node, request.volumes, request.removed)
+
+        await self._store.update(work)
+        return Empty()
+
+    async def sizes(self, name: str = "") -> Mapping[NodeId, Mapping[str, int]]:
+        found: dict[NodeId, Mapping[str, int]] = {}
+
+        async def query(node: Node) -> None:
+            step = VolumeStep(action="sizes", volume=name)
+            try:
+                sizes = await self._requests.carry_out(node, step, timeout_s=SIZES_TIMEOUT_S)
+                found[node.id] = msgspec.json.decode(sizes, type=dict[str, int])
+            except (ClusterError, msgspec.DecodeError) as error:
+                log.info("no sizes of volumes", node=node.id, error=str(error))
+
+        async with TaskGroup() as group:
+            for node in self._store.view().nodes:
+                if node.status.state == "ready" and any(
+                    name in ("", volume.name) for volume in node.volumes or ()
+                ):
+                    group.create_task(query(node))
+        return found
+
+    async def remove(self, name: str, node: Node) -> None:
+        self._leading()
+        check_free(self._store.view(), name)
+        step = VolumeStep(action="remove", volume=name)
+        await self._requests.carry_out(node, step, timeout_s=REMOVE_TIMEOUT_S)
+        await self._store.update(lambda tx: forget_home(tx, name, node.id))
+
+    async def remove_copies(self, name: str, *, only_left: bool) -> list[Node]:
+        self._leading()
+        check_free(self._store.view(), name)
+        return await self.rounds.remove(name, only_left=only_left)
+
+    async def save(
+        self, names: tuple[str, ...], options: SaveOptions, write: Write, job_id: str = ""
+    ) -> None:
+        self._leading()
+        job = self._add(_Job(job_id or self._new_id(), (), ""))
+        try:
+            await self.transfers.save(names, options, write, job.report)
+        except ClusterError as error:
+            job.state = replace(job.state, error=str(error))
+            raise
+        finally:
+            job.state = replace(job.state, is_done=True)
+
+    def move(self, name: str, target: Node | None, *, is_mirrored: bool = True) -> str:
+        names = companions(self._store.view(), name)
+        purpose = f"move to {target.id if target is not None else ''}"
+        return self._start(
+            names,
+            purpose,
+            lambda job: self.transfers.move(name, target, job.report, is_mirrored=is_mirrored),
+        ).id
+
+    def plan_recovery(self, name: str, node: Node | None) -> tuple[BackupSet, list[str]]:
+        return self._recovery.plan(name, node)
+
+    def recover(self, name: str, node: Node | None, *, is_automatic: bool = False) -> str:
+        work = partial(self._recovery.recover, name, node, is_automatic=is_automatic)
+        return self.start(lost_with(self._store.view(), name), work)
+
+    def prove(self, name: str) -> str:
+        return self._start((), "", lambda job: self._proofs.prove(name, job.report)).id
+
+    def start(self, names: tuple[str, ...], work: Callable[[Report], Awaitable[None]]) -> str:
+        """Begin other work that replaces the data of volumes, and return the ID of its job."""
+        return self._start(names, "", lambda job: work(job.report)).id
+
+    def load(self, name: str, node: Node) -> str:
+        data: BoundedStream[bytes] = BoundedStream(MAX_CHUNKS)
+        job = self._start(
+            (name,), "", lambda job: self.transfers.load(name, node, data, job.report)
+        )
+        job.data = data
+        return job.id
+
+    async def write(self, job_id: str, offset: int, data: bytes, *, is_end: bool) -> None:
+        job = self._find(job_id)
+        if job.data is None:
+            return
+        if offset > job.received:
+            job.data.end(Unavailable("a part of the data is missing"))
+        if offset >= job.received and data:
+            job.received += len(data)
+            await job.data.put(data)
+        if is_end:
+            job.data.end()
+
+    def job(self, job_id: str) -> VolumeJob:
+        return self._find(job_id).state
+
+    def _find(self, job_id: str) -> _Job:
+        if job_id not in self._jobs:
+            raise NotFound("the leader has changed since, and the copy has ended: run it again")
+        return self._jobs[job_id]
+
+    def _start(
+        self, names: tuple[str, ...], purpose: str, work: Callable[[_Job], Awaitable[None]]
+    ) -> _Job:
+        group = self._leading()
+        for other in self._jobs.values():  # two copies would write to the same files
+            if not other.state.is_done and (both := set(names).intersection(other.volumes)):
+                if purpose and other.purpose == purpose and names[0] in both:
+                    return other
+                raise FailedPrecondition(
+                    f"volume {min(both)} is being copied: wait until that has ended"
+                )
+        job = self._add(_Job(self._new_id(), names, purpose))
+        group.create_task(_carry_out(job, work), name="volume copy")
+        return job
+
+    def _add(self, job: _Job) -> _Job:
+        if job.id in self._jobs:
+            raise FailedPrecondition(f"job {job.id} exists: choose another ID")
+        self._jobs[job.id] = job
+        for old in list(self._jobs)[:-KEPT_JOBS]:
+            if self._jobs[old].state.is_done:
+                del self._jobs[old]
+        return job
+
+    def _leading(self) -> TaskGroup:
+        if self._group is None:
+            raise NotLeader("this manager does not lead")
+        return self._group
+
+
+class _Job:
+    """A copy that runs or has ended."""
+
+    def __init__(self, job_id: str, volumes: tuple[str, ...], purpose: str) -> None:
+        self.id = job_id
+        self.volumes = volumes  # those that it changes
+        self.purpose = purpose  # jobs with the same one are the same; "" for none
+        self.data: BoundedStream[bytes] | None = None  # the archive of a client, if it sends one
+        self.received = 0  # bytes of that
+        self.state = VolumeJob()
+
+    def report(self, text: str) -> None:
+        """Tell the client what happens."""
+        self.state = VolumeJob(steps=(*self.state.steps, text))
+
+
+async def _carry_out(job: _Job, work: Callable[[_Job], Awaitable[None]]) -> None:
+    try:
+        await work(job)
+    except ClusterError as error:
+        log.warning("a copy of a volume failed", error=str(error))
+        job.state = VolumeJob(steps=job.state.steps, error=str(error), is_done=True)
+    else:
+        job.state = VolumeJob(steps=job.state.steps, is_done=True)
+    finally:
+        if job.data is not None:
+            job.data.end(Unavailable("the copy has ended"))

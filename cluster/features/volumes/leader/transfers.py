@@ -1,0 +1,425 @@
+"""Copies the data of volumes to another node, to a client as archives, or from such an archive.
+
+The data stays whole on the node where it is until a copy is complete. That node keeps a mirror of
+each volume, and all that is slow reads the mirror. The copy grows beside the volume of the other
+node, where no container sees it, and then takes its place in one step. Only after that does one log
+entry make the other node the home of all volumes of a move. Until that entry they are held: tasks
+that use them are stopped for the end of the copy, and others do not start. A new leader ends all
+holds, and nodes remove what a copy needed when its requests end. So whatever dies while volumes are
+copied, their services continue with one whole side, and the command can be run again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
+from typing import Final
+
+from cluster.clock import Clock
+from cluster.dispatcher.node_requests import NodeRequests, time_limit
+from cluster.errors import ClusterError, FailedPrecondition, NotLeader, Unavailable
+from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S, Write, pass_on, pipe, relay
+from cluster.features.volumes.rules import (
+    Move,
+    Part,
+    check_mirror,
+    check_pause,
+    check_release,
+    common_source,
+    companions,
+    lack_of_room,
+    no_way,
+    plan_moves,
+    users_on,
+)
+from cluster.locality.homes import (
+    begin_transfer,
+    check_free,
+    claim_home,
+    close_hold,
+    hold_volume,
+    release_volume,
+)
+from cluster.locality.places import VolumePlaces
+from cluster.log import log
+from cluster.model.ids import NewId
+from cluster.model.node import Node
+from cluster.model.spec_struct import Labels
+from cluster.model.volume import Measures, SaveOptions, VolumeHold, VolumeStep
+from cluster.store.transaction import ClusterStore, Transaction
+
+CLIENT_TIMEOUT_S: Final = 300.0
+"""A client that is silent for longer counts as gone."""
+
+STOP_TIMEOUT_S: Final = 180.0
+"""How long tasks may take to stop, beyond their grace period."""
+
+REGISTERING_S: Final = 5.0
+"""How long a move waits for nodes that have not found a new leader yet."""
+
+SMALL_BYTES: Final = 32 * 1024 * 1024
+"""So little data is left to the pass while the service is stopped."""
+
+LIVE_PASSES: Final = 4
+_POLL_S: Final = 0.02
+_CHANGED: Final = "the volumes of the services have changed meanwhile: run the command again"
+
+Step = Callable[..., VolumeStep]
+Report = Callable[[str], None]
+"""Takes a text that shows users the progress."""
+
+
+class VolumeTransfers:
+    """Carries out copies on the leader."""
+
+    def __init__(
+        self, store: ClusterStore, requests: NodeRequests, clock: Clock, new_id: NewId
+    ) -> None:
+        """Copy between the nodes in `store` by `requests`."""
+        self._store = store
+        self._requests = requests
+        self._clock = clock
+        self._new_id = new_id
+
+    async def move(
+        self, name: str, target: Node | None, report: Report, *, is_mirrored: bool
+    ) -> None:
+        """Copy a volume and its companions to another node, and let their services continue there.
+
+        Args:
+            name: the volume.
+            target: the node; None for the one with the fewest tasks among those with room.
+            report: gets a text for each step.
+            is_mirrored: the sources keep mirrors; otherwise all is read while the services stop.
+
+        Raises:
+            FailedPrecondition: the volumes cannot be moved there, or a copy differs.
+            Unavailable: a node or the leader went away; the data stayed where it was.
+        """
+        move = await self._choose(name, target, is_mirrored=is_mirrored)
+        if not move.parts:
+            report("is there already")
+            return
+        there, copy_id = move.target.shown_name, self._new_id()
+        step = partial(VolumeStep, copy=copy_id, is_move=True, is_mirrored=is_mirrored)
+        try:
+            await self._store.update(lambda tx: _begin_move(tx, name, move, copy_id))
+            others = ", ".join(one for one in move.names if one != name)
+            report(f"copying to {there}{others and f', together with {others}'}")
+            async with AsyncExitStack() as begun:
+                for part in move.parts:
+                    create = step(action="create", volume=part.name, labels=part.labels)
+                    await begun.enter_async_context(self._requests.begun(move.target, create))
+                    if is_mirrored:
+                        mirror = step(action="mirror", volume=part.name)
+                        await begun.enter_async_context(self._requests.begun(part.source, mirror))
+                last = 0
+                for number in range(LIVE_PASSES):
+                    size = await self._pass(move, step)
+                    if size <= SMALL_BYTES or (number and size > last // 2):
+                        break
+                    last = size
+                report("stopping the service")
+                await self._finish(move, partial(step, is_final=True), copy_id, report)
+            report(f"moved to {there}")
+        finally:
+            await self._release(move.names, copy_id)
+
+    async def save(
+        self, names: tuple[str, ...], options: SaveOptions, write: Write, report: Report
+    ) -> None:
+        """Pass archives of volumes of one node to `write`, one after the other, all of one moment.
+
+        Before the first one it gets b"" once: nothing has refused them.
+
+        Raises:
+            ClusterError: the archives are incomplete.
+        """
+        node = common_source(self._store.view(), names, self._clock.now())
+        is_stopped = options.when == "stopped"
+        is_mirrored = options.is_mirrored and options.when != "running"
+        step = partial(VolumeStep, volumes=names, copy=self._new_id(), is_mirrored=is_mirrored)
+        held = self._held(names, node, "is being saved")
+        async with AsyncExitStack() as stack:
+            if is_stopped:
+                self._check_hold(names, node)
+            if is_mirrored:
+                otherwise = f"the containers are {options.when} until all is read"
+                check_mirror(node, await self._measure(node, names), otherwise)
+                for name in names:
+                    mirror = step(action="mirror", volume=name)
+                    await stack.enter_async_context(self._requests.begun(node, mirror))
+                await write(b"")
+                pause_s = await self._freeze(node, step(action="freeze", pause_s=options.pause_s))
+                if pause_s:
+                    report(f"paused for {pause_s:.2f} s")
+                if is_stopped:
+                    async with held:
+                        await self._freeze(node, step(action="freeze", is_final=True))
+                send = step(action="send")
+            else:
+                if is_stopped:
+                    await stack.enter_async_context(held)
+                elif options.pause_s:
+                    report("paused until all is read")
+                send = step(action="send", pause_s=options.pause_s, is_final=is_stopped)
+            async with self._requests.open(node, send) as request:
+                await pass_on(request.chunks(), write, CLIENT_TIMEOUT_S)
+
+    async def load(self, name: str, node: Node, data: AsyncIterator[bytes], report: Report) -> None:
+        """Replace the data of a volume by an archive.
+
+        Nothing changes before the whole archive has arrived undamaged.
+
+        Args:
+            name: the volume; it is created if necessary.
+            node: where its data is to be from now on.
+            data: the archive.
+            report: gets a text for each step.
+
+        Raises:
+            ClusterError: the volume is as it was.
+        """
+
+        async def fill(step: Step) -> None:
+            report("receiving")
+            await self._fill(node, step(action="receive"), data, CLIENT_TIMEOUT_S)
+
+        await self.replace({name: {}}, node, fill, report)
+        report("loaded")
+
+    async def replace(
+        self,
+        volumes: Mapping[str, Labels],
+        node: Node,
+        fill: Callable[[Step], Awaitable[None]],
+        report: Report,
+        settle: Callable[[Transaction], None] = lambda _: None,
+        *,
+        settled: Callable[[Transaction], None] = lambda _: None,
+    ) -> None:
+        """Give volumes other data on a node, which becomes the home of all in one log entry.
+
+        Nothing changes before the data of all is there.
+
+        Args:
+            volumes: their names, each with its labels in case it is created.
+            node: where their data is to be from now on.
+            fill: called for each with a maker of its steps; fills the directory of "create".
+            report: gets a text for each step.
+            settle: runs in the last transaction, before the homes change; it may refuse.
+            settled: runs there after they have changed.
+
+        Raises:
+            ClusterError: the homes are as they were.
+        """
+        names = tuple(volumes)
+        check_release(node)
+        self._check_hold(names, node)
+        for name in names:
+            await self._store.update(partial(claim_home, name=name))
+        step = partial(VolumeStep, copy=self._new_id())
+        async with AsyncExitStack() as begun:
+            for name, labels in volumes.items():
+                create = step(action="create", volume=name, labels=labels)
+                await begun.enter_async_context(self._requests.begun(node, create))
+                await fill(partial(step, volume=name))
+            if any(users_on(self._store.view(), name, node.id) for name in names):
+                report("stopping the service")
+            async with self._held(names, node, "is being loaded") as hold_id:
+                report("replacing the data")
+                for name in names:
+                    await self._carry_out(node, step(action="place", volume=name))
+
+                def end(tx: Transaction) -> None:
+                    settle(tx)
+                    _settle(tx, names, hold_id, node)
+                    settled(tx)
+
+                await self._store.update(end)
+
+    # -- parts of a move ---------------------------------------------------------------------
+
+    async def _choose(self, name: str, target: Node | None, *, is_mirrored: bool) -> Move:
+        """Return the best move for which the nodes have room."""
+        deadline_s = self._clock.monotonic_s() + REGISTERING_S
+        while self._clock.monotonic_s() < deadline_s and any(  # noqa: ASYNC110
+            node.status.state == "unknown" for node in self._store.view().nodes
+        ):
+            await asyncio.sleep(_POLL_S)
+        moves, refusals = plan_moves(self._store.view(), name, target, self._clock.now())
+        measure = partial(self._measure, is_move=True)
+        known: dict[tuple[str, ...], Measures] = {}
+        for move in moves:
+            if not move.parts:
+                return move
+            needed_bytes = 0
+            for node, names in move.sources:
+                if names not in known:
+                    known[names] = await measure(node, names)
+                if is_mirrored:
+                    check_mirror(node, known[names], "services stop until all is read")
+                needed_bytes += sum(known[names].sizes.values())
+            try:
+                refusal = lack_of_room(needed_bytes, await measure(move.target, move.names))
+            except ClusterError as error:
+                if target is not None:
+                    raise
+                refusal = str(error)
+            if not refusal:
+                return move
+            refusals.append(f"{move.target.shown_name}: {refusal}")
+        raise no_way(name, target, refusals)
+
+    async def _finish(self, move: Move, step: Step, copy_id: str, report: Report) -> None:
+        """Stop the services, copy the rest, and make the target the home of the volumes."""
+
+        def close(tx: Transaction) -> None:
+            _check_whole(tx, move)
+            for part in move.parts:
+                close_hold(tx, part.name, part.source, copy_id)
+
+        await self._store.update(close)
+        for part in move.parts:
+            await self._until_unused(part.name, part.source)
+        report("copying the rest")
+        await self._pass(move, step)
+        report("comparing")
+        for part in move.parts:
+            if not await self._is_equal(part, move.target, step):
+                log.warning("copy of a volume differs, copying everything", volume=part.name)
+                await self._carry_out(move.target, step(action="clean", volume=part.name))
+                whole = partial(step, is_mirrored=False)
+                await self._pipe(part, move.target, whole, "push", "stage")
+                if not await self._is_equal(part, move.target, step):
+                    raise FailedPrecondition(f"the copy of volume {part.name} differs")
+        for part in move.parts:
+            await self._carry_out(move.target, step(action="place", volume=part.name))
+        await self._store.update(lambda tx: _settle(tx, move.names, copy_id, move.target))
+
+    async def _pass(self, move: Move, step: Step) -> int:
+        """Copy what has changed since the last pass; return the number of bytes."""
+        size, is_mirrored = 0, step(action="").is_mirrored
+        for node, names in move.sources if is_mirrored else ():
+            await self._freeze(node, step(action="freeze", volumes=names))
+        for part in move.parts:
+            if is_mirrored:
+                size += await self._pipe(part, move.target, step, "changes", "patch")
+            size += await self._pipe(part, move.target, step, "push", "stage")
+        return size
+
+    async def _pipe(self, part: Part, target: Node, step: Step, sends: str, takes: str) -> int:
+        """Connect two actions; return the number of bytes that the source sends."""
+        source, sink = (step(action=action, volume=part.name) for action in (sends, takes))
+        return (await pipe(self._requests, (part.source, source), (target, sink))).size_bytes
+
+    async def _is_equal(self, part: Part, target: Node, step: Step) -> bool:
+        digest = partial(step, action="digest", volume=part.name)
+        async with (
+            time_limit(target, TRANSFER_TIMEOUT_S),
+            self._requests.open(part.source, digest(copy="")) as data,
+            self._requests.open(target, digest()) as copied,
+        ):
+            return await data.result() == await copied.result()
+
+    # -- parts of all copies -----------------------------------------------------------------
+
+    async def _measure(
+        self, node: Node, names: tuple[str, ...], *, is_move: bool = False
+    ) -> Measures:
+        step = VolumeStep(action="measure", volumes=names, is_move=is_move)
+        return await self._requests.ask(node, step, Measures, timeout_s=TRANSFER_TIMEOUT_S)
+
+    async def _freeze(self, node: Node, step: VolumeStep) -> float:
+        return await self._requests.ask(node, step, float, timeout_s=TRANSFER_TIMEOUT_S)
+
+    async def _carry_out(self, node: Node, step: VolumeStep) -> bytes:
+        return await self._requests.carry_out(node, step, timeout_s=TRANSFER_TIMEOUT_S)
+
+    async def _fill(
+        self, node: Node, step: VolumeStep, data: AsyncIterator[bytes], idle_timeout_s: float
+    ) -> int:
+        """Have a node receive data, and return the number of bytes once it has all."""
+        async with time_limit(node, TRANSFER_TIMEOUT_S), self._requests.open(node, step) as target:
+            size = await relay(data, target, idle_timeout_s)
+            await target.result()
+            return size
+
+    def _check_hold(self, names: Sequence[str], node: Node) -> None:
+        for name in names:
+            check_free(self._store.view(), name)
+            check_pause(self._store.view(), name, node.id)
+
+    @asynccontextmanager
+    async def _held(self, names: Sequence[str], node: Node, reason: str) -> AsyncIterator[str]:
+        """Stop the tasks that use volumes on `node` until the end; yield the ID of the hold."""
+        self._check_hold(names, node)
+        hold = VolumeHold(id=self._new_id(), reason=reason)
+
+        def begin(tx: Transaction) -> None:
+            for name in names:
+                hold_volume(tx, name, node, hold)
+
+        try:
+            await self._store.update(begin)
+            for name in names:
+                await self._until_unused(name, node)
+            yield hold.id
+        finally:
+            await self._release(names, hold.id)
+
+    async def _until_unused(self, name: str, node: Node) -> None:
+        deadline_s = self._clock.monotonic_s() + STOP_TIMEOUT_S
+        while users := users_on(self._store.view(), name, node.id):
+            grace_s = max(user.grace_s for user in users)
+            if self._clock.monotonic_s() > deadline_s + grace_s:
+                raise Unavailable(f"{users[0].name} does not stop")
+            await asyncio.sleep(_POLL_S)
+
+    async def _release(self, names: Sequence[str], hold_id: str) -> None:
+        """End a hold, however busy the store is; a new leader has ended it already.
+
+        There may be one even if it could not be confirmed, or its client went away.
+        """
+        while True:
+            try:
+                await self._store.update(lambda tx: [release_volume(tx, n, hold_id) for n in names])
+            except NotLeader:
+                return
+            except Unavailable:
+                await asyncio.sleep(_POLL_S)
+            else:
+                return
+
+
+def _begin_move(tx: Transaction, name: str, move: Move, copy_id: str) -> None:
+    """Check a move again, and hold its volumes.
+
+    In one transaction, as a service that starts in between could stop the move at its end.
+    """
+    moves, refusals = plan_moves(tx.state, name, move.target, tx.now)
+    if not moves:
+        raise no_way(name, move.target, refusals)
+    planned, present = ([(p.name, p.source.id) for p in one.parts] for one in (move, moves[0]))
+    if planned != present:
+        raise Unavailable(_CHANGED)
+    hold = VolumeHold(id=copy_id, reason=f"is being moved to {move.target.shown_name}")
+    for part in move.parts:
+        begin_transfer(tx, part.name, part.source, move.target, hold)
+
+
+def _check_whole(tx: Transaction, move: Move) -> None:
+    """Check that no service has come to need a volume that would stay behind."""
+    places = VolumePlaces(tx.state, tx.now)
+    for name in set(companions(tx.state, move.names[0])).difference(move.names):
+        if places.home_of(name) not in (None, move.target.id):
+            raise Unavailable(_CHANGED)
+
+
+def _settle(tx: Transaction, names: Sequence[str], hold_id: str, node: Node) -> None:
+    """End a hold, and make a node the home of all its volumes."""
+    for name in names:
+        if not release_volume(tx, name, hold_id, node):
+            raise Unavailable("another leader has ended the copy: run it again")

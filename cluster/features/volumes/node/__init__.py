@@ -1,0 +1,1 @@
+"""Carries out the leader's steps on the volumes of one node."""

@@ -1,0 +1,89 @@
+"""Starts a program whose standard input and output are one socket.
+
+The subprocesses of asyncio kill the program, or wait for ever, when their start is cancelled.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import signal
+import socket
+import subprocess
+from collections.abc import Sequence
+from pathlib import Path
+from typing import IO, Any, Final
+
+from cluster.features.volumes.node.files import in_thread
+
+CHUNK_BYTES: Final = 1024 * 1024
+
+
+class ChildProcess:
+    """A program in a process group of its own; its owner must `close` it."""
+
+    def __init__(self, command: Sequence[str], errors: IO[bytes] | None = None, **how: Any) -> None:
+        """Start it; `errors` takes its messages, and `how` is for `subprocess.Popen`."""
+        self._socket, theirs = socket.socketpair()
+        with theirs, contextlib.ExitStack() as failure:
+            failure.enter_context(self._socket)
+            theirs.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, CHUNK_BYTES)
+            self._process = subprocess.Popen(
+                command,
+                stdin=theirs.fileno(),
+                stdout=theirs.fileno(),
+                stderr=errors,
+                start_new_session=True,
+                **how,
+            )
+            failure.pop_all()
+        self._socket.settimeout(0)
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether the program has ended."""
+        return self._process.poll() is not None
+
+    def moved_bytes(self) -> int | None:
+        """Return how much the program has read and written, None if the kernel does not tell."""
+        try:
+            words = Path(f"/proc/{self._process.pid}/io").read_text().split()
+        except OSError:
+            return None
+        counts = dict(zip(words[::2], map(int, words[1::2]), strict=True))
+        return counts["rchar:"] + counts["wchar:"] + counts["read_bytes:"]
+
+    async def read(self) -> bytes:
+        """Return the next output, b"" at its end."""
+        try:
+            return await asyncio.get_running_loop().sock_recv(self._socket, CHUNK_BYTES)
+        except ConnectionError:
+            return b""
+
+    async def write(self, data: bytes) -> bool:
+        """Write input, and return whether the program still takes it."""
+        try:
+            await asyncio.get_running_loop().sock_sendall(self._socket, data)
+        except ConnectionError:
+            return False
+        return True
+
+    def end_input(self) -> None:
+        """Let the program read the end of its input."""
+        with contextlib.suppress(OSError):
+            self._socket.shutdown(socket.SHUT_WR)
+
+    async def wait(self) -> int:
+        """Return the exit status."""
+        return await in_thread(self._process.wait)
+
+    def kill(self) -> None:
+        """Kill the program and those that it has started, unless it has ended."""
+        if self._process.returncode is None:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(self._process.pid, signal.SIGKILL)
+
+    def close(self) -> None:
+        """Close the socket; the program may continue."""
+        self._socket.close()

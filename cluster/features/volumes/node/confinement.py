@@ -1,0 +1,195 @@
+"""Confines work on the files of a volume to the directory of the volume.
+
+Containers write to volumes, and archives of volumes come from other nodes, while this process reads
+and writes there as root. So it does that through a mount of its own, on which the kernel follows no
+symbolic links and opens no devices. The mount is in no namespace: no other process sees it,
+``..`` ends at the directory, and it goes with the last descriptor. tar and rsync run in a root
+directory that has nothing but the directory and the host's programs.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import os
+import re
+from collections.abc import Callable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from cluster.errors import FailedPrecondition
+
+DIRECTORY: Final = "/volume"
+"""Where programs find the directory in a `closed_host`."""
+
+_CLONE_NEWNS: Final = 0x20000  # <sched.h>
+_MS_RDONLY: Final = 1  # <sys/mount.h>
+_MS_NOSUID: Final = 2
+_MS_NODEV: Final = 4
+_MS_NOEXEC: Final = 8
+_MS_REMOUNT: Final = 32
+_MS_NOSYMFOLLOW: Final = 256
+_MS_BIND: Final = 4096
+_MS_REC: Final = 16384
+_MS_SLAVE: Final = 1 << 19
+_CLOSED: Final = _MS_NOSYMFOLLOW | _MS_NODEV | _MS_NOSUID | _MS_NOEXEC
+_MNT_DETACH: Final = 2
+_ST_NOSYMFOLLOW: Final = 0x2000  # <linux/statfs.h>
+_NEEDED: Final = ("usr", "bin", "lib", "lib64", "etc/ld.so.cache", "dev/null")
+"""What programs start with."""
+
+_ESCAPED: Final = re.compile(rb"\\([0-7]{3})")
+
+_libc = ctypes.CDLL(None, use_errno=True)
+_text = ctypes.c_char_p
+_libc.mount.argtypes = (_text, _text, _text, ctypes.c_ulong, _text)
+
+
+class Extras(NamedTuple):
+    """What else a program has in a `closed_host`, by its path there; `files` are in memory.
+
+    Of the host's paths, those to be `read` may be missing.
+    """
+
+    read: Mapping[str, Path] = {}
+    written: Mapping[str, Path] = {}
+    files: Mapping[str, bytes] = {}
+
+
+@contextlib.contextmanager
+def closed_directory(directory: Path) -> Iterator[int]:
+    """Open `directory`, and yield its descriptor.
+
+    Raises:
+        FailedPrecondition: the kernel is too old, or this process may not mount.
+        OSError: the directory cannot be opened.
+    """
+    with _in_own_namespace(lambda: _open_closed(directory)) as descriptor:
+        if not os.fstatvfs(descriptor).f_flag & _ST_NOSYMFOLLOW:
+            raise FailedPrecondition(
+                "files of volumes are only read and written on Linux 5.10 or newer, which keeps"
+                f" links from leading out of them; this is {os.uname().release}"
+            )
+        yield descriptor
+
+
+def check_mounts(directory: Path) -> None:
+    """Check that `closed_directory` shows all that is below a directory.
+
+    Raises:
+        FailedPrecondition: something else is mounted there.
+    """
+    root = directory.resolve()
+    for place in map(Path, map(os.fsdecode, _mounts())):
+        if root in place.parents:
+            raise FailedPrecondition(
+                f"something is mounted at {place}, and would be left out: put its files into the"
+                " volume itself"
+            )
+
+
+@contextlib.contextmanager
+def closed_host(
+    directory: Path, *, is_writable: bool, extras: Extras | None = None
+) -> Iterator[int]:
+    """Yield a mount namespace in which a program sees no data but that of `directory`, at `DIRECTORY`.
+
+    The other end of a copy decides which paths tar and rsync open.
+
+    Raises:
+        FailedPrecondition: as for `closed_directory`.
+    """
+    change = partial(_change_root, directory, extras or Extras(), is_writable=is_writable)
+    with (
+        closed_directory(directory),
+        _in_own_namespace(change) as namespace,
+    ):  # the first checks Linux
+        yield namespace
+
+
+def path_of(descriptor: int) -> str:
+    """Return the path of a directory that `closed_directory` has opened."""
+    return f"/proc/self/fd/{descriptor}"
+
+
+@contextlib.contextmanager
+def _in_own_namespace(make: Callable[[], int]) -> Iterator[int]:
+    """Yield the descriptor that `make` opens in a new mount namespace, and close it."""
+
+    def work() -> int:
+        if _libc.unshare(_CLONE_NEWNS):
+            why = os.strerror(ctypes.get_errno())
+            raise FailedPrecondition(f"stackd may not mount, and so not touch volumes: {why}")
+        _mount(None, Path("/"), _MS_REC | _MS_SLAVE)  # the host does not see what follows
+        return make()
+
+    with ThreadPoolExecutor(1) as thread:  # which leaves the namespace by its end
+        descriptor = thread.submit(work).result()
+    try:
+        yield descriptor
+    finally:
+        os.close(descriptor)
+
+
+def _open_closed(directory: Path) -> int:
+    _bind(directory, directory, _CLOSED)
+    descriptor = os.open(directory, os.O_PATH | os.O_DIRECTORY)
+    # The namespace outlives the join of its thread for a moment, and with it the way up.
+    if failed := _libc.umount2(os.fsencode(directory), _MNT_DETACH):
+        os.close(descriptor)
+    _check(failed, directory)
+    return descriptor
+
+
+def _change_root(directory: Path, extras: Extras, *, is_writable: bool) -> int:
+    with open("/proc/thread-self/ns/mnt", "rb") as namespace:  # noqa: PTH123
+        top = Path("/proc")  # exists everywhere, and hides nothing that is needed below
+        _mount("tmpfs", top, 0, b"tmpfs")
+        for name, outside in {**{one: Path("/", one) for one in _NEEDED}, **extras.read}.items():
+            inside = top / name
+            inside.parent.mkdir(exist_ok=True)
+            if outside.is_dir():
+                inside.mkdir()
+            elif outside.exists():
+                inside.touch()
+            else:
+                continue
+            _bind(outside, inside, _MS_RDONLY)
+        for name, outside in extras.written.items():
+            (top / name).mkdir()
+            _bind(outside, top / name, _CLOSED)
+        for name, content in extras.files.items():
+            (top / name).parent.mkdir(exist_ok=True)
+            (top / name).touch(mode=0o600)
+            (top / name).write_bytes(content)
+        inside = top / DIRECTORY.lstrip("/")
+        inside.mkdir()
+        _bind(directory, inside, _CLOSED | (0 if is_writable else _MS_RDONLY))
+        _mount(None, top, _MS_REMOUNT | _MS_BIND | _MS_RDONLY)
+        os.chdir(top)  # of this thread alone
+        _check(_libc.pivot_root(b".", b".") or _libc.umount2(b".", _MNT_DETACH), top)
+        return os.dup(namespace.fileno())
+
+
+def _mounts() -> list[bytes]:
+    """Return all places with a mount, those with several mounts on each other several times."""
+    lines = Path("/proc/thread-self/mountinfo").read_bytes().splitlines()
+    return [_ESCAPED.sub(lambda m: bytes((int(m[1], 8),)), line.split()[4]) for line in lines]
+
+
+def _bind(source: Path, target: Path, flags: int) -> None:
+    _mount(source, target, _MS_BIND)
+    _mount(None, target, _MS_REMOUNT | _MS_BIND | flags)
+
+
+def _mount(source: Path | str | None, target: Path, flags: int, kind: bytes | None = None) -> None:
+    origin = None if source is None else os.fsencode(source)
+    _check(_libc.mount(origin, os.fsencode(target), kind, flags, None), target)
+
+
+def _check(result: int, place: Path) -> None:
+    if result:
+        number = ctypes.get_errno()
+        raise OSError(number, os.strerror(number), str(place))

@@ -1,0 +1,164 @@
+"""Finds the containers that use volumes, and pauses them for `volume_steps`.
+
+A process of its own, `pause_guard`, ends each pause.  In case that dies with ``stackd``, a file
+names the containers for the next start.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import sys
+from collections.abc import Awaitable, Callable, Collection, Iterable
+from pathlib import Path
+from typing import Any, Final
+
+from cluster.engine.engine import Engine
+from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
+from cluster.features.volumes.node.child_process import ChildProcess
+from cluster.log import log
+
+UNUSED_TRIES: Final = 50
+UNUSED_PAUSE_S: Final = 0.1
+"""How often and with which pause to look whether containers with a volume have ended."""
+
+_LIVE: Final = ["running", "paused", "restarting"]
+_GUARD: Final = (sys.executable, "-I", "-S", str(Path(__file__).with_name("pause_guard.py")))
+
+
+class ContainerPauses:
+    """The pauses of one node."""
+
+    def __init__(self, engine: Engine, file: Path) -> None:
+        """Pause containers of `engine`; `file` survives a reboot."""
+        self._engine = engine
+        self._file = file
+        self._guards: dict[ChildProcess, list[str]] = {}
+        self._beginning = asyncio.Lock()
+
+    async def recover(self) -> None:
+        """Let the containers continue that an earlier process has paused.
+
+        Raises:
+            Unavailable: the engine does not respond; retry.
+        """
+        if self._file.exists():
+            with contextlib.suppress(ValueError):  # cut off by a power failure, which ended them
+                await self._unpause(json.loads(self._file.read_text()))
+            self._file.unlink()
+
+    async def check_unused(self, volumes: Collection[str]) -> None:
+        """Check that no container can write to the volumes.
+
+        Raises:
+            FailedPrecondition: one runs.
+        """
+        for volume in volumes:
+            for tries_left in range(UNUSED_TRIES, -1, -1):  # the list lags behind the events
+                if not (users := await self._users([volume])):
+                    break
+                if not tries_left:
+                    raise FailedPrecondition(
+                        f"container {_name(users[0])} uses volume {volume}: stop it first"
+                    )
+                await asyncio.sleep(UNUSED_PAUSE_S)
+
+    async def run_paused(
+        self, volumes: Collection[str], limit_s: float, work: Callable[[], Awaitable[None]]
+    ) -> float:
+        """Run `work` while no container writes to the volumes; return the seconds of the pause.
+
+        Raises:
+            FailedPrecondition: it has not ended within `limit_s`, or something could write.
+            ClusterError: from `work` or the engine.
+        """
+        too_long = FailedPrecondition(
+            f"the pause has reached its limit of {limit_s:g} s, and the containers continue: allow"
+            " more with --max-pause"
+        )
+        guard, users = await self._begin(volumes, limit_s)
+        try:
+            async with asyncio.timeout(limit_s):
+                if (said := await guard.read()) != b"paused\n":
+                    raise Unavailable(f"containers cannot be paused: {said.decode().strip()}")
+                await self._check_paused(volumes, users)
+                await work()
+                await self._check_paused(volumes, users)
+        except TimeoutError:
+            raise too_long from None
+        finally:
+            with contextlib.closing(guard):
+                guard.end_input()
+                paused = self._guards.get(guard, ())
+                if await guard.wait():  # it was killed
+                    await self._unpause(paused)
+                said = await guard.read()
+            self._write_file()
+        pause_s = float(said or 0)
+        log.info("containers paused", volumes=",".join(volumes), seconds=round(pause_s, 3))
+        return pause_s if users else 0.0
+
+    async def _begin(
+        self,
+        volumes: Collection[str],
+        limit_s: float,
+    ) -> tuple[ChildProcess, set[str]]:
+        """Start a guard when no other one has these containers; return it and all of them."""
+        while True:
+            async with self._beginning:
+                taken = {one for g, ids in self._guards.items() if not g.has_ended for one in ids}
+                users = await self._users(volumes)
+                ids = {str(one["Id"]) for one in users}
+                if not ids & taken:
+                    running = [str(one["Id"]) for one in users if one.get("State") != "paused"]
+                    self._write_file(running)
+                    arguments = (str(self._engine.socket), str(limit_s), *running)
+                    guard = ChildProcess((*_GUARD, *arguments))
+                    self._guards[guard] = running
+                    return guard, ids
+            await asyncio.sleep(UNUSED_PAUSE_S)
+
+    async def _check_paused(self, volumes: Collection[str], ids: Collection[str]) -> None:
+        for one in await self._users(volumes):
+            if one["Id"] not in ids or one.get("State") != "paused":
+                raise FailedPrecondition(
+                    f"container {_name(one)} was not paused all the time: run the command again"
+                )
+
+    async def _users(self, volumes: Collection[str]) -> list[dict[str, Any]]:
+        """Return the containers that can write to the volumes, as the engine lists them.
+
+        Their state is inspected: the list keeps the one that it had when the disk was full.
+        """
+        users = []
+        for one in await self._engine.list_containers({"volume": list(volumes), "status": _LIVE}):
+            # the filter also finds paths in containers
+            if any(mount.get("Name") in volumes for mount in one.get("Mounts") or ()):
+                with contextlib.suppress(NotFound):
+                    state = (await self._engine.inspect(one["Id"]))["State"]["Status"]
+                    if state in _LIVE:
+                        users.append({**one, "State": state})
+        return users
+
+    def _write_file(self, beginning: Iterable[str] = ()) -> None:
+        self._guards = {one: ids for one, ids in self._guards.items() if not one.has_ended}
+        paused = [*beginning, *(one for ids in self._guards.values() for one in ids)]
+        with contextlib.suppress(OSError):  # a full disk is a time for backups
+            if paused:
+                self._file.write_text(json.dumps(paused))
+            else:
+                self._file.unlink(missing_ok=True)
+
+    async def _unpause(self, ids: Iterable[str]) -> None:
+        for container_id in ids:
+            try:
+                await self._engine.unpause(container_id)
+            except Unavailable:
+                raise
+            except ClusterError as error:  # it has ended, or was not paused yet
+                log.info("container not continued", container=container_id, error=str(error))
+
+
+def _name(container: dict[str, Any]) -> str:
+    return str((container.get("Names") or [container["Id"]])[0]).lstrip("/")

@@ -1,0 +1,174 @@
+"""Carries the data of a step on a volume from node to node, when the leader orders both ends.
+
+`cluster.features.volumes.leader.pipes` is the leader's side. The target listens only until its
+source has connected. It passes the digest of its certificate and a ticket through the leader: the
+source accepts no other certificate, and the target no other ticket. The source asks the leader
+before it sends more, which so limits the rate of the whole cluster.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import hashlib
+import secrets
+import socket
+from collections.abc import AsyncIterator, Awaitable, Callable
+from typing import Final
+
+from cluster.agent.node_lines import CarryOut
+from cluster.ca.chain import digest_of
+from cluster.ca.credentials import NodeCredentials
+from cluster.errors import FailedPrecondition, InvalidArgument, Unavailable
+from cluster.model.volume import LINK_PORT, LINKED, LISTEN, VolumeStep
+from cluster.rpc.bounded_stream import BoundedStream
+from cluster.rpc.multiplexer import listen
+from cluster.rpc.tls_context import server_context, unverified_client_context
+from cluster.task_group import run_beside
+
+CONNECT_TIMEOUT_S: Final = 5.0
+LISTEN_TIMEOUT_S: Final = 15.0
+SILENT_S: Final = 300
+"""After so long without an acknowledgement of TCP, a link counts as lost."""
+
+_GRANT_BYTES: Final = 512 * 1024
+_FRAME_BYTES: Final = 1024 * 1024
+_LARGEST_FRAME_BYTES: Final = 16 * _FRAME_BYTES
+
+Send = Callable[[bytes], Awaitable[None]]
+_Link = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+
+
+class DirectLinks:
+    """The links of one node."""
+
+    def __init__(
+        self,
+        carry_out: CarryOut,
+        credentials: Callable[[], NodeCredentials],
+        host: Callable[[], str],
+    ) -> None:
+        """Let `carry_out` do the steps; `host` tells the IP address when the node has to listen."""
+        self._carry_out = carry_out
+        self._credentials = credentials
+        self._host = host
+        self._listening = asyncio.Lock()
+
+    async def carry_out(self, step: VolumeStep, received: AsyncIterator[bytes], send: Send) -> None:
+        """Carry out a step; one with a link first tells the leader `LINKED`, or why not."""
+        if not step.link:
+            await self._carry_out(step, received, send)
+            return
+        try:
+            link = await (self._accept(send) if step.link == LISTEN else _connect(step.link))
+        except (OSError, EOFError, FailedPrecondition, InvalidArgument) as error:
+            await send((str(error) or "no response").encode())
+            return
+        unasked = 0
+
+        async def ask(size: int, *, is_last: bool = False) -> None:
+            nonlocal unasked
+            unasked += size
+            if step.link != LISTEN and (unasked >= _GRANT_BYTES or is_last):
+                await send(b"%d" % unasked)
+                await anext(received, None)
+                unasked = 0
+
+        try:
+            if step.link != LISTEN:
+                await send(LINKED)
+            await self._over(link, step, ask)
+            await ask(0, is_last=True)
+            link[1].close()
+            with contextlib.suppress(OSError):
+                await link[1].wait_closed()  # the last frame is sent
+        finally:
+            link[1].transport.abort()
+
+    async def _accept(self, send: Send) -> _Link:
+        credentials, ticket = self._credentials(), secrets.token_hex(32).encode()
+        loop, context = asyncio.get_running_loop(), server_context(credentials)
+        async with asyncio.timeout(LISTEN_TIMEOUT_S), self._listening:
+            with listen(self._host(), LINK_PORT) as listener:
+                digest = digest_of(credentials.certificate_pem).encode()
+                await send(LINKED + digest + b" " + ticket)
+                while True:
+                    connection, _ = await loop.sock_accept(listener)
+                    with contextlib.suppress(OSError, EOFError), contextlib.ExitStack() as failure:
+                        reader = asyncio.StreamReader(_FRAME_BYTES)
+                        protocol = asyncio.StreamReaderProtocol(reader)
+                        async with asyncio.timeout(CONNECT_TIMEOUT_S):
+                            transport, _ = await loop.connect_accepted_socket(
+                                lambda made=protocol: made,  # type: ignore[misc]
+                                connection,
+                                ssl=context,
+                            )
+                            failure.callback(transport.abort)
+                            shown = await reader.readexactly(len(ticket))
+                        if secrets.compare_digest(shown, ticket):
+                            failure.pop_all()
+                            transport.write(LINKED)
+                            return reader, asyncio.StreamWriter(transport, protocol, reader, loop)
+
+    async def _over(
+        self, link: _Link, step: VolumeStep, ask: Callable[[int], Awaitable[None]]
+    ) -> None:
+        """Carry out a step with the other node; data comes in frames, and an empty one ends it."""
+        reader, writer = link
+        options = writer.get_extra_info("socket")
+        options.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        options.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, SILENT_S // 10)
+        options.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, SILENT_S * 1000)
+        frames: BoundedStream[bytes] = BoundedStream(4)
+
+        async def receive() -> None:
+            async with _watched():
+                while size := int.from_bytes(await reader.readexactly(4)):
+                    if size > _LARGEST_FRAME_BYTES:
+                        raise FailedPrecondition("the other node sends too much at once")
+                    await frames.put(await reader.readexactly(size))
+            frames.end()
+
+        async def write(data: bytes) -> None:
+            async with _watched():
+                writer.write(len(data).to_bytes(4) + data)
+                await writer.drain()
+
+        async def send(data: bytes) -> None:
+            if data:
+                await ask(len(data))
+                await write(data)
+
+        async def work() -> None:
+            await self._carry_out(step, frames, send)
+            await write(b"")
+            async for _ in frames:
+                pass
+
+        await run_beside(work(), receive())
+
+
+async def _connect(order: str) -> _Link:
+    address, digest, ticket = order.split(" ")
+    async with asyncio.timeout(CONNECT_TIMEOUT_S):
+        reader, writer = await asyncio.open_connection(
+            address, LINK_PORT, ssl=unverified_client_context(), limit=_FRAME_BYTES
+        )
+        with contextlib.ExitStack() as failure:
+            failure.callback(writer.transport.abort)
+            shown = writer.get_extra_info("ssl_object").getpeercert(binary_form=True)
+            if hashlib.sha256(shown).hexdigest() != digest:
+                raise FailedPrecondition("something else responds there")
+            writer.write(ticket.encode())
+            await reader.readexactly(len(LINKED))
+            failure.pop_all()
+    return reader, writer
+
+
+@contextlib.asynccontextmanager
+async def _watched() -> AsyncIterator[None]:
+    try:
+        yield
+    except (OSError, EOFError) as error:
+        await asyncio.sleep(1.0)  # the other node may know why, and tell the leader first
+        raise Unavailable("the link to the other node was lost") from error

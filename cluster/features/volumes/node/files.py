@@ -1,0 +1,220 @@
+"""Measures, compares, exchanges and removes the directories of volumes and of their copies.
+
+Everything here reads through `closed_directory`, as links in a volume may lead anywhere.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ctypes
+import errno
+import fcntl
+import hashlib
+import os
+import shutil
+import stat
+import subprocess
+from collections.abc import AsyncIterator, Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import BinaryIO, Final, ParamSpec, TypeVar
+
+from cluster.errors import Unavailable
+from cluster.features.volumes.node.confinement import closed_directory, path_of
+from cluster.model.room import room_bytes
+
+ENVIRONMENT: Final = {"PATH": os.defpath, "LC_ALL": "C"}
+"""Of the programs that work on volumes."""
+
+_BLOCK_BYTES: Final = 512
+_CHUNK_BYTES: Final = 1024 * 1024
+_COMMON_DEVICES: Final = frozenset(
+    os.makedev(*numbers)
+    for numbers in ((0, 0), (1, 3), (1, 5), (1, 7), (1, 8), (1, 9), (5, 0), (5, 2))
+)
+"""null, zero, full, random, urandom, tty, ptmx; overlay file systems mark removed files by 0, 0."""
+
+_FS_IOC_GETVERSION: Final = 0x80087601  # <linux/fs.h>
+_AT_FDCWD: Final = -100
+_RENAME_EXCHANGE: Final = 2
+
+_libc = ctypes.CDLL(None, use_errno=True)
+_threads = ThreadPoolExecutor(32, "volumes")
+
+T = TypeVar("T")
+P = ParamSpec("P")
+
+
+async def in_thread(work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+    """Do slow work on volumes, for which nothing else has to wait; it cannot be cancelled."""
+    return await asyncio.shield(asyncio.wrap_future(_threads.submit(work, *args, **kwargs)))
+
+
+def exchange(first: Path, second: Path) -> None:
+    """Exchange two directories in one step.
+
+    Raises:
+        OSError: the file system cannot do it.
+    """
+    failed = _libc.renameat2(
+        _AT_FDCWD, os.fsencode(first), _AT_FDCWD, os.fsencode(second), _RENAME_EXCHANGE
+    )
+    if failed:
+        number = ctypes.get_errno()
+        raise OSError(number, os.strerror(number), str(first))
+
+
+def remove_tree(path: Path) -> None:
+    """Remove a directory with everything in it, if it exists.
+
+    Raises:
+        Unavailable: something in it cannot be removed.
+    """
+    # not shutil.rmtree, which fails where containers have made a thousand directories in each other
+    done = subprocess.run(
+        ("rm", "-rf", "--", path), stderr=subprocess.PIPE, env=ENVIRONMENT, check=False
+    )
+    if done.returncode:
+        raise Unavailable(f"cannot remove {path}: {done.stderr[:300].decode(errors='replace')}")
+
+
+def empty_directory(directory: Path) -> None:
+    """Remove everything in a directory; raises as `remove_tree`."""
+    for one in directory.iterdir():
+        remove_tree(one)
+
+
+async def chunks_of(file: BinaryIO) -> AsyncIterator[bytes]:
+    """Yield the rest of an open file."""
+    while chunk := await in_thread(file.read, _CHUNK_BYTES):
+        yield chunk
+
+
+def write_out(directory: Path) -> None:
+    """Write the file system of a directory to its disk.
+
+    Raises:
+        OSError: something could not be written.
+    """
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        if _libc.syncfs(descriptor):
+            number = ctypes.get_errno()
+            raise OSError(number, os.strerror(number), str(directory))
+    finally:
+        os.close(descriptor)
+
+
+def room_at(directory: Path) -> int:
+    """Return how many bytes of new data fit on the disk of a directory."""
+    disk = shutil.disk_usage(directory)
+    return room_bytes(free_bytes=disk.free, total_bytes=disk.total)
+
+
+def mark_of(directory: Path) -> str:
+    """Return what tells a directory from an earlier one of its name, or from one on another disk."""
+    descriptor, version = os.open(directory, os.O_RDONLY | os.O_DIRECTORY), bytearray(8)
+    try:
+        with contextlib.suppress(OSError):  # numbers of inodes are used again, with a new version
+            fcntl.ioctl(descriptor, _FS_IOC_GETVERSION, version)
+        return f"{os.fstat(descriptor).st_ino:x}-{version.hex()}"
+    finally:
+        os.close(descriptor)
+
+
+def digest(root: Path) -> str:
+    """Return a digest of all that a copy keeps of the files below `root`, but their contents."""
+    total = hashlib.blake2b()
+    with closed_directory(root) as directory:
+        for *_, facts in walk(os.fsencode(path_of(directory))):
+            total.update(facts)
+    return total.hexdigest()
+
+
+def walk(os_root: bytes) -> Iterator[tuple[bytes, bytes, os.stat_result, bytes]]:
+    """Yield the files in a `closed_directory` in order: name, path, status, and what a copy keeps."""
+    linked: dict[tuple[int, int], bytes] = {}
+    waiting = [b"."]
+    while waiting:
+        name = waiting.pop()
+        path = os.path.join(os_root, name)  # noqa: PTH118 - names are bytes
+        status = os.lstat(path)
+        if is_left_out(status):
+            continue
+        is_directory, first = stat.S_ISDIR(status.st_mode), name
+        if status.st_nlink > 1 and not is_directory:
+            first = linked.setdefault((status.st_dev, status.st_ino), name)
+        facts = (
+            name, b"" if is_directory else first, status.st_mode, status.st_uid, status.st_gid,
+            status.st_mtime_ns, 0 if is_directory else status.st_size, status.st_rdev,
+            os.readlink(path) if stat.S_ISLNK(status.st_mode) else b"",  # noqa: PTH115 - bytes
+            [(one, os.getxattr(path, one, follow_symlinks=False))
+             for one in sorted(os.listxattr(path, follow_symlinks=False))],
+        )  # fmt: skip
+        yield name, path, status, repr(facts).encode()
+        if is_directory:
+            waiting += sorted((os.path.join(name, one) for one in os.listdir(path)), reverse=True)  # noqa: PTH118, PTH208
+
+
+def next_data(files: tuple[int, ...], offset: int) -> int:
+    """Return where one of the files has data, from `offset` on: holes may be terabytes."""
+    found = [2**63]
+    for file in files:
+        try:
+            found.append(os.lseek(file, offset, os.SEEK_DATA))
+        except OSError as error:
+            if error.errno != errno.ENXIO:
+                raise
+    return min(found)
+
+
+def disk_usage(root: Path) -> int:
+    """Return the bytes that the files below `root` take on the disk; hard links count once."""
+    used, linked = 0, set()
+    for entry in _files(root, is_quiet=False):
+        try:
+            status = entry.stat(follow_symlinks=False)
+        except OSError:  # changed meanwhile
+            continue
+        if status.st_nlink > 1 and not entry.is_dir(follow_symlinks=False):
+            if (status.st_dev, status.st_ino) in linked:
+                continue
+            linked.add((status.st_dev, status.st_ino))
+        used += status.st_blocks * _BLOCK_BYTES
+    return used
+
+
+def remove_devices(root: Path) -> None:
+    """Remove devices that other nodes must not place on this one; directories keep their times."""
+    for entry in _files(root, is_quiet=True):
+        if entry.is_file(follow_symlinks=False) or entry.is_dir(follow_symlinks=False):
+            continue  # known without asking for the status
+        if is_left_out(entry.stat(follow_symlinks=False)):
+            directory = Path(entry.path).parent
+            times = directory.stat()
+            Path(entry.path).unlink()
+            os.utime(directory, ns=(times.st_atime_ns, times.st_mtime_ns))
+
+
+def is_left_out(status: os.stat_result) -> bool:
+    """Whether a file is a socket, or a device that containers open only if they may."""
+    is_device = stat.S_ISBLK(status.st_mode) or stat.S_ISCHR(status.st_mode)
+    is_common = stat.S_ISCHR(status.st_mode) and status.st_rdev in _COMMON_DEVICES
+    return stat.S_ISSOCK(status.st_mode) or (is_device and not is_common)
+
+
+def _files(root: Path, *, is_quiet: bool) -> Iterator[os.DirEntry[str]]:
+    """Yield everything below `root`; unless it `is_quiet`, pass over what cannot be read."""
+    with closed_directory(root) as directory:
+        waiting = [path_of(directory)]
+        while waiting:
+            try:
+                with os.scandir(waiting.pop()) as entries:
+                    for entry in entries:
+                        yield entry
+                        if entry.is_dir(follow_symlinks=False):
+                            waiting.append(entry.path)
+            except OSError:
+                if is_quiet:
+                    raise

@@ -1,0 +1,473 @@
+"""Keeps a copy of a volume on the same disk, and brings it up to date quickly.
+
+`volume_steps` updates it while containers run, and once more while they are paused or stopped: then
+it is a frozen copy.  Files are cloned where the file system can.  Otherwise an update reads the
+files that may have changed, and writes the blocks that differ.
+
+For a move the mirror notes those blocks, and `apply_patches` writes them into the copy on the other
+node.  rsync does all the rest, but would read each such file three times more to find them.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import fcntl
+import os
+import re
+import stat
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+from threading import Event, Lock
+from typing import Final
+
+import msgspec
+
+from cluster.errors import FailedPrecondition, Unavailable
+from cluster.features.volumes.node.confinement import check_mounts, closed_directory, path_of
+from cluster.features.volumes.node.files import (
+    is_left_out,
+    mark_of,
+    next_data,
+    remove_tree,
+    room_at,
+)
+from cluster.model.units import SECOND_NS
+
+_FICLONE: Final = 0x40049409  # <linux/fs.h>
+_CHUNK_BYTES: Final = 1024 * 1024
+_BLOCK_BYTES: Final = 8192
+_ZEROS: Final = bytes(_CHUNK_BYTES)
+
+MIRROR_PREFIX: Final = ".stackyard-mirror-"
+"""Begins the name of a mirror's directory, beside the volume's data."""
+
+RECENT_NS: Final = 5 * SECOND_NS
+"""A file that changed so shortly before it was read is read again by the next update.
+
+Times of files are coarse, and a write sets them before its data is there.
+"""
+
+_CHANGED_MEANWHILE: Final = frozenset(
+    {errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.EINVAL, errno.ENODATA, errno.ENXIO}
+    | {errno.EACCES, errno.EAGAIN, errno.ESTALE}  # a device, a lease, a removed directory
+    | {errno.EPERM, errno.EOPNOTSUPP}  # attributes of a file of another kind
+)
+_SHARED_MAPPING: Final = re.compile(rb"^\S+ .w.s \S+ \S+ (\d+) ", re.MULTILINE)
+_REMOVED: Final = -1
+
+Blocks = list[tuple[int, int]]
+"""Parts of a file: offset and length."""
+
+
+class Patch(msgspec.Struct, array_like=True, frozen=True):
+    """New data for a file by offset, with its new size and time.
+
+    Without a size the file is removed, or with `former` is the one that had that name.
+    """
+
+    name: bytes
+    size: int = _REMOVED
+    mtime_ns: int = 0
+    blocks: list[tuple[int, bytes]] = []
+    former: bytes = b""
+
+
+class Mirror:
+    """The mirror of one volume; its methods block."""
+
+    def __init__(self, root: Path, directory: Path, *, notes_changes: bool) -> None:
+        """Mirror the volume in `root` in `directory` beside it; nothing is done yet."""
+        self.files = directory / "files"
+        self.mark = mark_of(root)
+        self._root = root
+        self._directory = directory
+        self._notes_changes = notes_changes
+        self._unchanged: set[int] = set()
+        self._changes: dict[bytes, Blocks | None] = {}
+        self._renames: list[Patch] = []
+        self._busy = Lock()
+        self._is_removed = Event()
+
+    def update(self, *, is_quiet: bool) -> None:
+        """Make the mirror equal to the volume; unless that `is_quiet`, as far as it stands still.
+
+        Raises:
+            FailedPrecondition: the disk has no room, or something is mounted in the volume.
+            Unavailable: the mirror was removed meanwhile.
+            OSError: a file cannot be read or written.
+        """
+        with self._busy:
+            _check_wanted(self._is_removed)
+            check_mounts(self._root)
+            self._directory.mkdir(mode=0o700, exist_ok=True)
+            if not self.files.exists():
+                self._unchanged = set()
+                self.files.mkdir()
+            before = self._root.stat()
+            with _both(self._root, self._directory) as (volume, directory):
+                update = _Update(volume, directory, self._unchanged, self._is_removed)
+                self._unchanged = set()  # if it fails, the mirror may lack any of them
+                update.run(
+                    is_quiet=is_quiet,
+                    notes_changes=self._notes_changes,
+                    can_clone=can_clone(self._root),
+                )
+            if not os.path.samestat(before, self._root.stat()):
+                raise Unavailable("the volume was replaced meanwhile: run the command again")
+            self._unchanged, self._changes = update.unchanged, update.changes
+            self._renames = update.renames
+
+    def tidy(self) -> None:
+        """Free the room of the directories that updates have taken out."""
+        with self._busy:
+            remove_tree(self._directory / "removed")
+
+    def patches(self) -> Iterator[bytes]:
+        """Yield what the last update did to files that the mirror had, for `apply_patches`."""
+        batch: list[Patch] = []
+        size = 0
+        for patch in self._patches():
+            batch.append(patch)
+            size += len(patch.name) + sum(len(data) for _, data in patch.blocks)
+            if size >= _CHUNK_BYTES:
+                yield msgspec.msgpack.encode(batch)
+                batch, size = [], 0
+        if batch:
+            yield msgspec.msgpack.encode(batch)
+
+    def _patches(self) -> Iterator[Patch]:
+        yield from self._renames
+        for name, blocks in self._changes.items():
+            if blocks is None:
+                yield Patch(name)
+                continue
+            with (self.files / os.fsdecode(name)).open("rb", buffering=0) as file:
+                status = os.fstat(file.fileno())
+                facts = (name, status.st_size, status.st_mtime_ns)
+                part: list[tuple[int, bytes]] = []
+                size = 0
+                for offset, length in blocks:
+                    if size + length > _CHUNK_BYTES:
+                        yield Patch(*facts, part)
+                        part, size = [], 0
+                    part.append((offset, os.pread(file.fileno(), length, offset)))
+                    size += length
+                yield Patch(*facts, part)
+
+    def remove(self) -> None:
+        """End an update that runs, and remove the mirror."""
+        self._is_removed.set()
+        with self._busy:
+            remove_tree(self._directory)
+
+
+def apply_patches(directory: int, batch: bytes) -> None:
+    """Change the files in a `closed_directory` as `Mirror.patches` of another node says.
+
+    Raises:
+        FailedPrecondition: these are no patches.
+        OSError: a file is missing or cannot be written.
+    """
+    try:
+        for patch in msgspec.msgpack.decode(batch, type=list[Patch]):
+            name = b"./" + patch.name
+            if b".." in (*name.split(b"/"), *patch.former.split(b"/")):
+                raise ValueError("a name leads upwards")
+            if patch.former:
+                os.rename(b"./" + patch.former, name, src_dir_fd=directory, dst_dir_fd=directory)
+                continue
+            if patch.size == _REMOVED:
+                os.unlink(name, dir_fd=directory)
+                continue
+            with _opened(name, os.O_WRONLY, directory) as file:
+                os.ftruncate(file, patch.size)
+                for offset, data in patch.blocks:
+                    _write(file, memoryview(data), offset)
+                os.utime(file, ns=(patch.mtime_ns, patch.mtime_ns))
+    except (ValueError, OverflowError, msgspec.DecodeError) as error:
+        raise FailedPrecondition(f"the changes of the volume are damaged: {error}") from None
+
+
+def can_clone(root: Path) -> bool:
+    """Whether a mirror of the volume in `root` would share its blocks."""
+    with (
+        contextlib.suppress(OSError),
+        tempfile.TemporaryFile(dir=root.parent) as one,
+        tempfile.TemporaryFile(dir=root.parent) as other,
+    ):
+        return not root.is_mount() and _clone(one.fileno(), other.fileno())
+    return False
+
+
+class _Update:
+    """One walk over a volume, which changes the mirror where it differs."""
+
+    def __init__(self, volume: bytes, directory: bytes, known: set[int], is_removed: Event) -> None:
+        self.unchanged: set[int] = set()  # a hash for each file: volumes may have millions
+        self.changes: dict[bytes, Blocks | None] = {}  # None: there is a new file in its place
+        self.renames: list[Patch] = []
+        self._volume = volume + b"/"
+        self._mirror = directory + b"/files/"
+        self._directory = Path(os.fsdecode(directory))
+        self._known = known
+        self._is_removed = is_removed
+        self._linked: dict[int, bytes] = {}
+        self._buffers = bytearray(_CHUNK_BYTES), bytearray(_CHUNK_BYTES)
+        os.utime(directory)  # by the clock that the files have
+        self._recent_ns = self._directory.stat().st_mtime_ns - RECENT_NS
+        self._mapped: set[int] = set()
+        self._is_quiet = self._notes_changes = self._can_clone = False
+
+    def run(self, *, is_quiet: bool, notes_changes: bool, can_clone: bool) -> None:
+        self._is_quiet, self._notes_changes, self._can_clone = is_quiet, notes_changes, can_clone
+        if is_quiet:  # the last update: no time is spent on the next one
+            self._recent_ns = 0
+        else:
+            self._mapped = _mapped_inodes()
+        waiting = [b"."]
+        while waiting:
+            try:
+                self._update_directory(waiting.pop(), waiting)
+            except OSError as error:
+                self._pass_over(error)
+
+    def _pass_over(self, error: OSError) -> None:
+        if error.errno == errno.ENAMETOOLONG:
+            raise FailedPrecondition(
+                "a path in the volume is longer than 4,096 bytes: remove it, or save the volume"
+                " with --no-mirror"
+            )
+        if self._is_quiet or error.errno not in _CHANGED_MEANWHILE:
+            raise error
+
+    def _update_directory(self, name: bytes, waiting: list[bytes]) -> None:
+        """Update what is in a directory; those below it are `waiting`."""
+        _check_wanted(self._is_removed)
+        names = os.listdir(self._volume + name)  # noqa: PTH208 - names are bytes
+        had = set(os.listdir(self._mirror + name))  # noqa: PTH208
+        if gone := [name + b"/" + one for one in had.difference(names)]:
+            self._follow_renames(gone, (name + b"/" + one for one in names if one not in had))
+            for one in gone:
+                self._remove(one)
+        for one in names:
+            try:
+                self._entry(name + b"/" + one, waiting)
+            except OSError as error:
+                self._pass_over(error)
+        status = os.lstat(self._volume + name)
+        if stat.S_ISDIR(status.st_mode):
+            self._set_attributes(name, status)
+
+    def _follow_renames(self, gone: list[bytes], new: Iterator[bytes]) -> None:
+        """Rename large files of a directory that look renamed, such as the logs of a database.
+
+        They are compared afterwards, so a wrong guess costs nothing.
+        """
+        large: dict[tuple[int, int], list[bytes]] = {}
+        for name in gone:
+            had = os.lstat(self._mirror + name)
+            if stat.S_ISREG(had.st_mode) and had.st_size >= _CHUNK_BYTES:
+                large.setdefault((had.st_size, had.st_mtime_ns), []).append(name)
+        for name in new if large else ():
+            try:
+                status = os.lstat(self._volume + name)
+            except FileNotFoundError:
+                continue
+            if alike := large.get((status.st_size, status.st_mtime_ns)):
+                former = alike.pop()
+                os.rename(self._mirror + former, self._mirror + name)  # noqa: PTH104
+                self.renames.append(Patch(name, former=former))
+
+    def _entry(self, name: bytes, waiting: list[bytes]) -> None:
+        status = os.lstat(self._volume + name)
+        if stat.S_ISDIR(status.st_mode):
+            had = self._status(name)
+            if had is None or not stat.S_ISDIR(had.st_mode):
+                self._remove(name)
+                os.mkdir(self._mirror + name, 0o700)  # noqa: PTH102
+            waiting.append(name)
+            return
+        if is_left_out(status):
+            self._remove(name)
+            return
+        if status.st_nlink > 1 and status.st_ino in self._linked:
+            first, had = self._mirror + self._linked[status.st_ino], self._status(name)
+            if had is None or not os.path.samestat(had, os.lstat(first)):
+                self._remove(name, is_replaced=True)
+                os.link(first, self._mirror + name, follow_symlinks=False)
+            return
+        key = hash((name, status.st_ino, status.st_ctime_ns, status.st_mtime_ns, status.st_size))
+        is_known = key in self._known
+        if not is_known:
+            self._copy(name, status)
+        if is_known or (status.st_ctime_ns < self._recent_ns and status.st_ino not in self._mapped):
+            self.unchanged.add(key)
+        if status.st_nlink > 1:
+            self._linked[status.st_ino] = name
+
+    def _copy(self, name: bytes, status: os.stat_result) -> None:
+        _check_wanted(self._is_removed)
+        source, target, had = self._volume + name, self._mirror + name, self._status(name)
+        is_file = stat.S_ISREG(status.st_mode)
+        is_new = had is None or not (is_file and stat.S_ISREG(had.st_mode) and had.st_nlink == 1)
+        if is_new and had is not None:
+            self._remove(name, is_replaced=True)
+        if stat.S_ISLNK(status.st_mode):
+            os.symlink(os.readlink(source), target)  # noqa: PTH115, PTH211
+        elif not is_file:
+            os.mknod(target, status.st_mode, status.st_rdev)
+        else:
+            with (
+                _opened(source, os.O_RDONLY | os.O_NOATIME) as original,
+                _opened(target, os.O_RDWR | os.O_CREAT) as copy,
+            ):
+                opened = os.fstat(original)  # ext4 gives the number of an inode away at once
+                if not (os.path.samestat(status, opened) and stat.S_ISREG(opened.st_mode)):
+                    raise FileNotFoundError(errno.ENOENT, "replaced meanwhile", source)
+                blocks: Blocks | None = None
+                if self._notes_changes and not is_new:
+                    blocks = self.changes[name] = []
+                clones = blocks is None and self._can_clone
+                if clones:
+                    os.ftruncate(copy, 0)
+                if not (clones and _clone(original, copy)):
+                    os.ftruncate(copy, status.st_size)
+                    self._write_differences(original, copy, status.st_size, blocks, is_new=is_new)
+        self._set_attributes(name, status)
+
+    def _write_differences(
+        self, original: int, copy: int, size: int, blocks: Blocks | None, *, is_new: bool
+    ) -> None:
+        new, old = self._buffers
+        offset = 0
+        while (offset := next_data((original,) if is_new else (original, copy), offset)) < size:
+            _check_wanted(self._is_removed)
+            data = memoryview(new)[: min(_CHUNK_BYTES, size - offset)]
+            data = data[: os.preadv(original, [data], offset)]
+            if not data:  # it has shrunk meanwhile
+                return
+            if not is_new:
+                os.preadv(copy, [memoryview(old)[: len(data)]], offset)
+            differing = _differing(data, _ZEROS if is_new else old)
+            if differing:
+                self._check_room()
+            for start, length in differing:
+                _write(copy, data[start : start + length], offset + start)
+                if blocks is not None:
+                    blocks.append((offset + start, length))
+            offset += len(data)
+
+    def _check_room(self) -> None:
+        if not room_at(self._directory):
+            raise FailedPrecondition(
+                "the disk has no room for a mirror of the volume: free some, or use --no-mirror"
+            )
+
+    def _set_attributes(self, name: bytes, status: os.stat_result) -> None:
+        source, target = self._volume + name, self._mirror + name
+        had = os.lstat(target)
+        is_owned = (had.st_uid, had.st_gid) == (status.st_uid, status.st_gid)
+        if not is_owned:  # first, as it removes capabilities and the set-user-ID bit
+            os.lchown(target, status.st_uid, status.st_gid)
+        wanted, present = _extended_attributes(source), _extended_attributes(target)
+        for key in present.keys() - wanted.keys():
+            os.removexattr(target, key, follow_symlinks=False)
+        for key, value in wanted.items() - present.items():
+            os.setxattr(target, key, value, follow_symlinks=False)
+        is_same = is_owned and wanted == present and had.st_mode == status.st_mode
+        if not (is_same or stat.S_ISLNK(status.st_mode)):
+            os.chmod(target, stat.S_IMODE(status.st_mode))  # noqa: PTH101
+        if had.st_mtime_ns != status.st_mtime_ns:
+            os.utime(target, ns=(status.st_atime_ns, status.st_mtime_ns), follow_symlinks=False)
+
+    def _status(self, name: bytes) -> os.stat_result | None:
+        """Return the status of what the mirror has under a name."""
+        try:
+            return os.lstat(self._mirror + name)
+        except FileNotFoundError:
+            return None
+
+    def _remove(self, name: bytes, *, is_replaced: bool = False) -> None:
+        had = self._status(name)
+        if had is None:
+            return
+        if stat.S_ISDIR(had.st_mode):  # `Mirror.tidy` takes the time, after the pause
+            (self._directory / "removed").mkdir(exist_ok=True)
+            os.rename(self._mirror + name, self._directory / f"removed/{had.st_ino}")  # noqa: PTH104
+            return
+        os.unlink(self._mirror + name)  # noqa: PTH108
+        if is_replaced and self._notes_changes:  # rsync might take the new file for the old one
+            self.changes[name] = None
+
+
+@contextlib.contextmanager
+def _both(root: Path, directory: Path) -> Iterator[tuple[bytes, bytes]]:
+    """Yield closed paths of a volume and of a directory beside it.
+
+    They are on one mount if possible, as Linux before 5.18 clones only within one.
+    """
+    with closed_directory(root.parent) as parent, contextlib.ExitStack() as stack:
+        volume = f"{path_of(parent)}/{root.name}"
+        if not os.path.samestat(os.lstat(volume), root.stat()):  # a disk is mounted there
+            volume = path_of(stack.enter_context(closed_directory(root)))
+        yield os.fsencode(volume), os.fsencode(f"{path_of(parent)}/{directory.name}")
+
+
+def _check_wanted(is_removed: Event) -> None:
+    if is_removed.is_set():
+        raise Unavailable("the copy has ended")
+
+
+def _mapped_inodes() -> set[int]:
+    """Return the files that processes can write to through memory, which sets no new time."""
+    found: set[int] = set()
+    for maps in Path("/proc").glob("[0-9]*/maps"):
+        with contextlib.suppress(OSError):  # the process has ended
+            found.update(map(int, _SHARED_MAPPING.findall(maps.read_bytes())))
+    return found
+
+
+def _differing(data: memoryview, old: bytes | bytearray) -> Blocks:
+    """Return the blocks of `data` that differ from `old`; neighbours are joined."""
+    found: Blocks = []
+    if old.startswith(data):
+        return found
+    for start in range(0, len(data), _BLOCK_BYTES):
+        block = data[start : start + _BLOCK_BYTES]
+        if old.startswith(block, start):
+            continue
+        if found and sum(found[-1]) == start:
+            found[-1] = (found[-1][0], found[-1][1] + len(block))
+        else:
+            found.append((start, len(block)))
+    return found
+
+
+def _clone(original: int, copy: int) -> bool:
+    try:
+        fcntl.ioctl(copy, _FICLONE, original)
+    except OSError:
+        return False
+    return True
+
+
+def _write(file: int, data: memoryview, offset: int) -> None:
+    while data:
+        written = os.pwrite(file, data, offset)
+        data, offset = data[written:], offset + written
+
+
+def _extended_attributes(path: bytes) -> dict[str, bytes]:
+    names = os.listxattr(path, follow_symlinks=False)
+    return {name: os.getxattr(path, name, follow_symlinks=False) for name in names}
+
+
+@contextlib.contextmanager
+def _opened(path: bytes, flags: int, directory: int | None = None) -> Iterator[int]:
+    file = os.open(path, flags | os.O_NOFOLLOW | os.O_NONBLOCK, 0o600, dir_fd=directory)
+    try:
+        yield file
+    finally:
+        os.close(file)

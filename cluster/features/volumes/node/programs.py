@@ -1,0 +1,238 @@
+"""Runs tar for archives of volumes, and rsync for copies between nodes.
+
+Both keep owners, modes, times, links, extended attributes, ACLs and holes, and both run in a
+`closed_host`.  Archives are as `stack.engine_api.volume_archive` describes.  The two ends of rsync
+talk over a link that the leader orders; each node fixes the options of its own end.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import shutil
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Collection
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from cluster.errors import FailedPrecondition, Unavailable
+from cluster.features.volumes.node.child_process import ChildProcess
+from cluster.features.volumes.node.confinement import DIRECTORY, check_mounts, closed_host, path_of
+from cluster.features.volumes.node.files import ENVIRONMENT, in_thread, remove_devices, write_out
+from cluster.task_group import run_beside
+from stack.engine_api.volume_archive import ArchiveReader, ArchiveWriter, DamagedArchive
+
+Send = Callable[[bytes], Awaitable[None]]
+
+_TAR: Final = (
+    "tar", f"--directory={DIRECTORY}", "--file=-", "--numeric-owner", "--xattrs", "--xattrs-include=*",
+    "--acls",
+)  # fmt: skip
+_CHANGED_MEANWHILE: Final = 1
+_FAILED: Final = 2
+"""The exit status of tar when files changed while it read them, and when it could not read some."""
+
+_REPLACED_MEANWHILE: Final = re.compile(
+    rb"(?:Not a directory|Too many levels of symbolic links|Cannot readlink: Invalid argument"
+    rb"|No such file or directory|due to previous errors)$"
+)
+"""The ends of tar's messages when a container removes or replaces what tar is about to read."""
+
+# By default rsync compares whole seconds, and misses a file that is written twice within one.
+_RSYNC: Final = ("--delete", "--ignore-errors", "--numeric-ids", "--modify-window=-1")
+_RSYNC_FLAGS: Final = "-rlptgoDHAXS"
+_RSYNC_ABILITIES: Final = "e.LsfxCv"
+"""What rsync 3.2 announces to a server, which agrees on no more with a later one."""
+
+_RSYNC_PARTIAL: Final = (23, 24)
+"""The exit status of rsync when some files could not be copied, or had vanished."""
+
+_AS_CLIENT: Final = ("sh", "-c", 'exec "$@" 3<&0 4>&1 </dev/null >&2', "sh")
+_REMOTE_SHELL: Final = "sh -c 'exec 5<&0; cat <&5 >&4 & exec cat <&3'"
+"""Together they make the standard input and output of rsync its connection to the server."""
+
+_KEPT_BYTES: Final = 1024 * 1024  # of the messages of a program
+_SHOWN: Final = 300
+
+
+class _End(NamedTuple):
+    status: int
+    messages: bytes
+
+    def __str__(self) -> str:
+        text = " ".join(self.messages[: 4 * _SHOWN].decode(errors="replace").split())
+        return text[:_SHOWN] or f"exit status {self.status}"
+
+
+async def pack(root: Path, send: Send, *, is_quiet: bool) -> bytes:
+    """Send an archive of the files below `root`, and return the last block, which completes it.
+
+    With `is_quiet` nothing writes there, so a file that changes is an error.
+
+    Raises:
+        FailedPrecondition: something is mounted below `root`.
+        Unavailable: tar could not read everything.
+    """
+    check_mounts(root)
+    options = ["--format=posix", "--pax-option=delete=atime,delete=ctime", "--sparse"]
+    if not is_quiet:
+        options.append("--warning=none")
+    written = ArchiveWriter()
+
+    async def add(data: bytes) -> None:
+        written.add(data)
+        await send(data)
+
+    end = await _run((*_TAR, "--create", *options, "."), root, None, add, is_writable=False)
+    has_only_changed = end.status == _CHANGED_MEANWHILE or (
+        end.status == _FAILED and all(map(_REPLACED_MEANWHILE.search, end.messages.splitlines()))
+    )
+    if end.status and (is_quiet or not has_only_changed):
+        raise Unavailable(f"tar cannot read the volume: {end}")
+    return written.trailer()
+
+
+async def unpack(root: Path, chunks: AsyncIterator[bytes]) -> None:
+    """Unpack an archive into `root`, and write it to the disk.
+
+    Raises:
+        FailedPrecondition: the data is damaged or does not fit; `root` has a part of it.
+        ClusterError: from `chunks`.
+    """
+    archive = ArchiveReader()
+
+    async def content() -> AsyncGenerator[bytes, None]:
+        async for chunk in chunks:
+            yield archive.feed(chunk)
+        archive.check()
+
+    command = (*_TAR, "--extract", "--same-owner", "--preserve-permissions")
+    try:
+        async with contextlib.aclosing(content()) as data:
+            end = await _run(command, root, data, None, is_writable=True)
+    except DamagedArchive as error:
+        raise FailedPrecondition(str(error)) from None
+    if end.status:
+        raise FailedPrecondition(f"tar cannot write the volume: {end}")
+    await _finish(root)
+
+
+def check_rsync() -> None:
+    """Check that this node can be an end of a move.
+
+    Raises:
+        FailedPrecondition: rsync is missing.
+    """
+    if shutil.which("rsync", path=ENVIRONMENT["PATH"]) is None:
+        raise FailedPrecondition(
+            "volumes are moved and copied by rsync: install it there, 3.2 or newer"
+        )
+
+
+async def push(
+    root: Path, received: AsyncIterator[bytes], send: Send, *, is_quiet: bool, by_content: bool
+) -> None:
+    """Make the directory of the `take` at the other end equal to `root`.
+
+    Args:
+        root: the directory.
+        received: what the other end sends.
+        send: sends data there.
+        is_quiet: nothing writes to `root`, so every file must arrive.
+        by_content: files are read even if their sizes and times are equal; at both ends or none.
+
+    Raises:
+        FailedPrecondition: something is mounted below `root`.
+        Unavailable: rsync failed.
+    """
+    check_mounts(root)
+    command = (
+        *_AS_CLIENT, "rsync", _RSYNC_FLAGS + "c" * by_content, *_RSYNC, "--no-inc-recursive",
+        "--blocking-io", f"--rsh={_REMOTE_SHELL}", f"{DIRECTORY}/", f"target:{DIRECTORY}/",
+    )  # fmt: skip
+    end = await _run(command, root, received, send, is_writable=False)
+    _check_rsync_end(end, () if is_quiet else _RSYNC_PARTIAL)
+
+
+async def take(
+    root: Path,
+    received: AsyncIterator[bytes],
+    send: Send,
+    *,
+    by_content: bool,
+    basis: Path | None = None,
+) -> None:
+    """Be the other end of `push`, which judges the result, and write it to the disk.
+
+    Files that are the same in `basis` become hard links, and of others only the changes travel.
+
+    Raises:
+        Unavailable: rsync failed.
+    """
+    flags = _RSYNC_FLAGS + "c" * by_content + _RSYNC_ABILITIES
+    top = Path(os.path.commonpath((root, basis or root)))  # links are made within one mount
+    links = [f"--link-dest={DIRECTORY / basis.relative_to(top)}"] if basis else []
+    command = (
+        "rsync",
+        "--server",
+        flags,
+        *_RSYNC,
+        *links,
+        ".",
+        f"{DIRECTORY / root.relative_to(top)}/",
+    )
+    _check_rsync_end(await _run(command, top, received, send, is_writable=True), _RSYNC_PARTIAL)
+    await _finish(root)
+
+
+def _check_rsync_end(end: _End, harmless: Collection[int]) -> None:
+    if end.status and end.status not in harmless:
+        raise Unavailable(f"rsync cannot copy the volume: {end}")
+
+
+async def _finish(root: Path) -> None:
+    await in_thread(remove_devices, root)
+    await in_thread(write_out, root)
+
+
+async def _run(
+    command: tuple[str, ...],
+    root: Path,
+    received: AsyncIterator[bytes] | None,
+    send: Send | None,
+    *,
+    is_writable: bool,
+) -> _End:
+    """Run a program on `root`, with `received` as its input; its output is sent.
+
+    One without output has not ended before its input has.
+    """
+    with open(os.memfd_create("messages"), "rb") as errors:  # noqa: PTH123, ASYNC230 - in memory
+        with closed_host(root, is_writable=is_writable) as namespace:
+            entering = ("nsenter", f"--mount={path_of(namespace)}", *command)
+            process = ChildProcess(entering, errors, pass_fds=(namespace,), env=ENVIRONMENT)
+
+        async def work() -> int:
+            if send is None:
+                await _feed(process, received)
+            while data := await process.read():
+                if send is not None:
+                    await send(data)
+            return await process.wait()
+
+        try:
+            status = await run_beside(work(), *([] if send is None else [_feed(process, received)]))
+        finally:
+            process.kill()
+            process.close()
+            await process.wait()
+        return _End(status, os.pread(errors.fileno(), _KEPT_BYTES, 0))
+
+
+async def _feed(process: ChildProcess, data: AsyncIterator[bytes] | None) -> None:
+    """Write all data to a program, unless it fails first: then its status says why."""
+    if data is not None:
+        async for chunk in data:
+            if not await process.write(chunk) and await process.wait():
+                return
+    process.end_input()

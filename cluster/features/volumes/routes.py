@@ -1,0 +1,292 @@
+"""Handles requests for the volumes of all nodes, an extension of the API.
+
+``/volumes`` belongs to the local engine, as with Docker Swarm.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from aiohttp import web
+
+from cluster.api.context import RequestContext
+from cluster.api.convert.objects import rfc3339
+from cluster.api.error_response import empty_response, json_response
+from cluster.api.query import lenient_flag, read_number
+from cluster.api.request import ApiRequest
+from cluster.api.routing import NOT_AUDITED, Routes
+from cluster.commands.lookup import find_node
+from cluster.commands.name_owners import OtherStacks
+from cluster.errors import ClusterError, InvalidArgument, NotFound, Unavailable
+from cluster.features.backups.convert import backups_json
+from cluster.features.backups.rules.groups import BackupSet
+from cluster.features.volumes.convert import Sizes, volumes_json
+from cluster.locality.homes import forget_home, homes_of, load_target, use_volume
+from cluster.model.audit import Deed
+from cluster.model.node import Node
+from cluster.model.stack import stack_of
+from cluster.model.token import DeployToken
+from cluster.model.volume import SaveOptions
+from cluster.store.audit_log import record_volume
+from cluster.store.state import ClusterState
+from cluster.store.transaction import Transaction
+
+ROUTES = Routes()
+
+
+@ROUTES.add(
+    "GET",
+    "/stackyard/volumes",
+    audit=lambda query: NOT_AUDITED if "sizes" in query else None,
+    tokens="stack",
+    page="look",
+)
+async def list_volumes(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """List the named volumes of all nodes; with ``sizes`` the nodes add up their files.
+
+    A deploy token gets those of its stacks, without sizes: they cost the nodes much.
+    """
+    token = api.caller.token
+    if token is not None and api.is_limited:
+        state = api.node.replica().view()
+        return json_response(_part(_answer(api, state, {}), state, token))
+    if not lenient_flag(request.query, "sizes"):
+        return json_response(_answer(api, api.state, {}))
+    sizes = await api.node.volumes().sizes(request.query.get("name", ""))
+    return json_response(_answer(api, api.state, sizes))
+
+
+@ROUTES.add("DELETE", "/stackyard/volumes/{name}", audit="volume rm")
+async def delete_volume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Remove a volume from one node; on a removed node only what is known of it."""
+    store, name = api.store, request.parameter("name")
+    home = homes_of(store.view()).get(name)
+    node_text = request.query.get("node", "")
+    if home is not None and home.node_id == node_text and not _has(store.view(), name, node_text):
+        await store.update(lambda tx: forget_home(tx, name, home.node_id))
+        await _record(api, name, "removed", None)
+        return empty_response(204)
+    node = find_node(store.view(), node_text)
+    if not _has(store.view(), name, node.id):
+        raise NotFound(f"node {node.shown_name} has no volume {name}")
+    await api.node.volumes().remove(name, node)
+    await _record(api, name, "removed", node)
+    return empty_response(204)
+
+
+@ROUTES.add("DELETE", "/stackyard/volumes/{name}/copies", audit="volume rm --copies")
+async def delete_copies(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Remove the copies that nodes keep of a volume; with ``old`` those that are not renewed."""
+    name, only_old = request.parameter("name"), lenient_flag(request.query, "old")
+    try:
+        nodes = await api.node.volumes().remove_copies(name, only_left=only_old)
+    except Unavailable:  # those on the other nodes are gone
+        await _record(api, name, "updated", None)
+        raise
+    for node in nodes:
+        await _record(api, name, "updated", node)
+    return json_response({"Nodes": [node.shown_name for node in nodes]})
+
+
+@ROUTES.add("POST", "/stackyard/volumes/{name}/use", audit="volume use")
+async def choose_node(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Let tasks use a volume on another node, as it is there."""
+    name, node_text = request.parameter("name"), request.query.get("node", "")
+
+    def work(tx: Transaction) -> Node:
+        node = find_node(tx.state, node_text)
+        use_volume(tx, name, node)
+        return node
+
+    node = await api.store.update(work)
+    await _record(api, name, "updated", node)
+    return json_response({"NodeID": node.id})
+
+
+@ROUTES.add("POST", "/stackyard/volumes/{name}/move", audit="volume move")
+async def move_volume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Begin to move a volume to another node, with all that its services need there.
+
+    One that has left the node with the ID in ``from`` stays where it is.
+    """
+    state, node_text = api.store.view(), request.query.get("node", "")
+    target = find_node(state, node_text) if node_text else None
+    name = request.parameter("name")
+    if name not in homes_of(state) and not any(_has(state, name, node.id) for node in state.nodes):
+        raise NotFound(f"volume {name} not found")
+    home = _home(api, name)
+    if home is not None and request.query.get("from", home.id) != home.id:
+        target = home
+    job_id = api.node.volumes().move(name, target, is_mirrored=_is_mirrored(request))
+    await _record(api, name, "updated", target)
+    return json_response({"ID": job_id}, status=201)
+
+
+@ROUTES.add("GET", "/stackyard/volumes/{name}/recovery")
+async def plan_recovery(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Say which copies a recovery would take, by default the newest, and what that means."""
+    chosen, consequences = _recovery(api, request)
+    return json_response(
+        {
+            "Volumes": list(chosen.names),
+            "NodeID": chosen.node.id,
+            "Node": chosen.node.shown_name,
+            "TakenAt": rfc3339(chosen.taken_at),
+            "Consequences": consequences,
+        }
+    )
+
+
+@ROUTES.add("POST", "/stackyard/volumes/{name}/recover", audit="volume recover")
+async def recover_volume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Begin to let copies take the place of a lost volume and its companions."""
+    chosen, _ = _recovery(api, request)
+    job_id = api.node.volumes().recover(request.parameter("name"), chosen.node)
+    for name in chosen.names:
+        await _record(api, name, "updated", chosen.node)
+    return json_response({"ID": job_id}, status=201)
+
+
+@ROUTES.add("POST", "/stackyard/volumes/{name}/prove", audit="volume prove")
+async def prove_volume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Begin to check the newest copies of a volume, and to start its service on a clone."""
+    name = request.parameter("name")
+    if name not in homes_of(api.store.view()):
+        raise NotFound(f"volume {name} not found, or no service with one task has used it")
+    job_id = api.node.volumes().prove(name)
+    await _record(api, name, "updated", None)
+    return json_response({"ID": job_id}, status=201)
+
+
+@ROUTES.add("GET", "/stackyard/volumes/{name}/archive", audit="volume save")
+async def save_volume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Send an archive of a volume; a connection that breaks off means that it is incomplete.
+
+    Archives of the volumes in ``with`` follow. ``job`` is a new ID, under which the job appears.
+    """
+    when = request.query.get("while", "paused")
+    if when not in _STATES:
+        raise InvalidArgument(f"invalid while {when!r}: expected {', '.join(_STATES)}")
+    job_id, limit = request.query.get("job", ""), request.query.get("max-pause-ms", "0")
+    if job_id and not (job_id.isascii() and job_id.isalnum() and len(job_id) <= _MOST_ID_LETTERS):
+        raise InvalidArgument(f"invalid job: expected up to {_MOST_ID_LETTERS} letters and digits")
+    limit_ms = read_number("max-pause-ms", limit, "milliseconds, up to a day", high=_DAY_MS)
+    options = SaveOptions(when=when, is_mirrored=_is_mirrored(request), max_pause_s=limit_ms / 1000)
+    others = filter(None, request.query.get("with", "").split(","))
+    names = tuple(dict.fromkeys((request.parameter("name"), *others)))
+    response = web.StreamResponse(headers={"Content-Type": "application/octet-stream"})
+    request.add_headers(response)
+
+    async def write(data: bytes) -> None:
+        try:
+            if not response.prepared:
+                for name in names:
+                    await _record(api, name, "updated", _home(api, name))
+                await response.prepare(request.http)
+            await response.write(data)
+        except ConnectionError as error:
+            raise Unavailable("the client closed the connection") from error
+
+    try:
+        await api.node.volumes().save(names, options, write, job_id)
+    except ClusterError:
+        if not response.prepared:
+            raise
+        if request.http.transport is not None:
+            request.http.transport.abort()
+    else:
+        await response.write_eof()
+    return response
+
+
+@ROUTES.add("POST", "/stackyard/volumes/{name}/load", audit="volume load")
+async def load_volume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Begin to replace the data of a volume; the data follows in chunks."""
+    state, name = api.store.view(), request.parameter("name")
+    node_text = request.query.get("node", "")
+    node = load_target(state, name, find_node(state, node_text) if node_text else None)
+    job_id = api.node.volumes().load(name, node)
+    await _record(api, name, "updated", node)
+    return json_response({"ID": job_id}, status=201)
+
+
+@ROUTES.add("POST", "/stackyard/volume-jobs/{id}/data", audit=NOT_AUDITED)
+async def take_data(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Take a chunk of the data for a volume that is loaded."""
+    offset = read_number("offset", request.query.get("offset", ""), "a number of bytes")
+    await api.node.volumes().write(
+        request.parameter("id"),
+        offset,
+        await request.body(),
+        is_end=lenient_flag(request.query, "end"),
+    )
+    return empty_response(204)
+
+
+@ROUTES.add("GET", "/stackyard/volume-jobs/{id}", page="look", is_plain=True)
+async def show_job(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Show how far a copy of a volume is."""
+    job = api.node.volumes().job(request.parameter("id"))
+    return json_response({"Steps": list(job.steps), "Error": job.error, "IsDone": job.is_done})
+
+
+_STATES = ("paused", "stopped", "running")
+_MOST_ID_LETTERS = 64
+_DAY_MS = 24 * 3600 * 1000
+
+
+def _recovery(api: RequestContext, request: ApiRequest) -> tuple[BackupSet, list[str]]:
+    state, node_text = api.store.view(), request.query.get("node", "")
+    node = find_node(state, node_text) if node_text else None
+    return api.node.volumes().plan_recovery(request.parameter("name"), node)
+
+
+def _is_mirrored(request: ApiRequest) -> bool:
+    return not lenient_flag(request.query, "no-mirror")
+
+
+async def _record(api: RequestContext, name: str, deed: Deed, node: Node | None) -> None:
+    """Record a request in the audit log."""
+    author, action = api.author, api.action
+    await api.store.update(lambda tx: record_volume(tx, author, action, name, deed=deed, node=node))
+
+
+def _home(api: RequestContext, name: str) -> Node | None:
+    """Return the node whose data of a volume is used, None if that is not known."""
+    state = api.store.view()
+    home = homes_of(state).get(name)
+    return None if home is None else state.node(home.node_id)
+
+
+def _has(state: ClusterState, name: str, node_id: str) -> bool:
+    node = state.nodes.get(node_id)
+    return node is not None and any(volume.name == name for volume in node.volumes or ())
+
+
+def _part(answer: dict[str, Any], state: ClusterState, token: DeployToken) -> dict[str, Any]:
+    """Return what a deploy token may see of an answer, without the services of others."""
+    own = {s.spec.name for s in state.services if token.covers(stack_of(s.spec.labels))}
+    others = OtherStacks(state, token)
+
+    def is_own(one: dict[str, Any]) -> bool:
+        return token.covers_name(one["Name"]) and not others.owner_of_volume(one["Name"])
+
+    shown = []
+    for one in answer["Volumes"]:
+        if is_own(one):
+            stacks = [stack for stack in one.get("RestorableBy", ()) if token.covers(stack)]
+            rest = {key: value for key, value in one.items() if key != "RestorableBy"}
+            rest["Services"] = [name for name in one["Services"] if name in own]
+            shown.append({**rest, "RestorableBy": stacks} if stacks else rest)
+    copies = list(filter(is_own, answer["Copies"]))
+    for there in (one["Elsewhere"] for one in copies if "Elsewhere" in one):
+        there["Error"] = there["Error"] and "an administrator sees why"  # it names the destination
+    return {**answer, "Volumes": shown, "Copies": copies}
+
+
+def _answer(api: RequestContext, state: ClusterState, sizes: Sizes) -> dict[str, Any]:
+    return {
+        "Volumes": volumes_json(state, api.clock.now(), sizes),
+        "Copies": backups_json(state, api.clock.now()),
+        "Unreported": sorted(n.shown_name for n in state.nodes if n.volumes is None),
+    }

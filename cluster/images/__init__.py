@@ -1,1 +1,0 @@
-"""Images without a registry: managers keep pushed images, and every node's engine pulls them."""

@@ -1,0 +1,338 @@
+"""Records on which node the data of each volume is, and which volumes are being copied.
+
+That node is the volume's home. It is recorded once it reports the volume of a task that needs the
+data (`cluster.model.volume_mounts`). From then on the task waits for that node rather than begin
+with an empty volume. The home changes when the data was copied to another node, or when a user says
+so, and is forgotten with the volume.
+
+Managers of releases before homes would drop them when they lead, so none is recorded until every
+manager reports its volumes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence, Set
+
+from msgspec.structs import replace
+
+from cluster.errors import FailedPrecondition, InvalidArgument, Unavailable
+from cluster.locality.places import VolumePlaces
+from cluster.model.ids import NodeId
+from cluster.model.node import Node
+from cluster.model.task import Task
+from cluster.model.task_state import TaskState
+from cluster.model.units import Timestamp
+from cluster.model.volume import NodeVolume, VolumeHold, VolumeHome
+from cluster.model.volume_mounts import is_bound, volumes_of, volumes_of_service
+from cluster.model.volume_recovery import LeftVolume
+from cluster.store.state import ClusterState
+from cluster.store.transaction import Transaction
+
+
+def homes_of(state: ClusterState) -> Mapping[str, VolumeHome]:
+    """Return the recorded homes by name of the volume."""
+    return state.cluster.volume_homes if state.cluster is not None else {}
+
+
+def left_volumes(state: ClusterState) -> Iterator[tuple[LeftVolume, Node]]:
+    """Yield the volumes that recoveries have left behind, with their nodes or hosts if members."""
+    for left in state.cluster.left_volumes if state.cluster is not None else ():
+        hosts = (node for node in state.nodes if node.hostname == left.node_name)
+        node = state.node(left.node_id) or next(hosts, None)
+        if node is not None:
+            yield left, node
+
+
+def report_volumes(
+    tx: Transaction, node: Node, volumes: Sequence[NodeVolume], removed: Sequence[str] = ()
+) -> None:
+    """Store all volumes that a node reports, and record or forget homes accordingly.
+
+    `removed` are those that a user has removed there.
+    """
+    tx.update(replace(node, volumes=tuple(volumes)))
+    reported = frozenset(volume.name for volume in volumes)
+    homes = dict(homes_of(tx.state))
+    for name, home in homes_of(tx.state).items():
+        if home.node_id == node.id and name in reported:
+            homes[name] = replace(home, may_create=False, failover_error="")
+        elif home.node_id == node.id and name in removed:
+            _forget(tx.state, homes, name)
+        elif name in reported and _has_come_back(tx.state, home, node):
+            homes[name] = replace(_same_data(_home(node, home), home), mark=home.mark)
+        elif name in removed and name not in reported and node.id in home.former_nodes:
+            copies = _without(home.former_nodes, node.id)
+            if copies or not home.may_create:
+                homes[name] = replace(home, former_nodes=copies)
+            else:
+                del homes[name]  # the data itself was removed before
+    if has_homes(tx.state):  # a removal is reported once, and counts in any case
+        _follow_tasks(tx, homes, node, reported)
+    _write(tx, homes)
+
+
+def _follow_tasks(
+    tx: Transaction, homes: dict[str, VolumeHome], node: Node, reported: Set[str]
+) -> None:
+    """Record homes where bound tasks run on a node; forget those of volumes without such tasks."""
+    places = VolumePlaces(tx.state, tx.now)
+    for task in tx.state.tasks_of_node(node.id):
+        if not (task.is_wanted and _is_placed(task)):
+            continue
+        bound = places.bound_volumes(task)
+        for name in {volume.name for volume in volumes_of(task)} & reported:
+            home = homes.get(name)
+            if home is not None and home.hold is not None:
+                continue
+            if name in bound and places.nodes_in_use(name) - {node.id}:
+                homes.pop(name, None)  # of services of earlier releases, each with data of its own
+            elif name in bound:  # a service that had more tasks before may have kept another one
+                copies = home.former_nodes if home is not None else ()
+                if home is None or home.node_id != node.id:
+                    homes[name] = replace(_home(node), former_nodes=_without(copies, node.id))
+            elif home is not None and not _has_bound_service(tx.state, name):
+                del homes[name]  # it has more tasks now, each with the data of its node
+
+
+def use_volume(tx: Transaction, name: str, node: Node) -> None:
+    """Let tasks use a volume on another node, as it is there; it may begin empty.
+
+    Raises:
+        FailedPrecondition: not all managers support it, or the volume is in use.
+    """
+    check_homes(tx.state)
+    check_free(tx.state, name)
+    places = VolumePlaces(tx.state, tx.now)
+    user = next((t for t in _live_tasks(tx.state, node) if name in places.bound_volumes(t)), None)
+    if user is not None:
+        raise FailedPrecondition(
+            f"{user.name} uses volume {name}: move it with `stack volume move`"
+        )
+    home = replace(_home(node), may_create=True)  # other nodes' data of this name is no copy
+    _write(tx, {**homes_of(tx.state), name: home})
+
+
+def claim_home(tx: Transaction, name: str) -> None:
+    """Record the home of a volume that only one node has, before there is a second one."""
+    having = [one for one in tx.state.nodes if any(v.name == name for v in one.volumes or ())]
+    if name not in homes_of(tx.state) and len(having) == 1:
+        _write(tx, {**homes_of(tx.state), name: _home(having[0])})
+
+
+def begin_transfer(
+    tx: Transaction, name: str, source: Node, target: Node, hold: VolumeHold
+) -> None:
+    """Record that a volume's data is on `source` and that `target` gets a copy, and hold it."""
+    home = homes_of(tx.state).get(name) or _home(source)
+    copies = (*_without(home.former_nodes, target.id), target.id)
+    _write(tx, {**homes_of(tx.state), name: replace(home, former_nodes=copies, hold=hold)})
+
+
+def load_target(state: ClusterState, name: str, node: Node | None) -> Node:
+    """Return where to load a volume: on its home, unless `node` is given.
+
+    Raises:
+        InvalidArgument: the volume has no home, and no node is given.
+        FailedPrecondition: the volume is in use on another node.
+    """
+    check_homes(state)
+    home_id = VolumePlaces(state, Timestamp(0)).home_of(name)
+    there = state.node(home_id) if home_id is not None else None
+    if node is None:
+        if there is None:
+            raise InvalidArgument(f"volume {name} is on no node: name one with --node")
+        return there
+    if there is not None and there.id != node.id and there.status.state == "ready":
+        raise FailedPrecondition(
+            f"volume {name} is on {there.shown_name}: load it there, or move it first"
+        )
+    return node
+
+
+def forget_home(tx: Transaction, name: str, node_id: NodeId) -> None:
+    """Forget the home of a volume that was removed from a node."""
+    homes = dict(homes_of(tx.state))
+    if name in homes and homes[name].node_id == node_id:
+        _forget(tx.state, homes, name)
+        _write(tx, homes)
+
+
+def inherit_homes(tx: Transaction, former: Node, node: Node, node_name: str) -> None:
+    """Move the homes of a node to the one that its host is since it has joined again."""
+    homes = {
+        name: replace(home, node_id=node.id, node_name=node_name)
+        if home.node_id == former.id
+        else replace(
+            home, former_nodes=tuple(node.id if n == former.id else n for n in home.former_nodes)
+        )
+        for name, home in homes_of(tx.state).items()
+    }
+    _write(tx, homes)
+
+
+def hold_volume(tx: Transaction, name: str, node: Node, hold: VolumeHold) -> None:
+    """Keep tasks on a node from using a volume until `release_volume`; its home stays.
+
+    Raises:
+        FailedPrecondition: not all managers support it, or the volume is being copied.
+    """
+    check_homes(tx.state)
+    check_free(tx.state, name)
+    home = homes_of(tx.state).get(name)
+    hold = replace(hold, node_id=node.id, is_new=home is None)
+    _write(tx, {**homes_of(tx.state), name: replace(home or _home(node), hold=hold)})
+
+
+def close_hold(tx: Transaction, name: str, node: Node, hold_id: str) -> None:
+    """Stop all tasks on a node that use a volume with an open hold.
+
+    Raises:
+        Unavailable: the hold has ended.
+    """
+    home = homes_of(tx.state).get(name)
+    if home is None or home.hold is None or home.hold.id != hold_id:
+        raise Unavailable("another leader has ended the move: run it again")
+    closed = replace(home, hold=replace(home.hold, node_id=node.id))
+    _write(tx, {**homes_of(tx.state), name: closed})
+
+
+def release_volume(tx: Transaction, name: str, hold_id: str, node: Node | None = None) -> bool:
+    """End a hold, and in the same step make `node` the volume's home if it is given.
+
+    Return False if the hold has ended before; then nothing changes.
+    """
+    home = homes_of(tx.state).get(name)
+    if home is None or home.hold is None or home.hold.id != hold_id:
+        return False
+    homes = {**homes_of(tx.state), name: home}
+    if node is None:
+        _end_hold(homes, name)
+    else:
+        is_loaded_elsewhere = home.hold.node_id == node.id != home.node_id
+        homes[name] = _home(node, None if home.hold.is_new or is_loaded_elsewhere else home)
+        if home.hold.node_id != node.id:  # moved
+            homes[name] = _same_data(homes[name], home)
+    _write(tx, homes)
+    return True
+
+
+def set_home(tx: Transaction, name: str, home: VolumeHome) -> None:
+    """Store a changed home."""
+    _write(tx, {**homes_of(tx.state), name: home})
+
+
+def release_all(tx: Transaction) -> None:
+    """End all holds: the leader that copied the volumes is gone, and their data is where it was."""
+    homes = dict(homes_of(tx.state))
+    for name, home in homes_of(tx.state).items():
+        if home.hold is not None:
+            _end_hold(homes, name)
+    _write(tx, homes)
+
+
+def _end_hold(homes: dict[str, VolumeHome], name: str) -> None:
+    home = homes[name]
+    if home.hold is not None and home.hold.is_new:
+        del homes[name]
+    else:
+        homes[name] = replace(home, hold=None)
+
+
+def has_homes(state: ClusterState) -> bool:
+    """Whether every manager keeps homes."""
+    return all(n.volumes is not None for n in state.nodes if n.manager_status is not None)
+
+
+def check_homes(state: ClusterState) -> None:
+    """Refuse a change of homes while a manager would drop them.
+
+    Raises:
+        FailedPrecondition: a manager does not report its volumes.
+    """
+    old = [n for n in state.nodes if n.manager_status is not None and n.volumes is None]
+    if old:
+        names = ", ".join(sorted(node.shown_name for node in old))
+        raise FailedPrecondition(
+            f"managers do not report their volumes yet: {names}: upgrade stackd there, or retry in"
+            " a few seconds"
+        )
+
+
+def check_free(state: ClusterState, name: str) -> None:
+    """Refuse to touch a volume while its data is copied.
+
+    Raises:
+        FailedPrecondition: it is held.
+    """
+    home = homes_of(state).get(name)
+    if home is not None and home.hold is not None:
+        raise FailedPrecondition(f"volume {name} {home.hold.reason}: wait until that has ended")
+
+
+def _live_tasks(state: ClusterState, but: Node) -> Iterator[Task]:
+    """Yield the tasks that run on other nodes, as far as these are ready."""
+    for node in state.nodes:
+        if node.status.state == "ready" and node.id != but.id:
+            for task in state.tasks_of_node(node.id):
+                if task.is_wanted and _is_placed(task):
+                    yield task
+
+
+def _forget(state: ClusterState, homes: dict[str, VolumeHome], name: str) -> None:
+    """Forget the home of a volume that was removed there.
+
+    While there are old copies on other nodes it is kept, so that none of them takes its place.
+    The next volume of that name has other data, which replaces no copy of this one.
+    """
+    if any(state.node(copy) is not None for copy in homes[name].former_nodes):
+        homes[name] = replace(
+            homes[name], may_create=True, generation=0, origin=None, restore_test=None
+        )
+    else:
+        del homes[name]
+
+
+def _is_placed(task: Task) -> bool:
+    return TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
+
+
+def _has_bound_service(state: ClusterState, name: str) -> bool:
+    return any(is_bound(one) and name in volumes_of_service(one) for one in state.services)
+
+
+def _has_come_back(state: ClusterState, home: VolumeHome, node: Node) -> bool:
+    """Whether a volume's home left the cluster and joined again as `node`, as after a restore."""
+    if home.is_awaited or home.node_id == node.id or home.node_name != node.hostname:
+        return False
+    former = state.node(home.node_id)
+    return former is None or (
+        former.status.state != "ready" and node.meta.created_at > former.status.since
+    )
+
+
+def _home(node: Node, former: VolumeHome | None = None) -> VolumeHome:
+    """Return a home on `node`; the data on the `former` one becomes an old copy."""
+    known = (*former.former_nodes, former.node_id) if former is not None else ()
+    copies = _without(tuple(dict.fromkeys(known)), node.id)
+    return VolumeHome(node_id=node.id, node_name=node.shown_name, former_nodes=copies)
+
+
+def _same_data(home: VolumeHome, former: VolumeHome) -> VolumeHome:
+    """Return a new home to which the copies of the `former` one belong."""
+    return replace(
+        home,
+        generation=former.generation,
+        origin=former.origin,
+        keepers=former.keepers,
+        restore_test=former.restore_test,
+    )
+
+
+def _without(nodes: tuple[NodeId, ...], node_id: NodeId) -> tuple[NodeId, ...]:
+    return tuple(one for one in nodes if one != node_id)
+
+
+def _write(tx: Transaction, homes: Mapping[str, VolumeHome]) -> None:
+    cluster = tx.state.cluster
+    if cluster is not None:
+        tx.update(replace(cluster, volume_homes=dict(sorted(homes.items()))))

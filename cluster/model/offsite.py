@@ -1,0 +1,88 @@
+"""Copies outside the cluster: the destination that an administrator has set, and what is there.
+
+The destination holds one restic repository for the cluster's backup and its images, and one for
+each volume. `cluster.features.backups.leader.offsite` fills them.
+"""
+
+from __future__ import annotations
+
+import hmac
+from collections.abc import Mapping
+from typing import Final
+
+from msgspec.structs import replace
+
+from cluster.errors import InvalidArgument
+from cluster.model.ids import VOLUME_NAME
+from cluster.model.spec_struct import ObjectStruct, SpecStruct
+from cluster.model.units import Timestamp
+
+FEATURE: Final = "elsewhere"
+CLUSTER: Final = ""
+"""In place of a volume's name: the cluster's backup with the pushed images."""
+
+
+class Destination(SpecStruct, frozen=True, kw_only=True, gc=False):
+    """A place as restic names it, and the secrets that open it; these never leave the nodes."""
+
+    url: str = ""
+    password: str = ""
+    credentials: Mapping[str, str] = {}
+    below: str = ""  # the path of one repository
+
+    def __repr__(self) -> str:
+        """Leave the secrets out."""
+        return f"Destination(url={self.url!r})"
+
+    def repository(self, name: str) -> Destination:
+        """Return the repository of a volume, or that of `CLUSTER`.
+
+        Raises:
+            InvalidArgument: the name would lead to another place.
+        """
+        if name and not VOLUME_NAME.fullmatch(name):
+            raise InvalidArgument(f"{name[:80]!r} is no name of a volume")
+        return replace(self, below=f"/volumes/{name}" if name else "/cluster")
+
+
+class Saved(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """The newest generation of a volume, and why the last attempt to save or fetch one failed."""
+
+    at: Timestamp = Timestamp(0)
+    size_bytes: int = 0
+    error: str = ""
+
+
+class Offsite(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """The setting of a cluster; written by `cluster.features.backups.rules.offsite`.
+
+    `line` is the time from which this cluster writes there, 0 after a restore. Generations carry
+    it, or the later time at which a volume got other data, and only those of the present line are
+    ever removed. `keep` has restic's rules, such as {"daily": 7}.
+    """
+
+    destination: Destination
+    key: str  # from which the passwords for nodes are derived
+    line: Timestamp
+    keep: Mapping[str, int]
+    is_paused: bool = False
+    saved: Mapping[str, Saved] = {}  # by volume
+
+    def __repr__(self) -> str:
+        """Leave the key out."""
+        return f"Elsewhere({self.destination!r})"
+
+    def for_node(self, name: str) -> Destination:
+        """Return the repository of a volume with a password that opens no other one."""
+        password = hmac.new(self.key.encode(), name.encode(), "sha256").hexdigest()
+        return replace(self.destination.repository(name), password=password)
+
+
+class OffsiteSnapshot(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """A snapshot of restic. Volumes that were frozen together have the same time."""
+
+    id: str = ""
+    at: Timestamp = Timestamp(0)
+    line: Timestamp = Timestamp(0)
+    cluster_id: str = ""
+    is_dump: bool = False

@@ -1,0 +1,35 @@
+"""What the leader and a node tell each other when they prove the copy of a volume.
+
+The stored result is a `cluster.model.volume.RestoreTest`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final, Literal
+
+from cluster.model.registry_login import RegistryAuth
+from cluster.model.secrets_configs import ConfigSpec, SecretSpec
+from cluster.model.spec_struct import ObjectStruct
+from cluster.model.task import Task
+
+START_TIMEOUT_S: Final = 1800.0
+"""How long a container may take to become healthy."""
+
+
+class RestoreTestOrder(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """A task of a service, with its own secrets and configs by ID; the node isolates it."""
+
+    task: Task
+    generations: Mapping[str, int]  # of the volumes that it gets clones of
+    restore: Mapping[str, tuple[str, ...]] = {}  # commands for dumps, by volume
+    secrets: Mapping[str, SecretSpec] = {}
+    configs: Mapping[str, ConfigSpec] = {}
+    auth: RegistryAuth | None = None
+
+
+class RestoreTestResult(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """How far the container got, or why the copy is not proven."""
+
+    reached: Literal["nothing", "started", "healthy"] = "nothing"
+    error: str = ""

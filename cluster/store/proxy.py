@@ -1,0 +1,69 @@
+"""Finds in the state what concerns the entry: its tasks, the routes, and its stored directory."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+import msgspec
+
+from cluster.model.secrets_configs import Secret
+from cluster.model.service import Service, ServiceSpec
+from cluster.model.stack import stack_of
+from cluster.model.task import Task
+from cluster.store.state import ClusterState
+from stack.engine_api.extensions import HttpRoute, routes_of
+from stack.engine_api.proxy import SERVICE, STACK
+
+SECRET_PREFIX: Final = f"{STACK}."
+
+
+def proxy_service(state: ClusterState) -> Service | None:
+    """Return the entry; no deploy token can make a service of its stack."""
+    service = state.service_by_name(SERVICE)
+    return service if service is not None and stack_of(service.spec.labels) == STACK else None
+
+
+def proxy_tasks(state: ClusterState) -> list[Task]:
+    """Return the entry's tasks that have not ended."""
+    service = proxy_service(state)
+    tasks = state.tasks_of_service(service.id) if service is not None else ()
+    return [task for task in tasks if not task.status.state.is_terminal]
+
+
+def owner_of(spec: ServiceSpec) -> str:
+    """Return who may use the other paths of a service's names: its stack, or it alone."""
+    return stack_of(spec.labels) or f"service {spec.name}"
+
+
+def claimed_routes(state: ClusterState) -> Iterator[tuple[Service, HttpRoute, Service]]:
+    """Yield each route with its service, and with the service that has it.
+
+    These differ while a service is renamed, or two of a stack exchange one: the older one has it.
+    """
+    names: dict[str, Service] = {}
+    addresses: dict[str, Service] = {}
+    named = (service for service in state.services if routes_of(service.spec.labels))
+    for service in sorted(named, key=lambda one: (one.meta.created_at, one.id)):
+        for route in routes_of(service.spec.labels):
+            holder = names.setdefault(route.name, service)
+            if owner_of(holder.spec) == owner_of(service.spec):
+                holder = addresses.setdefault(route.address, service)
+            yield service, route, holder
+
+
+def stored_directories(state: ClusterState) -> dict[str, Secret]:
+    """Return the secrets with the directories of Caddy's storage, by name.
+
+    They are of no stack: so they outlive the entry's, and no deploy token sees or uses them.
+    """
+    found = (one for one in state.secrets if one.spec.name.startswith(SECRET_PREFIX))
+    return {one.spec.name: one for one in found if not stack_of(one.spec.labels)}
+
+
+def files_in(data: bytes) -> dict[str, bytes]:
+    """Return the files of a stored directory; none if a user has made the secret."""
+    try:
+        return msgspec.msgpack.decode(data, type=dict[str, bytes])
+    except msgspec.DecodeError:
+        return {}

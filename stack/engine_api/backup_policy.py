@@ -1,0 +1,97 @@
+"""Defines which copies a volume gets: its ``x-stack`` keys, as JSON in one label of its mounts.
+
+The label is for the managers, who read it from the present spec of each service. It never reaches
+an engine, so a deployment can change it, and no task is replaced for that.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+import msgspec
+
+BACKUPS_LABEL: Final = "com.stackyard.copies"
+
+RATE_LABEL: Final = "com.stackyard.copy-rate"
+"""On the cluster: the megabytes in a second that all copies together may send."""
+
+DEFAULT_RATE: Final = 50
+MAX_BACKUPS: Final = 5
+SHORTEST_S: Final = 10
+LONGEST_S: Final = 31 * 24 * 3600
+DEFAULT_PAUSE_S: Final = 30
+
+_IN_LABEL: Final = {
+    "backups": "copies",
+    "offsite": "elsewhere",
+    "failover_after_s": "recover_after_s",
+    "verify": "prove",
+    "verify_at": "prove_at",
+}
+"""The members that have another name in the label, which older releases read too."""
+
+
+class BackupPolicy(
+    msgspec.Struct,
+    frozen=True,
+    kw_only=True,
+    omit_defaults=True,
+    forbid_unknown_fields=True,
+    rename=_IN_LABEL,
+):
+    """The members have the names of the compose keys; durations are seconds, and end in `_s`."""
+
+    backups: int = 0  # on so many other nodes
+    offsite: bool = False  # at the destination that an administrator has set
+    every_s: int = 3600
+    max_pause_s: int = DEFAULT_PAUSE_S
+    dump: tuple[str, ...] = ()  # a command in the service's container; its output is the copy
+    restore: tuple[str, ...] = ()  # a command there that reads a dump
+    failover_after_s: int = 0  # 0 for never by itself
+    verify: bool = True  # a proof starts the service on a clone; else it only checks the files
+    verify_at: str = "0 3 * * *"  # a schedule
+
+    @property
+    def is_wanted(self) -> bool:
+        """Whether the volume is copied anywhere."""
+        return self.backups > 0 or self.offsite
+
+    def problems(self) -> Iterator[tuple[str, str]]:
+        """Yield what is wrong: the compose key, and a text with the way out."""
+        if not 0 <= self.backups <= MAX_BACKUPS:
+            yield "copies", f"{self.backups} is not between 0 and {MAX_BACKUPS}"
+        if not SHORTEST_S <= self.every_s <= LONGEST_S:
+            yield "every", f"{self.every_s}s is not between {SHORTEST_S}s and {LONGEST_S // 3600}h"
+        if not 1 <= self.max_pause_s <= LONGEST_S:
+            yield "max_pause", f"{self.max_pause_s}s is not between 1s and {LONGEST_S // 3600}h"
+        if self.failover_after_s and not SHORTEST_S <= self.failover_after_s <= 24 * 3600:
+            yield "recover_after", f"{self.failover_after_s}s is not between {SHORTEST_S}s and 24h"
+        if self.failover_after_s and not self.backups:
+            yield "recover_after", "needs a copy on another node: add copies: 1"
+        if bool(self.dump) != bool(self.restore):
+            yield "dump", "one command writes the dump, another reads it: give dump and restore"
+
+    def labels(self) -> dict[str, str]:
+        """Return the labels of a mount with this policy."""
+        return {BACKUPS_LABEL: msgspec.json.encode(self).decode()} if self.is_wanted else {}
+
+
+def policy_in(labels: Mapping[str, str] | None) -> BackupPolicy:
+    """Return the policy in the labels of a mount; without one, nothing `is_wanted`.
+
+    Raises:
+        msgspec.DecodeError: the label holds something else.
+    """
+    return msgspec.json.decode((labels or {}).get(BACKUPS_LABEL, "{}"), type=BackupPolicy)
+
+
+def without_policy(labels: Mapping[str, str] | None) -> dict[str, str]:
+    """Return those labels of a mount that are for the volume itself."""
+    return {key: value for key, value in (labels or {}).items() if key != BACKUPS_LABEL}
+
+
+def rate_of(cluster_labels: Mapping[str, str]) -> int:
+    """Return the bytes in a second that all copies together may send."""
+    text = cluster_labels.get(RATE_LABEL, "")[:9]
+    return ((int(text) if text.isdecimal() else 0) or DEFAULT_RATE) * 1_000_000

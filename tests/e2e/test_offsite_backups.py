@@ -1,0 +1,183 @@
+"""A cluster with copies in an S3 bucket is destroyed, and comes back on other hosts."""
+
+from __future__ import annotations
+
+import contextlib
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.support.small_image import SMALL, import_small
+from tools.lab.cluster import Cluster, wait_for
+from tools.lab.host import environment
+from tools.lab.lab import Lab
+from tools.lab.programs import tool
+from tools.lab.warm_start import WarmStarts
+
+pytestmark = pytest.mark.timeout(900)  # two clusters are set up
+
+OLD_MANAGER, OLD_WORKER, NEW_MANAGER, NEW_WORKER = 1, 2, 3, 4
+STORAGE = NEW_WORKER  # to spare a host
+SECRETS = {
+    "STACK_BACKUP_PASSPHRASE": "kept-outside-the-cluster",
+    "AWS_ACCESS_KEY_ID": "the-id-of-the-key",
+    "AWS_SECRET_ACCESS_KEY": "the-secret-of-the-key",
+}
+COMPOSE = """
+x-service: &service
+  image: stackyard/small:1
+  network_mode: host
+  stop_grace_period: 1s
+  command: [sh, -c, 'test -e /data/file || echo empty >> /data/starts; sleep 100000 & wait']
+services:
+  db:
+    <<: *service
+    volumes: [rows:/data, uploads:/uploads]
+    secrets: [word]
+    deploy: {placement: {constraints: [node.role == worker]}}
+  web:
+    <<: *service
+    volumes: [pages:/data]
+    deploy: {placement: {constraints: [node.role == manager]}}
+volumes:
+  rows: {x-stack: {elsewhere: true, copies: 1}}
+  uploads: {x-stack: {elsewhere: true}}
+  pages:
+    x-stack:
+      elsewhere: true
+      dump: [sh, -c, 'cat /data/file || echo nothing']
+      restore: [sh, -c, 'cat > /data/file']
+secrets:
+  word: {environment: WORD}
+"""
+
+
+@pytest.fixture
+def hosts_with_bucket(tmp_path: Path) -> Iterator[Cluster]:
+    """Four hosts in no cluster, with Debian's restic unless this machine has one."""
+    path = f"{environment()['PATH']}:{tool('restic')}/usr/bin"
+    keys = f"{SECRETS['AWS_ACCESS_KEY_ID']},{SECRETS['AWS_SECRET_ACCESS_KEY']}"
+    (tmp_path / "s3/bucket").mkdir(parents=True)
+    serve = (f"{tool('rclone')}/bin/rclone", "serve", "s3", "--addr=:9000", f"--auth-key={keys}")
+    lab = Lab("away", subnet="10.76.37.0/24")
+    with WarmStarts() as starts, contextlib.ExitStack() as servers, lab:
+        lab.warm_starts = starts
+        lab.down()
+        lab.up(4, images=())
+        for host in lab.hosts():
+            lab.start_netd(host.index)
+            lab.start_stackd(host.index, variables={"PATH": path})
+        command = lab.argv_in(STORAGE, *serve, "--config=/dev/null", f"{tmp_path}/s3")
+        servers.enter_context(subprocess.Popen(command, stderr=subprocess.DEVNULL))
+        connect = "import socket; socket.create_connection(('127.0.0.1', 9000)).close()"
+        wait_for("the bucket", lambda: lab.enter(STORAGE, "python3", "-c", connect))
+        yield Cluster(lab, tmp_path, (OLD_MANAGER, OLD_WORKER))
+
+
+def test_a_destroyed_cluster_comes_back_on_other_hosts(
+    hosts_with_bucket: Cluster, tmp_path: Path
+) -> None:
+    cluster, lab = hosts_with_bucket, hosts_with_bucket.lab
+    url, said = f"s3:http://{cluster.address(STORAGE)}:9000/bucket/shop", list[str]()
+
+    def stack(*words: str, code: int | None = 0, host: int | None = None, **others: str) -> str:
+        done = cluster.stack(*words, code=code, host=host, env={**SECRETS, **others})
+        said.append(done.stdout + done.stderr)
+        return said[-1]
+
+    def inside(service: str, script: str) -> str:
+        return stack("exec", f"shop_{service}", "sh", "-c", script)
+
+    def listed(*words: str) -> list[dict[str, Any]]:
+        return cluster.rows("cluster", "elsewhere", *words)
+
+    def join(host: int) -> None:
+        token = cluster.token(host=cluster.asked)
+        stack("cluster", "join", "--token", token, cluster.address(cluster.asked), host=host)
+
+    stack("cluster", "init", "--advertise-addr", cluster.address(OLD_MANAGER))
+    cluster.docker("swarm", "update", "--dispatcher-heartbeat", "5s")
+    join(OLD_WORKER)
+    import_small(lab, OLD_MANAGER)
+    lab.enter(
+        OLD_MANAGER, "stack", "-H", f"unix://{lab.host(1).stackd_socket}", "image", "push", SMALL
+    )
+    refused = stack("cluster", "elsewhere", "set", url, code=1, AWS_SECRET_ACCESS_KEY="x" * 20)
+    assert "signature" in refused
+    stack("cluster", "elsewhere", "set", url, "--keep", "last=2")
+    stack("deploy", "-c", cluster.compose_file(COMPOSE), "shop", WORD="open sesame")
+    inside("db", "echo first > /data/file; echo photo > /uploads/file")
+    inside("web", "echo page > /data/file")
+    wait_for("all to be saved", lambda: [one["State"] for one in listed("ls")] == ["saved"] * 4)
+    assert "no service has a volume shop_row " in stack(
+        "cluster", "elsewhere", "save", "shop_row", code=1
+    )
+    stack("cluster", "elsewhere", "save", "shop_rows")
+    inside("db", "echo second > /data/file")
+    stack("cluster", "elsewhere", "save")
+    good = listed("generations", "shop_rows")
+    assert len(good) == 2, "the oldest of three is gone"
+    for name in ("shop_rows", "(cluster)"):
+        assert cluster.metric("stackyard_elsewhere_failing", name) == [0]
+        assert cluster.metric("stackyard_elsewhere_timestamp_seconds", name)[0] > 0
+        assert cluster.metric("stackyard_elsewhere_max_age_seconds", name)[0] > 3600
+
+    lab.poweroff(OLD_MANAGER)
+    lab.poweroff(OLD_WORKER)
+    cluster.asked, cluster.hosts = NEW_MANAGER, (NEW_MANAGER, NEW_WORKER)
+    restore = (
+        "cluster",
+        "restore",
+        "--from",
+        url,
+        "--advertise-addr",
+        cluster.address(NEW_MANAGER),
+    )
+    wrong = stack(*restore, code=1, STACK_BACKUP_PASSPHRASE="not-the-one-of-before")
+    assert "the password is wrong" in wrong
+    waiting = stack(*restore, code=1)
+    assert "shop_pages: back as of" in waiting
+    assert "shop_rows: no node" in waiting
+    cluster.wait_running("shop_web", 1)
+    assert inside("web", "cat /data/file") == "page\n"
+    assert any("elsewhere" in task.error for task in cluster.tasks("shop_db"))
+    join(NEW_WORKER)
+    cluster.wait_running("shop_db", 1, limit_s=180)
+    found = inside("db", "cat /data/file /uploads/file /data/starts /run/secrets/word")
+    assert found == "second\nphoto\nempty\nopen sesame", "only the very first start was empty"
+
+    assert "paused" in stack("cluster", "elsewhere", "save", code=1)
+    assert "elsewhere resume" in stack("cluster", "doctor", code=None)
+    assert cluster.metric("stackyard_elsewhere_failing", "shop_rows") == [1]
+    assert "volume shop_rows is not saved elsewhere" in stack("volume", "ls")
+    stack("volume", "restore", "shop_rows", "--generation", good[0]["ID"])
+    wait_for(
+        "the older one",
+        lambda: (
+            cluster.stack("exec", "shop_db", "cat", "/data/file", code=None).stdout == "first\n"
+        ),
+    )
+    assert "has no volume shop_row" in stack("volume", "restore", "shop_row", code=1)
+    stack("cluster", "elsewhere", "set", url, "--keep", "last=1")
+    stack("cluster", "elsewhere", "resume")
+    for _ in range(2):
+        stack("cluster", "elsewhere", "save", "shop_rows")
+    assert listed("generations", "shop_rows")[:-1] == good, "those of before are never removed"
+
+    stack("cluster", "elsewhere", "pause")
+    assert all("paused" in one["State"] for one in listed("ls"))
+    stack("cluster", "elsewhere", "rm")
+    assert "there is no destination" in stack("volume", "ls")
+    assert "cluster elsewhere rm" in stack("audit")
+
+    said += [stack("audit"), stack("cluster", "inspect"), stack("volume", "inspect", "shop_rows")]
+    for secret in SECRETS.values():
+        assert secret not in "".join(said)
+        places = [f"{host.directory}/stackd" for host in lab.hosts()]
+        places += [*(str(host.log("stackd")) for host in lab.hosts()), f"{tmp_path}/s3"]
+        assert (
+            subprocess.run(["grep", "-rlF", "-Dskip", secret, *places], check=False).returncode == 1
+        )

@@ -1,0 +1,162 @@
+"""The entry serves names over HTTPS, with a real Caddy and a real ACME server."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from stack.engine_api.proxy import SERVICE, STACK
+from tests.support.proxy_lab import Authority, import_caddy, set_names
+from tests.support.typed_commands import commands
+from tools.lab.cluster import Cluster, wait_for
+from tools.lab.host import ROOT
+from tools.soak.proxy import NAMES, ON_WORKERS, echo, entry_host, get, run_trial
+
+pytestmark = pytest.mark.timeout(900)  # the entry moves several times
+
+PAGE = "docs/domains.md"
+
+
+@pytest.fixture(scope="module")
+def authority(hosts: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Authority]:
+    import_caddy(hosts.lab)
+    started = Authority(hosts.lab, tmp_path_factory.mktemp("authority"))
+    yield started
+    started.stop()
+    set_names(hosts.lab, {})
+
+
+def typed(cluster: Cluster, directory: Path, command: str, *more: str) -> tuple[int, str]:
+    """Type a command of the page on the first host."""
+    assert command in commands(PAGE)
+    command = command.replace("ADDRESS", cluster.address(3))
+    socket = cluster.lab.host(1).stackd_socket
+    script = f"cd {directory}; PATH={ROOT}/.venv/bin:$PATH DOCKER_HOST=unix://{socket} {command} "
+    done = cluster.lab.enter(1, "sh", "-c", script + shlex.join(more), check=False)
+    return done.returncode, done.stdout + done.stderr
+
+
+def test_names_are_served_and_keep_their_certificates_when_the_entrys_node_is_lost(
+    cluster: Cluster, authority: Authority, tmp_path: Path
+) -> None:
+    lab, root, here = cluster.lab, authority.root, cluster.address(1)
+    names = dict.fromkeys(("app.test", "www.app.test", "deaf.test", "a.own.test"), here)
+    set_names(lab, names | {"away.test": here.rpartition(".")[0] + ".200"})
+    services = {
+        "web": echo("web", ["App.test", {"name": "www.app.test", "redirect": "app.test"}]),
+        "api": echo("api", ["app.test/api/v1", "deaf.test:81", "away.test", "a.own.test"]),
+    }
+    assert "no entry runs" in cluster.deploy("shop", services).stderr
+    Path(cluster.compose_file({"services": services})).rename(tmp_path / "docker-compose.yml")
+
+    def make_own(name: str) -> None:
+        lab.enter(
+            1, "openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "3",
+            "-subj", "/CN=mine", "-addext", f"subjectAltName=DNS:{name}",
+            "-keyout", f"{tmp_path}/privkey.pem", "-out", f"{tmp_path}/fullchain.pem",
+        )  # fmt: skip
+        typed(cluster, tmp_path, "cat fullchain.pem privkey.pem > site.pem")
+
+    make_own("*.own.test")
+    options = (*authority.options, *ON_WORKERS, "--behind", cluster.address(3))
+    code, said = typed(cluster, tmp_path, "stack entry up --certificate site.pem", *options)
+    assert code == 0, said
+    deploy = "stack deploy -c docker-compose.yml shop"
+    assert (
+        "shop_web: https://app.test (port 8080)\n"
+        in typed(cluster, tmp_path, deploy, "--resolve-image", "never")[1]
+    )
+
+    def certified() -> set[str]:
+        routes = cluster.api("GET", "/stackyard/entry")["Routes"]
+        return {one["Name"] for one in routes if one["Certificate"]}
+
+    wait_for("certificates, without a visitor", lambda: certified() == names.keys())
+    assert get(cluster, root, "https://APP.test/api/v2").startswith("web /api/v2 ")
+    assert get(cluster, root, "https://app.test/api/v1/{env.HOME}", "-g").startswith("api /api/v1/")
+    assert get(cluster, root, "http://www.app.test/a?b", "-L").startswith("web /a?b ")
+    assert get(cluster, tmp_path / "fullchain.pem", "https://a.own.test/").startswith("api / ")
+    assert get(cluster, root, f"http://{here}/").endswith(" 404")
+
+    # Only the load balancer, h3, may name the client.
+    def through(host: int, *options: str) -> str:
+        curl = ("curl", "-s", "--cacert", str(root), "--connect-to", f"::{here}:", *options)
+        return lab.enter(host, *curl, check=False).stdout
+
+    decrypted = ("-H", "X-Forwarded-Proto: https", "-H", "X-Forwarded-For: 192.0.2.7")
+    assert through(3, *decrypted, "http://app.test/").startswith("web / 192.0.2.7")
+    assert through(3, "--haproxy-protocol", "https://app.test/") == f"web / {cluster.address(3)}"
+    assert through(2, *decrypted, "http://app.test/") == ""
+    assert through(2, *decrypted, "https://app.test/") == f"web / {cluster.address(2)}"
+
+    six = [lab.host(n).address6 for n in (1, 2)]
+    over_ipv6 = ("curl", "-sk", "--connect-to", f"::[{six[0]}]:", "https://app.test/")
+    assert lab.enter(2, *over_ipv6).stdout == f"web / {six[1]}"
+
+    code, said = typed(cluster, tmp_path, "stack entry")
+    assert code == 1
+    assert "deaf.test gets no answer from shop_api on port 81" in said
+    assert "away.test points to" in said
+    assert "away.test has no certificate yet" in said
+    assert "a.own.test needs a newer certificate" in said
+    assert "warning: app.test" not in said.lower()
+
+    # The way of the entry is closed to other tasks.
+    vips = cluster.service("shop_api")["Endpoint"]["VirtualIPs"]
+    ingress = cluster.api("GET", "/networks/ingress")["Id"]
+    (vip,) = (one["Addr"].partition("/")[0] for one in vips if one["NetworkID"] == ingress)
+    host = entry_host(cluster)
+    beside = echo("other", "other.test", placement={"constraints": [f"node.hostname==h{host}"]})
+    cluster.deploy("other", {"web": beside})
+    ask = ("wget", "-qO-", f"http://{vip}:8080/")
+    assert "api / " in cluster.stack("exec", SERVICE, *ask).stdout
+    assert cluster.stack("exec", "other_web", "timeout", "3", *ask, code=None).stdout == ""
+    cluster.stack("rm", "--yes", "other")
+
+    key = cluster.stack("exec", SERVICE, "sh", "-c", "cat /run/entry/storage/*/*/app.test/*.key")
+    line = key.stdout.splitlines()[1]
+    disks = [str(one.engine_socket.parent) for one in lab.hosts()]
+    found = lab.enter(
+        1, "grep", "-rlF", "-D", "skip", "--exclude-dir=usr", "-e", line, *disks, check=False
+    )
+    assert found.stdout == ""
+
+    def served() -> str:
+        return get(cluster, root, "https://app.test/", "-m", "3", "-w", "%{certs}")
+
+    before, accounts = served().partition("Subject:")[2], authority.requests("new-account")
+    assert "BEGIN CERTIFICATE" in before
+    lab.poweroff(host)
+    wait_for("the entry on another node", lambda: served().startswith("web / "))
+    assert served().partition("Subject:")[2] == before
+    cluster.stack("entry", "down", "--yes")
+    assert "no entry runs" in cluster.stack("entry", code=1).stderr
+    assert typed(cluster, tmp_path, "stack entry up", *authority.options)[0] == 0
+    wait_for("the new entry", lambda: served().startswith("web / "))
+    assert served().partition("Subject:")[2] == before
+    assert authority.requests("new-account") == accounts
+    assert STACK in cluster.stack("ls").stdout
+    make_own("*.app.test")  # for www.app.test, which has a certificate of the authority
+    options = (*authority.options[:4], "--certificate", "site.pem")
+    assert typed(cluster, tmp_path, "stack entry up --ca local", *options)[0] == 0
+    routes = cluster.api("GET", "/stackyard/entry")["Routes"]
+    assert [one["Certificate"]["IsOwn"] for one in routes if one["Redirect"]] == [True]
+    assert get(cluster, root, "https://app.test/", "--insecure").startswith("web / ")
+    (token,) = (one for one in commands(PAGE) if one.startswith("stack token"))
+    assert typed(cluster, tmp_path, token)[0] == 0
+    cluster.stack("token", "rm", "ci")
+
+
+def test_no_request_is_lost_during_updates_scaling_a_drain_and_a_move_of_the_entry(
+    cluster: Cluster, authority: Authority, tmp_path: Path
+) -> None:
+    set_names(cluster.lab, dict.fromkeys(NAMES, cluster.address(1)))
+    with cluster.long_heartbeats():
+        up = "stack entry up --behind ADDRESS"
+        assert typed(cluster, tmp_path, up, *authority.options, *ON_WORKERS)[0] == 0
+        counts = run_trial(cluster, authority, 1, 10, print)
+    assert counts["answered"] > 100
+    assert not [what for what in counts if what.startswith("lost")], counts

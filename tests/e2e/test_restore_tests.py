@@ -1,0 +1,152 @@
+"""Copies of volumes are proven: their files are read, and their service is started on a clone."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tools.lab.cluster import HOSTS, MANAGER, WORKERS, Cluster, lean, wait_for
+
+HOME, KEEPER = WORKERS
+COPIED = {"copies": 1, "every": "10s"}
+
+START = """cd /var/lib/postgresql; PATH=$PATH:$(echo /usr/lib/postgresql/*/bin)
+if test -d /live; then
+  set -e; initdb -N --locale=C -U postgres data
+  echo "create table a as select 'the-row'::text as b" | postgres --single -D data postgres
+fi
+exec start-postgres
+""".replace("$", "$$")
+
+# only the live service has /live; all else is what a proof must have, and must not
+CHECK = """cd /var/lib/postgresql; grep -q ready data/postmaster.pid || exit 1
+grep -rq the-row data/base/5 && grep -q :1538 /proc/net/tcp || exit 1
+test -d /live && exit
+test "$(ls /sys/class/net | grep -v tunl0 | grep -v bonding)" = lo || exit 1
+test -s /run/secrets/own && test ! -e /run/secrets/other && test ! -e /cache/live || exit 1
+touch /var/lib/postgresql/from-the-proof
+""".replace("$", "$$")
+
+
+@pytest.fixture
+def cluster(cluster: Cluster) -> Iterator[Cluster]:
+    """Leaves no copies."""
+    yield cluster
+    cluster.restore()
+    for host in HOSTS:
+        for name in cluster.lab.enter(
+            host, "ls", copies(cluster, host), check=False
+        ).stdout.split():
+            cluster.stack("volume", "rm", "--copies", name, code=None)
+
+
+def copies(cluster: Cluster, host: int) -> str:
+    return f"{cluster.lab.engine(host, 'GET', '/info')['DockerRootDir']}/stackyard-copies"
+
+
+def deploy(cluster: Cluster, file: Mapping[str, Any]) -> None:
+    """Run the services on `HOME`, with their copies on `KEEPER`."""
+    for host in (MANAGER, KEEPER):
+        cluster.stack("node", "update", "--availability", "pause", f"h{host}")
+    path = cluster.compose_file(file)
+    cluster.stack("deploy", "-c", path, "--resolve-image", "never", "--stable", "0", "proof")
+    cluster.stack("node", "update", "--availability", "active", f"h{KEEPER}")
+
+
+def proven(cluster: Cluster, name: str) -> str:
+    return "".join(r.get("Proven", "") for r in cluster.rows("volume", "ls") if r["Name"] == name)
+
+
+def prove(cluster: Cluster, name: str) -> str:
+    done = cluster.stack("volume", "prove", name, code=None)
+    assert ("proven: " in done.stdout + done.stderr) == (done.returncode == 0)
+    return done.stdout + done.stderr
+
+
+def test_a_database_is_proven_on_a_clone_and_a_damaged_file_turns_it_red(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    def on_keeper(script: str) -> str:
+        return cluster.lab.enter(KEEPER, "sh", "-c", script).stdout
+
+    cluster.load_images("guestbook")
+    (tmp_path / "secret").write_text("only-for-the-test")
+    check = {"test": ["CMD", "sh", "-c", CHECK], "interval": "1s", "retries": 20}
+    db = {
+        **lean(),
+        "image": "stackyard/postgres:1",
+        "environment": {"POSTGRES_PASSWORD": "test"},
+        "command": ["sh", "-c", START],
+        "secrets": ["own"],
+        "volumes": ["data:/var/lib/postgresql", "cache:/cache", "/tmp:/live:ro"],
+        "healthcheck": check,
+    }
+    file = {
+        "services": {"db": db, "other": {**lean(), "secrets": ["other"]}},
+        "volumes": {"data": {"x-stack": COPIED}, "cache": {}},
+        "secrets": {name: {"file": str(tmp_path / "secret")} for name in ("own", "other")},
+    }
+    deploy(cluster, file)
+    [live] = cluster.wait_running("proof_db", 1)
+    cluster.enter(live, "touch", "/cache/live")
+    files = f"{copies(cluster, KEEPER)}/proof_data/*/files"
+    wait_for("a copy with the row", lambda: on_keeper(f"grep -s ready {files}/data/*.pid || true"))
+    wait_for("its report", lambda: "ago" in cluster.stack("volume", "ls").stdout)
+
+    said = prove(cluster, "proof_data")
+    assert "proven: all checksums are right and its service is healthy on a clone" in said
+    assert proven(cluster, "proof_data").endswith(" ago")
+    assert not on_keeper(f"find {files} -name from-the-proof")
+    assert cluster.container_ids("proof_db") == {live.id}
+    assert not cluster.lab.engine(KEEPER, "GET", "/volumes")["Volumes"]
+
+    # as a failing disk does it: size and time stay
+    on_keeper(
+        f"for f in {files}/data/base/1/PG_VERSION; do t=$(stat -c %y $f);"
+        ' printf X | dd of=$f conv=notrunc; touch -d "$t" $f; done'
+    )
+    assert "is damaged: data/base/1/PG_VERSION" in prove(cluster, "proof_data")
+    assert proven(cluster, "proof_data").startswith("FAILED ")
+    doctor = cluster.stack("cluster", "doctor", code=1).stdout
+    assert "volume proof_data: its proof of" in doctor
+    assert cluster.metric("stackyard_volume_proof_failed", "proof_data") == [1]
+    assert cluster.metric("stackyard_volume_last_proof_timestamp_seconds", "proof_data")[0] > 0
+    assert cluster.metric("stackyard_volume_copy_max_age_seconds", "proof_data")[0] > 0
+    wait_for("a whole copy again", lambda: "proven: " in prove(cluster, "proof_data"), pause_s=3)
+    assert "its proof of" not in cluster.stack("cluster", "doctor", code=None).stdout
+
+
+def test_proofs_come_at_their_time_and_say_what_they_have_not_proven(cluster: Cluster) -> None:
+    def service(name: str, script: str = "true", **more: Any) -> dict[str, Any]:
+        command = ["sh", "-c", f"trap exit TERM; {script}; while :; do sleep 0.2; done"]
+        return {**lean(), "command": command, "volumes": [f"{name}:/data"], **more}
+
+    soon = {**COPIED, "prove_at": "@every 5s"}
+    write = "echo text > /data/file"
+    check = {"test": "! grep -qs wrong /data/restored", "interval": "1s"}
+    pinned = lean(placement={"constraints": [f"node.hostname==h{HOME}"]})["deploy"]
+    services = {
+        "plain": service("plain", write),
+        "fails": service("fails", f"test -e /data/file && echo no luck && exit 7; {write}"),
+        "pinned": service("pinned", write, deploy=pinned),
+        "good": service("good", healthcheck=check),
+        "bad": service("bad", healthcheck=check),
+    }
+    restore = ["sh", "-c", "cat > /data/restored"]
+    volumes = {name: {"x-stack": soon} for name in services}
+    for name, text in (("good", "right"), ("bad", "wrong")):
+        volumes[name] = {"x-stack": {**soon, "dump": f"echo {text}", "restore": restore}}
+    deploy(cluster, {"services": services, "volumes": volumes})
+    found = {
+        name: wait_for(name, lambda name=name: proven(cluster, f"proof_{name}"), limit_s=300)
+        for name in services
+    }
+    assert found["plain"].endswith("ago (no health check)")
+    assert found["pinned"].endswith("ago (files only)")
+    assert found["good"].endswith(" ago"), found
+    doctor = cluster.stack("cluster", "doctor", code=1).stdout
+    assert "it exited with 7: no luck" in doctor
+    assert "its health check failed after the restore" in doctor

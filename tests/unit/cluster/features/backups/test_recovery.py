@@ -1,0 +1,312 @@
+"""Which copy takes the place of a lost volume, and when the leader may take it by itself."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Callable
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from cluster.errors import FailedPrecondition, NotFound, Unavailable
+from cluster.features.backups.leader import recovery as volume_recovery
+from cluster.features.backups.leader.recovery import VolumeRecovery
+from cluster.features.doctor.findings.services import service_findings
+from cluster.features.volumes.leader.transfers import VolumeTransfers
+from cluster.locality.homes import forget_home, homes_of, set_home
+from cluster.model.container import ContainerSpec, Mount, VolumeOptions
+from cluster.model.ids import NodeId
+from cluster.model.node import Node
+from cluster.model.service import Service
+from cluster.model.task import Task
+from cluster.model.task_state import TaskState
+from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.volume import FEATURE as VOLUMES
+from cluster.model.volume import NodeVolume, VolumeBackup, VolumeHome, VolumeStep
+from cluster.model.volume_recovery import FEATURE, Lease
+from cluster.orchestrator.outdated_tasks import OutdatedCheck
+from cluster.scheduler.schedule import PENDING_TASKS, Scheduler
+from cluster.store.change import Plan
+from cluster.store.formats import FORMAT_FEATURES
+from stack.engine_api.backup_policy import BackupPolicy
+from tests.support.builders import counting_ids, make_cluster, make_node, make_service, make_task
+from tests.support.identities import credentials
+from tests.support.manual_clock import ManualClock
+from tests.support.memory_store import MemoryStore
+
+
+def database(*volumes: str, version: int = 1, **policy: Any) -> Service:
+    options = VolumeOptions(labels=BackupPolicy(backups=1, **policy).labels())
+    mounts = (Mount(source=one, target=f"/{one}", volume_options=options) for one in volumes)
+    service = make_service("db", spec_version=version)
+    container = ContainerSpec(image="db", mounts=tuple(mounts))
+    template = replace(service.spec.task_template, container_spec=container)
+    return replace(service, spec=replace(service.spec, task_template=template))
+
+
+class World:
+    """Node a is down with the volumes, and b has copies; the nodes carry out any step."""
+
+    def __init__(self, *volumes: str, **policy: Any) -> None:
+        self.volumes = volumes = volumes or ("data",)
+        self.clock = ManualClock()
+        self.service = database(*volumes, **policy)
+        home = VolumeHome(node_id=NodeId("a"), node_name="a", generation=7)
+        nodes = [make_node(one, features=(VOLUMES, FEATURE, *FORMAT_FEATURES)) for one in "abc"]
+        self.store = MemoryStore(
+            replace(make_cluster(), volume_homes=dict.fromkeys(volumes, home)),
+            *(replace(node, volumes=()) for node in nodes),
+            self.service,
+            make_task("old", self.service, node="a", state=TaskState.RUNNING),
+            make_task("new", self.service, state=TaskState.PENDING),
+            clock=self.clock,
+        )
+        self.change("a", volumes=tuple(NodeVolume(name=one) for one in volumes))
+        self.mark("a", "down")
+        self.keep("b", age_s=250)
+        self.steps: list[tuple[str, str, str]] = []
+        self.on_step: Callable[[VolumeStep], object] = lambda _: None
+        self.started: list[str] = []
+        copies = VolumeTransfers(self.store, self, self.clock, counting_ids())  # type: ignore[arg-type]
+        self.recovery = VolumeRecovery(self.store, self, copies, self.clock)  # type: ignore[arg-type]
+
+    async def carry_out(self, node: Node, step: VolumeStep, *, timeout_s: float) -> bytes:
+        self.steps.append((node.id, step.action, step.volume))
+        self.on_step(step)
+        return b""
+
+    @contextlib.asynccontextmanager
+    async def begun(self, node: Node, step: VolumeStep) -> AsyncIterator[None]:
+        yield
+
+    def node(self, name: str) -> Node:
+        return next(one for one in self.store.view().nodes if one.id == name)
+
+    @property
+    def old_task(self) -> Task:
+        return next(one for one in self.store.view().tasks if one.id == "old")
+
+    def change(self, name: str, **members: Any) -> None:
+        self.store.put(replace(self.node(name), **members))
+
+    def mark(self, name: str, state: Any) -> None:
+        self.clock.advance(0.001)
+        status = replace(self.node(name).status, state=state, since=self.clock.now())
+        self.change(name, status=status)
+
+    def keep(self, name: str, age_s: int, generation: int = 7, **facts: Any) -> None:
+        at = Timestamp(self.clock.now() - age_s * SECOND_NS)
+        times = {"taken_at": at, "same_since": at, "generation": generation}
+        kept = (VolumeBackup(volume=one, id=name, **times, **facts) for one in self.volumes)
+        self.change(name, backups=tuple(kept))
+
+    def schedule(self) -> Plan:
+        now = self.clock.now()
+        return Scheduler().reconcile(self.store.view(), PENDING_TASKS, now, counting_ids())
+
+    @property
+    def reason(self) -> str:
+        [task] = self.schedule().update
+        assert isinstance(task, Task)
+        return task.status.error
+
+    async def recover(self, node: str = "", *, is_automatic: bool = False) -> set[str]:
+        """Return the homes afterwards."""
+        source = self.node(node) if node else None
+        await self.recovery.recover("data", source, lambda _: None, is_automatic=is_automatic)
+        return {home.node_id for home in homes_of(self.store.view()).values()}
+
+    @contextlib.asynccontextmanager
+    async def leading(self) -> AsyncIterator[None]:
+        async with asyncio.TaskGroup() as group:
+            duty = group.create_task(self.recovery.run(self.started.append))
+            await self.wait(0)
+            yield
+            duty.cancel()
+
+    async def wait(self, seconds: float) -> None:
+        self.clock.advance(seconds)
+        for _ in range(20):
+            await asyncio.sleep(0)
+
+
+@pytest.fixture(autouse=True)
+def _without_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(volume_recovery, "LOOK_S", 0)
+
+
+def test_a_waiting_task_names_the_newest_copy_and_its_age_stays_right() -> None:
+    world = World()
+    world.keep("c", age_s=900)
+    offer = "; the newest copy is 4 minutes old, on b: `stack volume recover data` takes it)"
+    assert world.reason.endswith(offer)
+    assert world.schedule().wake_at == world.clock.now() + 50 * SECOND_NS
+    world.clock.advance(3 * 3600)
+    assert "is 3 hours old" in world.reason
+
+
+def test_the_doctor_names_the_copy_rather_than_an_earlier_failure() -> None:
+    world = World()
+    now, old = world.clock.now(), world.old_task
+    failed = replace(old.status, state=TaskState.FAILED, error="exit 1", timestamp=now)
+    ended = replace(old, status=failed, desired_state=TaskState.SHUTDOWN)
+    world.store.put(ended)
+    assert "exit 1" in next(service_findings(world.store.view(), now)).text
+    world.store.put(*world.schedule().update)
+    assert "the newest copy is" in next(service_findings(world.store.view(), now)).text
+
+
+async def test_volumes_of_a_service_are_recovered_together_and_the_old_task_ends() -> None:
+    world = World("data", "files")
+    assert await world.recover() == {"b"}
+    assert [step[1] for step in world.steps] == ["recover", "recover", "place", "place"]
+    state = world.store.view()
+    assert not world.old_task.is_wanted
+    assert homes_of(state)["data"].former_nodes == (), "prune must not take what a has"
+    assert homes_of(state)["data"].origin == world.node("b").backups[0]
+
+
+@pytest.mark.parametrize("why", ["which is down", "and is damaged", "which has other data"])
+async def test_an_older_copy_is_taken_only_when_its_node_is_named(why: str) -> None:
+    world = World()
+    world.keep("c", age_s=10, is_damaged="damaged" in why)
+    if "down" in why:
+        world.mark("c", "down")
+    if "other" in why:
+        world.change("c", volumes=(NodeVolume(name="data"),))
+    assert f"on c, {why}" in world.reason
+    with pytest.raises(FailedPrecondition, match=f"{why}.*4 minutes old .* data --from b"):
+        await world.recover()
+    with pytest.raises(FailedPrecondition, match=why):
+        await world.recover("c")
+    assert await world.recover("b") == {"b"}
+
+
+async def test_a_copy_of_former_data_is_not_offered() -> None:
+    world = World()
+    world.keep("b", age_s=10, generation=6)
+    assert "copy" not in world.reason
+    with pytest.raises(NotFound, match=r"no copy of its last data.* --from b"):
+        await world.recover()
+
+
+@pytest.mark.parametrize("action", ["recover", "place"])
+async def test_a_node_that_returns_before_the_end_keeps_its_newer_data(action: str) -> None:
+    world = World()
+    world.on_step = lambda step: step.action == action and world.mark("a", "ready")
+    with pytest.raises(FailedPrecondition, match="is not lost: its data is on a"):
+        await world.recover()
+    home = homes_of(world.store.view())["data"]
+    assert (home.node_id, home.hold, home.former_nodes) == ("a", None, ("b",))
+
+
+async def test_the_old_volume_is_used_by_no_task_and_set_aside_when_its_task_has_ended() -> None:
+    world = World()
+    await world.recover()
+    await world.store.update(lambda tx: forget_home(tx, "data", NodeId("b")))
+    world.mark("a", "ready")
+    assert "a has volume data as it was before a recovery" in world.reason
+    async with world.leading():
+        assert ("a", "aside", "data") not in world.steps
+        old = world.old_task
+        world.store.put(replace(old, status=replace(old.status, state=TaskState.SHUTDOWN)))
+        await world.wait(60)
+    assert world.steps.count(("a", "aside", "data")) == 1
+
+
+async def test_the_leader_waits_longer_than_a_lease_and_each_new_one_begins_anew() -> None:
+    world = World(failover_after_s=100)
+    world.clock.advance(1000)  # it is down for long, by the wall clock
+    async with world.leading():
+        await world.wait(109)
+    async with world.leading():
+        await world.wait(109)
+        world.mark("a", "ready")  # between two looks
+        world.mark("a", "down")
+        await world.wait(0)
+        await world.wait(109)
+        with pytest.raises(Unavailable):
+            await world.recover(is_automatic=True)
+        assert not world.started
+        await world.wait(2)
+        assert world.started == ["data"]
+        assert await world.recover(is_automatic=True) == {"b"}
+
+
+async def test_the_time_that_the_old_task_was_started_with_counts() -> None:
+    world = World(failover_after_s=100)
+    world.store.put(database("data", failover_after_s=10, version=2))
+    async with world.leading():
+        await world.wait(109)
+        assert not world.started
+        await world.wait(2)
+        assert world.started
+
+
+@pytest.mark.parametrize("why", ["", "started without", "is no task", "older stackd", "not known"])
+async def test_nothing_is_recovered_by_itself_unless_its_node_has_stopped_it(why: str) -> None:
+    world = World(failover_after_s=0 if why in ("", "started without") else 10)
+    if why == "started without":
+        world.store.put(database("data", failover_after_s=10, version=2))
+    elif why == "is no task":
+        world.change("a", volumes=(NodeVolume(name="data", writers=("backup",)),))
+    elif why == "older stackd":
+        world.change("a", description=make_node("a").description)
+    elif why == "not known":
+        await world.store.update(lambda tx: tx.delete(world.old_task))
+    assert why in world.reason
+    async with world.leading():
+        await world.wait(10**6)
+    assert not world.started
+
+
+async def test_only_the_home_gets_a_lease_and_not_while_it_counts_as_down() -> None:
+    world, asked = World(), Lease(volumes=frozenset({"data"}))
+    a, b = (credentials(one, "worker").identity for one in "ab")
+    with pytest.raises(Unavailable):
+        await world.recovery.lease(a, asked)
+    assert await world.recovery.lease(b, asked) == Lease()
+    await world.recover()
+    world.mark("a", "ready")
+    assert await world.recovery.lease(a, asked) == Lease()
+    assert await world.recovery.lease(b, asked) == asked
+
+
+def test_only_recover_after_of_a_policy_replaces_a_task() -> None:
+    world = World()
+    state, task = world.store.view(), world.old_task
+    assert not OutdatedCheck(state, database("data", version=2, every_s=60))(task)
+    assert OutdatedCheck(state, database("data", version=2, failover_after_s=60))(task)
+
+
+async def test_the_waiting_task_says_why_the_leader_has_failed() -> None:
+    world = World(failover_after_s=10)
+    world.change("b", spec=replace(world.node("b").spec, availability="drain"))
+    async with world.leading():
+        await world.wait(60)
+        with pytest.raises(FailedPrecondition):
+            await world.recover(is_automatic=True)
+    assert "tries again: b has the copy, but it accepts no tasks" in world.reason
+
+
+def test_ended_tasks_without_a_lease_do_not_show_that_the_node_has_stopped() -> None:
+    world = World()
+    old = world.old_task  # its successor was given up and forgotten, and may still run
+    ended = replace(old.status, state=TaskState.SHUTDOWN)
+    world.store.put(replace(old, status=ended, desired_state=TaskState.SHUTDOWN))
+    world.store.put(database("data", failover_after_s=10, version=2))
+    assert "the cluster does not, as it is not known what runs on a" in world.reason
+
+
+@pytest.mark.parametrize("age_s", [100, 7 * 86400])
+async def test_a_copy_that_was_too_old_through_failures_is_left_to_the_user(age_s: int) -> None:
+    world = World(failover_after_s=10, every_s=60)
+    world.keep("b", age_s=age_s)
+    home = replace(homes_of(world.store.view())["data"], backup_error="the disk has no room")
+    await world.store.update(lambda tx: set_home(tx, "data", home))
+    async with world.leading():
+        await world.wait(3600)
+    assert bool(world.started) == (age_s == 100) == ("had been failing" not in world.reason)
+    assert await world.recover() == {"b"}

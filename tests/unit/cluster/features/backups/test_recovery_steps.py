@@ -1,0 +1,103 @@
+"""A copy becomes a volume only as a checked clone, and an old volume keeps its data aside."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from cluster.errors import FailedPrecondition, NotFound
+from cluster.features.backups.node.checksums import list_files, write_listing
+from cluster.features.backups.node.directories import CHECKSUMS, FILES, BackupDirectories
+from cluster.features.backups.node.dumps import stage_dump
+from cluster.features.backups.node.recovery import set_aside, take_backup
+from cluster.model.volume import VolumeBackup, VolumeStep
+from tests.support.volume_trees import digest, fill
+
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
+
+STEP = VolumeStep(action="recover", volume="data", record=VolumeBackup(volume="data", id="one"))
+
+
+class FakeEngine:
+    """The volumes of an engine, in a directory."""
+
+    def __init__(self, root: Path) -> None:
+        self.root = root
+
+    async def info(self) -> dict[str, Any]:
+        return {"DockerRootDir": str(self.root)}
+
+    async def volume(self, name: str) -> dict[str, Any]:
+        if not (self.root / name).exists():
+            raise NotFound(name)
+        return {"Mountpoint": str(self.root / name)}
+
+    async def create_volume(self, name: str, labels: object) -> None:
+        (self.root / name).mkdir(exist_ok=True)
+
+
+@pytest.fixture
+async def directories(tmp_path: Path) -> BackupDirectories:
+    directories = BackupDirectories(FakeEngine(tmp_path))  # type: ignore[arg-type]
+    grown = await directories.directory("data") / ".grown"
+    (grown / FILES).mkdir(parents=True)
+    fill(grown / FILES)
+    (grown / FILES / "shared").write_text("with the copy before")
+    os.link(grown / FILES / "shared", tmp_path / "before")
+    write_listing(grown / CHECKSUMS, list_files(grown / FILES, {}))
+    assert STEP.record is not None
+    await directories.publish(grown, STEP.record)
+    (tmp_path / "staged").mkdir()
+    return directories
+
+
+async def test_a_clone_has_all_of_its_copy_and_shares_no_file(
+    directories: BackupDirectories, tmp_path: Path
+) -> None:
+    await take_backup(directories, STEP, tmp_path / "staged")
+    assert digest(tmp_path / "staged") == digest(await directories.directory("data", "one") / FILES)
+    (tmp_path / "staged/shared").write_text("by the database")
+    assert (tmp_path / "before").read_text() == "with the copy before"
+
+
+async def test_a_copy_with_one_other_byte_is_refused_and_marked(
+    directories: BackupDirectories, tmp_path: Path
+) -> None:
+    status = (tmp_path / "before").stat()
+    (tmp_path / "before").write_text("with the copy befora")
+    os.utime(tmp_path / "before", ns=(status.st_atime_ns, status.st_mtime_ns))
+    with pytest.raises(FailedPrecondition, match=r"is damaged \('shared'\)"):
+        await take_backup(directories, STEP, tmp_path / "staged")
+    assert [one.is_damaged for one in await directories.list()] == [True]
+
+
+async def test_setting_aside_can_be_interrupted_and_repeated(tmp_path: Path) -> None:
+    async def die(name: str) -> None:
+        raise OSError(name)
+
+    async def remove(name: str) -> None:
+        shutil.rmtree(tmp_path / name)
+
+    engine: Any = FakeEngine(tmp_path)
+    (tmp_path / "data").mkdir()
+    (tmp_path / "data/file").write_text("newer")
+    with pytest.raises(OSError, match="data"):
+        await set_aside(engine, "data", "aside", die)
+    for _ in range(2):
+        await set_aside(engine, "data", "aside", remove)
+    assert [path.name for path in tmp_path.rglob("*")] == ["aside", "file"]
+
+
+def test_no_link_beside_a_dump_is_followed(tmp_path: Path) -> None:
+    (tmp_path / "of the host").write_text("as it was")
+    (tmp_path / "staged").mkdir()
+    (tmp_path / "staged/dump").write_text("rows")
+    (tmp_path / "staged/service").symlink_to(tmp_path / "of the host")
+    with contextlib.suppress(FailedPrecondition):
+        stage_dump(tmp_path / "staged", "db")
+    assert (tmp_path / "of the host").read_text() == "as it was"

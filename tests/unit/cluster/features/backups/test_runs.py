@@ -1,0 +1,509 @@
+"""Rounds keep a whole copy of a group on other nodes, whatever fails.
+
+Files, rsync and connections are real, engines are not.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import random
+import shutil
+import socket
+from collections.abc import AsyncIterator
+from functools import partial
+from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+from msgspec.structs import replace
+
+from cluster.agent.node_lines import NodeLines
+from cluster.clock import SystemClock
+from cluster.dispatcher.node_requests import NodeRequests
+from cluster.errors import PermissionDenied, Unavailable
+from cluster.features.backups.findings import backup_findings
+from cluster.features.backups.leader import runs as copy_rounds
+from cluster.features.backups.leader.runs import BackupRuns
+from cluster.features.backups.node.checksums import damaged_files
+from cluster.features.backups.rules import plans as copy_plans
+from cluster.features.backups.rules.groups import (
+    MOST_OF_VOLUME,
+    Group,
+    backup_sets,
+    groups_of,
+    with_backups,
+)
+from cluster.features.volumes.node.direct_links import DirectLinks
+from cluster.features.volumes.node.steps import VolumeSteps
+from cluster.locality.homes import forget_home, homes_of, set_home
+from cluster.model.container import ContainerSpec, Mount, VolumeOptions
+from cluster.model.container_request import FEATURE as CONTAINERS
+from cluster.model.ids import NodeId
+from cluster.model.task_state import TaskState
+from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.volume import (
+    BACKUPS_FEATURE,
+    FEATURE,
+    LINK_PORT,
+    LINKED,
+    LISTEN,
+    NodeVolume,
+    VolumeBackup,
+    VolumeHome,
+    VolumeStep,
+)
+from cluster.rpc.bounded_stream import BoundedStream
+from cluster.rpc.channel import NodeChannel
+from cluster.rpc.messages import LineOrder
+from stack.engine_api.backup_policy import RATE_LABEL, BackupPolicy
+from stack.engine_api.well_known import NAMESPACE_LABEL
+from tests.support.builders import counting_ids, make_cluster, make_node, make_service, make_task
+from tests.support.identities import credentials
+from tests.support.memory_store import MemoryStore
+from tests.support.volume_trees import MIB, digest, fill
+from tests.unit.cluster.features.volumes.volume_nodes import FakeNode, connected
+
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
+
+NAMES = ("data", "logs")
+
+
+class Lab:
+    """Node a has the volumes of one service, b and c can keep copies."""
+
+    def __init__(self, directory: Path) -> None:
+        homes = dict.fromkeys(NAMES, VolumeHome(node_id=NodeId("a"), node_name="a"))
+        self.store = MemoryStore(replace(make_cluster(), volume_homes=homes))
+        self.requests = NodeRequests(self.store, self.order_line, counting_ids("o"))
+        self.rounds = BackupRuns(self.store, self.requests, SystemClock(), counting_ids("r"))
+        self.new_id, self.addr, self.sent = counting_ids("l"), "", 0
+        self.nodes = {name: self.add_node(name, directory) for name in "abc"}
+        self.a, self.b, self.c = self.nodes.values()
+        for name in NAMES:
+            self.a.data(name).mkdir(parents=True)
+            (self.a.data(name) / "file").write_bytes(os.urandom(2 * MIB))
+        self.ask(backups=1)
+        pace = self.rounds._pace
+
+        async def count(size_bytes: int) -> None:
+            self.sent += size_bytes
+            await pace(size_bytes)
+
+        self.rounds._pace = count
+
+    def add_node(self, name: str, directory: Path) -> FakeNode:
+        address = "127.{}.{}.{}".format(*random.SystemRandom().sample(range(2, 250), 3))
+        made = make_node(name, features=(CONTAINERS, FEATURE, BACKUPS_FEATURE), addr=address)
+        volumes = tuple(NodeVolume(name=one) for one in NAMES if name == "a")
+        self.store.put(replace(made, volumes=volumes))
+        node, identity = FakeNode(name, directory, self.store), credentials(name, "worker")
+        node.links = DirectLinks(node.carry_out, lambda: identity, partial(str, address))
+        node.lines = NodeLines(lambda to: NodeChannel(to, identity), Mock(), node.links.carry_out)
+        return node
+
+    async def order_line(self, node_id: NodeId) -> None:
+        self.nodes[node_id].lines.receive((LineOrder(id=self.new_id(), addr=self.addr),))
+
+    def ask(self, *constraints: str, **policy: Any) -> None:
+        options = VolumeOptions(labels=BackupPolicy(**policy).labels())
+        mounts = tuple(Mount(source=n, target=f"/{n}", volume_options=options) for n in NAMES)
+        service = make_service("db", constraints=constraints)
+        container = ContainerSpec(image="db", mounts=mounts)
+        template = replace(service.spec.task_template, container_spec=container)
+        self.store.put(replace(service, spec=replace(service.spec, task_template=template)))
+
+    @property
+    def group(self) -> Group:
+        [group] = groups_of(self.store.view())
+        return group
+
+    async def report(self) -> None:
+        for node in self.nodes.values():
+            copies, state = await node.steps.directories.list(), self.store.view()
+            self.store.put(with_backups(state, state.node(node.id), copies))
+
+    async def round(self) -> str:
+        self.sent = 0
+        error = await self.rounds._round(self.group)
+        await self.report()
+        return error
+
+    def backups(self, name: str = "data") -> list[tuple[str, VolumeBackup]]:
+        return [(n.id, c) for n in self.store.view().nodes for c in n.backups if c.volume == name]
+
+    def files(self, node: str, copy: VolumeBackup) -> Path:
+        return (
+            self.nodes[node].engine.root.parent / f"stackyard-copies/{copy.volume}/{copy.id}/files"
+        )
+
+    def newest(self) -> list[Any]:
+        """The digests of the newest copies of one moment; they agree with their checksums."""
+        found = backup_sets(self.store.view(), NAMES)[0]
+        directories = [self.files(found.node.id, copy) for copy in found.backups]
+        assert not any(damaged_files(one, one.with_name("checksums")) for one in directories)
+        return [digest(one) for one in directories]
+
+    def present(self) -> list[Any]:
+        return [digest(self.a.data(name)) for name in NAMES]
+
+    def change(self) -> None:
+        for name in NAMES:
+            with (self.a.data(name) / "file").open("r+b") as file:
+                file.seek(MIB)
+                file.write(os.urandom(4096))
+
+    def findings(self, later_s: int = 0) -> list[str]:
+        now = Timestamp(SystemClock().now() + later_s * SECOND_NS)
+        return [one.text for one in backup_findings(self.store.view(), now)]
+
+
+@pytest.fixture
+async def lab(tmp_path: Path) -> AsyncIterator[Lab]:
+    lab = Lab(tmp_path)
+    async with connected(lab.requests, lab.nodes.values()) as lab.addr:
+        yield lab
+
+
+async def test_only_changes_travel_and_nothing_for_an_unchanged_volume(lab: Lab) -> None:
+    (lab.a.data() / "tree").mkdir()
+    fill(lab.a.data() / "tree")
+    lab.a.engine.run("db")
+    assert await lab.round() == ""
+    assert lab.newest() == lab.present()
+    assert lab.a.engine.calls == ["pause db", "unpause db"], "one pause for both"
+    lab.change()
+    assert await lab.round() == ""
+    assert 8192 < lab.sent < 200_000
+    assert lab.newest() == lab.present()
+    [(node, copy)] = lab.backups()
+    assert not copy.is_relayed
+    assert await lab.round() == ""
+    [(same_node, same)] = lab.backups()
+    assert (lab.sent, same_node, same.id) == (0, node, copy.id)
+    assert same.taken_at > copy.taken_at
+    assert lab.findings() == []
+    assert "has only copies that are too old" in lab.findings(later_s=7300)[0]
+
+
+@pytest.mark.parametrize("change", ["same size and time", "link broken", "mode"])
+async def test_changes_that_rsync_passes_over_arrive(lab: Lab, change: str) -> None:
+    file, twin = lab.a.data() / "file", lab.a.data() / "twin"
+    os.link(file, twin)
+    assert await lab.round() == ""
+    [(node, copy)], times = lab.backups(), file.stat()
+    former = (lab.files(node, copy) / "file").open("rb")
+    if change == "same size and time":
+        lab.change()
+        os.utime(file, ns=(times.st_atime_ns, times.st_mtime_ns))
+    elif change == "link broken":
+        twin.unlink()
+        shutil.copy2(file, twin)
+    else:
+        file.chmod(0o600)
+    with former:
+        assert await lab.round() == ""
+        assert os.fstat(former.fileno()).st_mode == times.st_mode, "the last copy is not written"
+    assert lab.newest() == lab.present()
+
+
+@pytest.mark.parametrize(
+    ("who", "action", "count"),
+    [
+        *(("a", action, 1) for action in ("lend", "freeze", "describe", "push")),
+        *(("b", action, 2) for action in ("copy", "sums", "publish", "drop")),
+        ("leader", "publish", 2),
+    ],
+)
+async def test_a_whole_moment_remains_wherever_a_round_ends(
+    lab: Lab, who: str, action: str, count: int
+) -> None:
+    lab.c.mark("down")
+    assert await lab.round() == ""
+    before = lab.present()
+    lab.change()
+    node, seen = lab.nodes.get(who, lab.b), []
+    running = asyncio.ensure_future(lab.round())
+
+    def die(step: VolumeStep) -> None:
+        seen.append(step.action)
+        if seen.count(action) == count and step.action == action:
+            node.breaks = action
+            if who == "leader":
+                running.cancel()
+
+    node.before = die
+    await asyncio.wait([running])
+    assert running.cancelled() or "went away" in running.result()
+    await lab.report()
+    assert lab.newest() == (lab.present() if action == "drop" else before)
+    node.breaks, node.before = "", lambda _: None
+    node.mark("ready")
+    assert await lab.round() == ""
+    assert lab.newest() == lab.present()
+    assert [len(lab.backups(name)) for name in NAMES] == [1, 1]
+    async with asyncio.timeout(30):
+        while list(lab.b.engine.root.parent.glob("stackyard-copies/*/.*")):
+            await asyncio.sleep(0.05)
+
+
+async def test_an_empty_or_missing_volume_replaces_no_copy(lab: Lab) -> None:
+    await lab.round()
+    before = lab.present()
+    (lab.a.data() / "file").unlink()
+    assert "volume data is empty, so its copies stay" in await lab.round()
+    lab.a.data().rmdir()
+    assert "No such file" in await lab.round()
+    assert lab.newest() == before
+
+
+async def test_the_copy_of_a_volume_that_was_made_anew_stays_beside_the_new_one(lab: Lab) -> None:
+    await lab.round()
+    [(node, old)], before = lab.backups(), digest(lab.a.data())
+    lab.a.data().rename(lab.a.data().with_name("elsewhere"))
+    lab.a.data().mkdir()
+    (lab.a.data() / "file").write_text("as an image begins")
+    for _ in range(2):
+        assert await lab.round() == ""
+    assert lab.newest() == lab.present()
+    assert digest(lab.files(node, old)) == before
+    [finding] = lab.findings()
+    assert "a copy of volume data is kept, but not renewed, as the volume has other" in finding
+    await lab.rounds.remove("data", only_left=True)
+    await lab.report()
+    assert (lab.findings(), lab.newest()) == ([], lab.present())
+
+
+async def test_another_node_takes_over_and_the_surplus_goes(lab: Lab) -> None:
+    await lab.round()
+    lab.b.mark("down")
+    state, now = lab.store.view(), SystemClock().now()
+    assert not copy_plans.is_due(state, lab.group, now), "a reboot costs no whole copy"
+    assert copy_plans.is_due(state, lab.group, Timestamp(now + 3600 * SECOND_NS))
+    assert await lab.round() == ""
+    assert [node for node, _ in lab.backups()] == ["b", "c"]
+    lab.b.mark("ready")
+    assert await lab.round() == ""
+    assert len(lab.backups()) == 1
+    lab.ask(backups=3)
+    assert copy_plans.is_due(lab.store.view(), lab.group, SystemClock().now())
+    assert await lab.round() == ""
+    short = next(backup_findings(lab.store.view(), Timestamp(now + 600 * SECOND_NS)))
+    assert "has 2 of 3 copies" in short.text
+    assert "and has 2: add one, or ask for fewer" in short.remedy
+    assert not copy_plans.is_due(lab.store.view(), lab.group, SystemClock().now())
+
+
+async def test_a_damaged_copy_is_sent_anew(lab: Lab) -> None:
+    await lab.round()
+    [(node, copy)] = lab.backups()
+    file = lab.files(node, copy) / "file"
+    times = file.stat()
+    file.write_bytes(bytes(2 * MIB))
+    os.utime(file, ns=(times.st_atime_ns, times.st_mtime_ns))
+    assert damaged_files(file.parent, file.parent.with_name("checksums")) == ["file"]
+    await lab.nodes[node].steps.directories.write(replace(copy, is_damaged=True))
+    await lab.report()
+    assert await lab.round() == ""
+    assert lab.newest() == lab.present()
+
+
+async def test_data_passes_through_the_leader_if_the_port_is_taken(lab: Lab) -> None:
+    with socket.create_server((lab.store.view().node(NodeId("b")).address, LINK_PORT)):
+        assert await lab.round() == ""
+    assert lab.newest() == lab.present()
+    assert lab.findings() == ["copies of volumes reach this node through the leader"]
+
+
+async def test_a_link_needs_the_ticket_and_the_certificate_that_the_leader_has_passed(
+    lab: Lab,
+) -> None:
+    said: BoundedStream[bytes] = BoundedStream(10)
+    step = VolumeStep(action="sizes", link=LISTEN)
+    listening = asyncio.ensure_future(lab.b.links.carry_out(step, BoundedStream(1), said.put))
+    certificate, ticket = (await anext(said))[1:].decode().split()
+    address = lab.store.view().node(NodeId("b")).address
+    for wrong in (f"{certificate} {'0' * len(ticket)}", f"{'0' * len(certificate)} {ticket}"):
+        order = replace(step, link=f"{address} {wrong}")
+        await lab.a.links.carry_out(order, BoundedStream(1), said.put)
+        assert await anext(said) != LINKED
+    assert lab.a.actions == lab.b.actions == []
+    listening.cancel()
+    await asyncio.wait([listening])
+    with pytest.raises(ConnectionRefusedError):
+        await asyncio.open_connection(address, LINK_PORT)
+
+
+async def test_a_copy_that_no_leader_has_sent_does_not_count(lab: Lab) -> None:
+    await lab.round()
+    state = lab.store.view()
+    claimed = [replace(c, taken_at=c.taken_at + 1) for c in state.node(NodeId("b")).backups]
+    lab.store.put(with_backups(state, state.node(NodeId("c")), claimed))
+    assert [one.node.id for one in backup_sets(lab.store.view(), NAMES)] == ["b"]
+
+
+async def test_a_report_brings_no_odd_names_and_not_thousands_of_one_volume(lab: Lab) -> None:
+    state = lab.store.view()
+    claimed = [VolumeBackup(volume="data", id=str(number)) for number in range(4000)]
+    odd = VolumeBackup(volume="data; reboot", id="x")
+    node = with_backups(state, state.node(NodeId("c")), [*claimed, odd])
+    assert list(node.backups) == claimed[-MOST_OF_VOLUME:]
+
+
+async def test_the_rate_is_shared_by_all_copies(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster, waits = lab.store.view().cluster, []
+    lab.store.put(replace(cluster, spec=replace(cluster.spec, labels={RATE_LABEL: "2"})))
+    rounds = BackupRuns(lab.store, lab.requests, Mock(monotonic_s=lambda: 100.0), lab.new_id)
+
+    async def sleep(seconds: float) -> None:
+        waits.append(seconds)
+
+    monkeypatch.setattr(copy_rounds, "asyncio", Mock(sleep=sleep))
+    for _ in range(3):
+        await rounds._pace(2_000_000)
+    assert waits == pytest.approx([0.9, 1.9, 2.9])
+
+
+async def test_the_leader_begins_by_itself_and_removes_the_mirror_with_the_key(lab: Lab) -> None:
+    cluster = lab.store.view().cluster
+    lab.store.put(replace(cluster, volume_homes={}))  # no task has made the volumes yet
+    running = asyncio.ensure_future(lab.rounds.run())
+    await asyncio.sleep(0)
+    lab.store.put(cluster)
+    async with asyncio.timeout(60):
+        while not backup_sets(lab.store.view(), NAMES):
+            assert not running.done()
+            await asyncio.sleep(0.05)
+            await lab.report()
+        assert homes_of(lab.store.view())["data"].generation
+        lab.ask()
+        while lab.a.files() != {"_data", "_data/file"}:
+            await asyncio.sleep(0.05)
+    running.cancel()
+    assert "no service asks for copies" in lab.findings()[0]
+
+
+async def test_nothing_is_paused_while_a_manager_cannot_store_the_result(lab: Lab) -> None:
+    """An older leader accepts the label unchecked."""
+    lab.store.put(make_node("old", role="manager", features=()))
+    assert not copy_plans.is_due(lab.store.view(), lab.group, SystemClock().now())
+
+
+async def test_no_first_copy_is_made_while_the_service_starts(lab: Lab) -> None:
+    service = lab.group.wishes["data"].service
+    for state, is_due in ((TaskState.STARTING, False), (TaskState.RUNNING, True)):
+        lab.store.put(make_task("t", service, node="a", state=state))
+        assert copy_plans.is_due(lab.store.view(), lab.group, SystemClock().now()) == is_due
+
+
+async def test_constraints_keep_copies_off_a_node_unless_they_name_the_one(lab: Lab) -> None:
+    def targets() -> list[str]:
+        state = lab.store.view()
+        return [one.id for one in copy_plans.targets(state, lab.group, state.node(NodeId("a")))]
+
+    lab.ask("node.hostname==a", "node.hostname!=b", backups=1)
+    assert targets() == ["c"]
+    lab.ask("node.labels.trusted==yes", backups=1)
+    assert "other active nodes that meet the service's constraints, and has 0" in await lab.round()
+    assert lab.a.actions == []
+
+
+async def test_a_node_without_a_copy_cannot_move_the_time_of_copies(lab: Lab) -> None:
+    state, now = lab.store.view(), SystemClock().now()
+    claimed = VolumeBackup(volume="data", id="x", taken_at=Timestamp(now + 10**7 * SECOND_NS))
+    lab.store.put(with_backups(state, state.node(NodeId("c")), [claimed]))
+    assert copy_plans.next_moment(lab.store.view(), lab.group, now) == now
+
+
+async def test_copies_of_a_volume_that_was_moved_and_removed_are_not_replaced(lab: Lab) -> None:
+    await lab.round()
+    [(node, old)], before = lab.backups(), digest(lab.a.data())
+    moved = replace(homes_of(lab.store.view())["data"], mark="", backups=(NodeId("c"),))
+    await lab.store.update(lambda tx: set_home(tx, "data", moved))
+    await lab.store.update(lambda tx: forget_home(tx, "data", NodeId("a")))
+    (lab.a.data() / "file").write_text("as an image begins")
+    assert await lab.round() == ""
+    assert (node, old) in lab.backups()
+    assert digest(lab.files(node, old)) == before
+
+
+async def test_a_new_dump_command_enters_no_container_of_other_settings(lab: Lab) -> None:
+    """A token that may not run the former settings must not get a command into them."""
+
+    def ask(version: int, image: str, command: str) -> None:
+        lab.ask(backups=1, dump=(command,), restore=("cat",))
+        service = lab.group.wishes["data"].service
+        template = service.spec.task_template
+        template = replace(template, container_spec=replace(template.container_spec, image=image))
+        spec = replace(service.spec, task_template=template)
+        lab.store.put(replace(service, spec=spec, spec_version=version))
+
+    def task() -> str:
+        state = lab.store.view()
+        return copy_plans.dumping_task(state, lab.group, "data", state.node(NodeId("a")))
+
+    ask(1, "db", "first")
+    lab.store.put(make_task("t", lab.group.wishes["data"].service, node="a"))
+    for version, image, command in ((2, "db", "second"), (3, "other", "first")):
+        ask(version, image, command)
+        assert task() == "t"
+    ask(4, "other", "second")
+    with pytest.raises(Unavailable, match="with its present settings"):
+        task()
+
+
+@pytest.mark.parametrize("kind", ["plain", "link", "pipe", "link beside it"])
+async def test_only_one_plain_file_is_kept_as_a_dump(lab: Lab, kind: str) -> None:
+    async def dump(step: VolumeStep, *_: object) -> int:
+        files = lab.a.steps._mirrors[step.copy, step.volume].files
+        files.mkdir(parents=True)
+        if kind == "link":
+            (files / "dump").symlink_to(lab.b.engine.root)
+        elif kind == "pipe":
+            os.mkfifo(files / "dump")
+        else:
+            (files / "dump").write_text("rows")
+        if kind == "link beside it":
+            (files / "service").symlink_to(lab.b.engine.root / "file")
+        return 1
+
+    lab.ask(backups=1, dump=("dump",), restore=("restore",))
+    lab.store.put(make_task("t", lab.group.wishes["data"].service, node="a"))
+    lab.a.steps.actions["dump"] = dump
+    error = await lab.round()
+    assert ("is not one plain file" in error, len(lab.backups())) == (
+        (False, 1) if kind == "plain" else (True, 0)
+    )
+
+
+async def test_a_node_that_forbids_exec_runs_no_dump(lab: Lab, tmp_path: Path) -> None:
+    steps = VolumeSteps(lab.a.engine, tmp_path, frozenset({"exec"}))
+    with pytest.raises(PermissionDenied, match="--forbid exec"):
+        await steps.actions["dump"](VolumeStep(action="dump"), Mock(), Mock())
+
+
+async def test_rounds_of_one_stack_that_never_end_leave_room_for_others(
+    lab: Lab, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    wish, home = lab.group.wishes["data"], homes_of(lab.store.view())["data"]
+    groups = []
+    for number, stack in enumerate(["slow"] * copy_rounds.AT_ONCE + ["other"]):
+        spec = replace(wish.service.spec, labels={NAMESPACE_LABEL: stack})
+        own = wish._replace(service=replace(wish.service, spec=spec))
+        groups.append(Group({f"{stack}_{number}": own}))
+    homes = {one.names[0]: home for one in groups}
+    lab.store.put(replace(lab.store.view().cluster, volume_homes=homes))
+    begun: list[Group] = []
+
+    async def never_end(group: Group) -> None:
+        begun.append(group)
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr(copy_rounds, "groups_of", lambda _: groups)
+    monkeypatch.setattr(lab.rounds, "_round", never_end)
+    running = asyncio.ensure_future(lab.rounds.run())
+    for _ in range(20):
+        await asyncio.sleep(0)
+    running.cancel()
+    assert groups[-1] in begun

@@ -1,0 +1,173 @@
+"""A name at the entry belongs to one service, by whatever request it gets its spec."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from cluster.features.proxy.rules import store_directories
+from stack.engine_api.extensions import routes_of
+from stack.engine_api.proxy import SERVICE, STACK
+from stack.engine_api.well_known import EXTENSION_LABEL
+from tests.support.builders import counting_ids
+from tests.unit.cluster.rules.test_refusals import DEPLOY, DRY_RUN, Shop, shop, wanted_by
+
+__all__ = ["shop"]
+
+TAKEN = "a.test belongs to service shop_web"
+
+
+def project(**services: object) -> str:
+    made = {name: {"image": "i", "x-stack": {"http": http}} for name, http in services.items()}
+    return json.dumps({"services": made})
+
+
+def spec(name: str) -> dict[str, Any]:
+    return {"Name": name, "TaskTemplate": {"ContainerSpec": {"Image": "i"}}}
+
+
+def with_name(name: str, domain: str) -> dict[str, Any]:
+    label = json.dumps({"http": [{"name": domain, "port": 80}]})
+    return {**spec(name), "Labels": {EXTENSION_LABEL: label}}
+
+
+async def update(shop: Shop, body: dict[str, Any], query: str = "") -> tuple[int, Any]:
+    path = f"/services/{body['Name']}"
+    version = (await shop.api("GET", path))[1]["Version"]["Index"]
+    return await shop.api("POST", f"{path}/update?version={version}{query}", body)
+
+
+@pytest.mark.parametrize(
+    ("keys", "routes"),
+    [
+        ("x-stack: {http: A.Test.}", [("a.test", 80)]),
+        ("x-stack: {http: a.test/api/}, expose: [3000, 53/udp]", [("a.test/api", 3000)]),
+        ("x-stack: {http: a.test}, ports: ['81:8080'], expose: [8080]", [("a.test", 8080)]),
+        (
+            "x-stack: {http: ['a.test:1/x', {name: b.test, port: 2}]}",
+            [("a.test/x", 1), ("b.test", 2)],
+        ),
+        ("x-stack: {http: {name: b.test, redirect: a.test}}, expose: [1, 2]", [("b.test", 0)]),
+    ],
+)
+def test_a_route_gets_one_spelling_and_the_only_port(shop: Shop, keys: str, routes: object) -> None:
+    (service,) = wanted_by(f"services: {{web: {{image: i, {keys}}}}}").services
+    assert [(one.address, one.port) for one in routes_of(service["Labels"])] == routes
+
+
+@pytest.mark.parametrize(
+    ("keys", "words"),
+    [
+        ("x-stack: {http: a.test}, expose: [1, 2]", "has the ports 1, 2: write a.test:PORT"),
+        ("x-stack: {http: 'https://a.test'}", "is not NAME[:PORT][/PATH]"),
+        ("x-stack: {http: [[a.test]]}", "is not NAME[:PORT][/PATH]"),
+        ("x-stack: {http: {host: a.test}}", "unknown; there are name"),
+        ("x-stack: {http: bücher.test}", "xn--"),
+        ("x-stack: {http: 10.0.0.1}", "is not a name"),
+        ("x-stack: {http: '{env.HOME}.test'}", "is not a name"),
+        ("x-stack: {http: 'a.test/{file./etc/passwd}'}", "is not a path"),
+        ("x-stack: {http: a.test/../b}", "is not a path"),
+        ("x-stack: {http: 'a.test:0'}", "port 0 is not"),
+        ("x-stack: {http: {name: a.test, redirect: a.test}}", "leads to another name"),
+        ("x-stack: {http: a.test}, deploy: {mode: replicated-job}", "a job cannot"),
+    ],
+)
+async def test_a_wrong_route_is_told_at_its_line(shop: Shop, keys: str, words: str) -> None:
+    said = await shop(*DEPLOY, code=2, file=f"services: {{web: {{image: i, {keys}}}}}")
+    assert "compose.yaml:1: services.web.x-stack.http" in said
+    assert words in said
+
+
+async def test_another_stack_gets_neither_a_name_nor_a_path_of_it(shop: Shop) -> None:
+    assert "no entry runs" in await shop(*DEPLOY, file=project(web="a.test", api="a.test/api"))
+    for claim in ("A.TEST.", "a.test/other", {"name": "a.test", "redirect": "b.test"}):
+        for command in (DEPLOY, DRY_RUN):
+            said = await shop(*command, "other", code=1, file=project(web=claim))
+            assert "a.test belongs to service shop_" in said
+
+
+async def test_the_routes_of_the_engine_api_refuse_a_taken_name(shop: Shop) -> None:
+    assert (await shop.api("POST", "/services/create", with_name("x", "a.test")))[0] == 201
+    assert (await update(shop, spec("x")))[0] == 200
+    await shop(*DEPLOY, file=project(web="a.test"))
+    for status, answer in (
+        await update(shop, spec("x"), "&rollback=previous"),
+        await update(shop, with_name("x", "a.test")),
+        await shop.api("POST", "/services/create", with_name("y", "a.test")),
+    ):
+        assert status == 409
+        assert TAKEN in answer["message"]
+    for other in ("A.test", "a.test.", "a.test\n", "*.test"):
+        assert (await shop.api("POST", "/services/create", with_name("y", other)))[0] == 400
+
+
+async def test_a_stack_cannot_return_to_a_name_that_another_has_taken(shop: Shop) -> None:
+    await shop(*DEPLOY, "old", file=project(web="a.test"))
+    await shop(*DEPLOY, "old", file=project(web="b.test"))
+    await shop(*DEPLOY, file=project(web="a.test"))
+    assert TAKEN in await shop("rollback", "--detach", "old", code=1)
+
+
+async def test_services_of_a_stack_exchange_names_but_share_none(shop: Shop) -> None:
+    await shop(*DEPLOY, file=project(web="a.test", api="b.test"))
+    assert TAKEN in await shop(*DEPLOY, code=1, file=project(web="a.test", api="a.test"))
+    await shop(*DEPLOY, file=project(web="b.test", api="a.test"))
+    await shop(*DEPLOY, "--prune", file=project(web="b.test", renamed="a.test"))
+    routes = (await shop.api("GET", "/stackyard/entry"))[1]["Routes"]
+    assert [one["Service"] for one in routes] == ["shop_renamed", "shop_web"]
+
+
+async def test_a_token_needs_a_permission_for_each_name_and_never_gets_the_entry(
+    shop: Shop,
+) -> None:
+    await shop(*DEPLOY, "hidden", file=project(web="hidden.test"))
+    Path("token").write_text(await shop.token(Stacks=["s*", "S*"], Allow=["http=*.a.test"]))
+    with_token = ("--token-file", "token")
+    for name in ("a.test", "xa.test", "x.a.test.org"):
+        said = await shop(*with_token, *DEPLOY, code=1, file=project(web=name))
+        assert f"--allow http={name}" in said
+    await shop(*with_token, *DEPLOY, file=project(web="x.a.test"))
+    await shop(*with_token, "entry", code=1)
+    assert "x.a.test" in shop.out
+    assert "hidden" not in shop.out
+    for stack in (STACK, STACK.title()):
+        await shop(*with_token, "service", "create", "--detach", "--name", f"{stack}_x",
+                   "--label", f"com.docker.stack.namespace={stack}", "i", code=1)  # fmt: skip
+    assert "may not" in await shop(
+        *with_token, "entry", "up", "--detach", "--resolve-image", "never", code=1
+    )
+    assert shop.state.service_by_name(SERVICE) is None
+
+    directories = {f"{STACK}.1": b"key"}
+    await shop.node.store().update(
+        lambda tx: store_directories({}, directories, counting_ids(), tx)
+    )
+    await shop(*with_token, "secret", "ls")
+    assert STACK not in shop.out
+    file = "services: {web: {image: i, ports: ['443:443']}}"
+    assert "which is the entry's" in await shop(*with_token, *DEPLOY, code=1, file=file)
+
+
+@pytest.mark.parametrize(
+    ("option", "value", "words"),
+    [
+        ("--ca", "http://ca.test", "give a URL with https://"),
+        ("--email", "{env.HOME}@a.test", "braces"),
+        ("--behind", "front", "write it like"),
+        ("--certificate", "empty", "needs a certificate and its key"),
+        ("--ca-root", "missing", "No such file"),
+    ],
+)
+async def test_a_wrong_option_deploys_no_entry(
+    shop: Shop, option: str, value: str, words: str
+) -> None:
+    assert words in await shop("entry", "up", option, value, code=2)
+
+
+async def test_the_entry_runs_once_and_needs_a_node_that_allows_it(shop: Shop) -> None:
+    for members, words in (({}, "--forbid exec"), ({"Mode": {"Global": {}}}, "runs once")):
+        _, answer = await shop.api("POST", "/services/create", {**spec(SERVICE), **members})
+        assert words in answer["message"]

@@ -1,0 +1,32 @@
+"""Small images as files of a registry."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Iterable
+
+from cluster.features.registry.storage.image_store import ImageStore
+
+
+def digest_of(content: bytes) -> str:
+    return f"sha256:{hashlib.sha256(content).hexdigest()}"
+
+
+def image(*layers: bytes, architecture: str = "amd64") -> tuple[str, dict[str, bytes]]:
+    """The digest of an image's manifest, and all its blobs."""
+    config = json.dumps({"architecture": architecture, "os": "linux"}).encode()
+    manifest = json.dumps(
+        {"schemaVersion": 2, "config": named(config), "layers": [named(one) for one in layers]}
+    ).encode()
+    return digest_of(manifest), {digest_of(one): one for one in (manifest, config, *layers)}
+
+
+def named(content: bytes) -> dict[str, object]:
+    return {"digest": digest_of(content), "size": len(content)}
+
+
+async def fill(store: ImageStore, blobs: Iterable[bytes]) -> None:
+    for content in blobs:
+        state = await store.write(digest_of(content), 0, len(content), content)
+        assert state.is_complete

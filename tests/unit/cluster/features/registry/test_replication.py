@@ -1,0 +1,267 @@
+"""Managers and a node's registry over real sockets and TLS."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import json
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+import aiohttp
+import pytest
+
+from cluster.clock import SystemClock
+from cluster.errors import FailedPrecondition, NotFound, NotLeader, Unavailable
+from cluster.features.registry.blob_source import BlobSource
+from cluster.features.registry.node import PullRegistry
+from cluster.features.registry.storage.image_store import UNUSED_FOR_NS, ImageStore
+from cluster.features.registry.storage.replication import CHUNK_BYTES, ImageReplication
+from cluster.model.ids import TokenId
+from cluster.model.meta import Meta
+from cluster.model.pushed_image import ImageCopies
+from cluster.model.token import DeployToken
+from cluster.rpc.channel import NodeChannel
+from cluster.rpc.messages import BlobChunk
+from cluster.rpc.multiplexer import open_multiplexer
+from cluster.rpc.server import RpcServer
+from tests.support.identities import credentials
+from tests.support.manual_clock import ManualClock
+from tests.support.memory_store import MemoryStore
+from tests.unit.cluster.features.registry.images import digest_of, fill, image
+
+LAYER = bytes(range(256)) * (CHUNK_BYTES // 100)  # more than two chunks
+NOBODY = "127.0.0.1:1"
+
+
+class Manager:
+    """A manager with images, which knows the addresses of all."""
+
+    def __init__(self, name: str, directory: Path, addresses: dict[str, str]) -> None:
+        self.name = name
+        self.images = ImageStore(directory / name, ManualClock())
+        self._addresses = addresses
+        self.store = MemoryStore()
+        self.replication = ImageReplication(self.images, self.store, self._others, self.connect)
+
+    def _others(self) -> list[str]:
+        return [addr for name, addr in self._addresses.items() if name != self.name]
+
+    def connect(self, addr: str) -> NodeChannel:
+        return NodeChannel(addr, credentials(self.name, "manager"))
+
+
+@pytest.fixture
+async def managers(tmp_path: Path) -> AsyncIterator[list[Manager]]:
+    addresses: dict[str, str] = {}
+    async with AsyncExitStack() as stack:
+        found = []
+        for name in ("m1", "m2", "m3"):
+            manager = Manager(name, tmp_path, addresses)
+            server = RpcServer(
+                credentials(name, "manager"), clock=SystemClock(), leader_addr=lambda: ""
+            )
+            manager.replication.serve_on(server)
+            await stack.enter_async_context(server)
+            host, port = await stack.enter_async_context(
+                open_multiplexer("127.0.0.1", 0, {}, server.serve_connection)
+            )
+            addresses[name] = f"{host}:{port}"
+            found.append(manager)
+        yield found
+
+
+async def test_a_pushed_image_is_copied_to_all_managers_that_respond(
+    managers: list[Manager],
+) -> None:
+    first, second, third = managers
+    digest, blobs = image(LAYER, b"app")
+    await fill(first.images, blobs.values())
+    await second.images.write(digest_of(LAYER), 0, len(LAYER), LAYER[:1000])  # broken off before
+    managers[0]._addresses["m4"] = NOBODY
+    copies = await first.replication.push("web", digest, "ann")
+    assert (copies.managers, copies.copies, copies.pending) == (4, 3, 0)
+    for manager in (second, third):
+        assert manager.replication.images == (copies.image,)
+        assert (await manager.images.blobs_of(digest))[1] == ()
+
+
+async def test_an_image_is_removed_from_all_managers(managers: list[Manager]) -> None:
+    first, second, _ = managers
+    digest, blobs = image(b"app")
+    await fill(first.images, blobs.values())
+    await first.replication.push("web", digest, "ann")
+    first.images._clock.advance(1)  # type: ignore[attr-defined]
+    removed, _ = await second.replication.remove_unused(-1)
+    assert [one.name for one in removed] == ["web:latest"]
+    assert first.replication.images == second.replication.images == ()
+
+
+async def test_a_record_without_stacks_gets_and_keeps_those_of_its_token(
+    managers: list[Manager],
+) -> None:
+    first = managers[0]
+    digest, blobs = image(b"app")
+    await fill(first.images, blobs.values())
+    token = DeployToken(id=TokenId("t"), meta=Meta(), name="ci", digest="", stacks=("shop", "a-*"))
+    await first.store.update(lambda tx: tx.create(token))
+    await first.images.add("shop-web", digest, "token ci")  # as an older release records it
+    assert [one.stacks for one in first.replication.images] == [("a-*", "shop")]
+    async with asyncio.TaskGroup() as group:
+        running = group.create_task(first.replication.run())
+        while not first.images.images[0].stacks:
+            await asyncio.sleep(0.01)
+        running.cancel()
+    await first.store.update(lambda tx: tx.delete(token))
+    assert [one.stacks for one in first.replication.images] == [("a-*", "shop")]
+
+
+async def test_unused_images_are_removed_from_a_full_disk(
+    managers: list[Manager], tmp_path: Path
+) -> None:
+    first = managers[0]
+    digest, blobs = image(b"app")
+    await fill(first.images, blobs.values())
+    await first.images.add("web", digest, "")
+    first.images._clock.advance(UNUSED_FOR_NS / 1e9)  # type: ignore[attr-defined]
+    (tmp_path / "m1/images.json.tmp").mkdir()  # so nothing can be recorded
+    async with asyncio.TaskGroup() as group:
+        running = group.create_task(first.replication.run())
+        while any((tmp_path / "m1/blobs").iterdir()):
+            await asyncio.sleep(0.01)
+        running.cancel()
+
+
+async def test_only_the_leader_removes_unused_images(managers: list[Manager]) -> None:
+    first = managers[0]
+    digest, blobs = image(b"app")
+    await fill(first.images, blobs.values())
+    await first.replication.push("web", digest, "ann")
+    first.store.is_leader = False
+    with pytest.raises(NotLeader):
+        await first.replication.remove_unused(-1)
+    assert [one.name for one in first.replication.images] == ["web:latest"]
+
+
+async def test_an_incomplete_blob_ends_the_connection(managers: list[Manager]) -> None:
+    class Source(BlobSource):
+        async def chunks(self, digest: str, offset: int = 0) -> AsyncGenerator[BlobChunk, None]:
+            yield BlobChunk(size=len(LAYER), data=LAYER[:1000])
+            raise Unavailable("no manager responds")
+
+    registry = PullRegistry(Source(list, managers[0].connect))
+    async with registry.serving(), aiohttp.ClientSession() as session:
+        address = registry.name_of(f"web@{digest_of(LAYER)}").partition("/")[0]
+        headers = {"Authorization": registry._authorization.decode()}
+        url = f"http://{address}/v2/web/blobs/{digest_of(LAYER)}"
+        with pytest.raises(aiohttp.ClientError):
+            async with session.get(url, headers=headers) as response:
+                await response.read()
+
+
+async def test_a_node_downloads_from_the_next_manager_if_one_fails(managers: list[Manager]) -> None:
+    first, second, _ = managers
+    await fill(second.images, [LAYER])
+    addresses = first._addresses
+    source = BlobSource(
+        lambda: [NOBODY, addresses["m1"], addresses["m2"]],
+        lambda addr: NodeChannel(addr, credentials("w1", "worker")),
+    )
+    found = [chunk async for chunk in source.chunks(digest_of(LAYER), 5)]
+    assert b"".join(one.data for one in found) == LAYER[5:]
+    assert {one.size for one in found} == {len(LAYER)}
+    with pytest.raises(NotFound):  # a majority does not have it
+        await source.manifest(digest_of(b"nowhere"))
+    source = BlobSource(lambda: [NOBODY, addresses["m1"]], first.connect)
+    with pytest.raises(Unavailable):  # the unreachable manager may have it
+        await source.manifest(digest_of(b"nowhere"))
+
+
+async def test_managers_of_older_releases_are_skipped(managers: list[Manager]) -> None:
+    first = managers[0]
+    digest, blobs = image(b"app")
+    await fill(first.images, blobs.values())
+    async with AsyncExitStack() as stack:
+        addresses = {}
+        for name in ("old1", "old2"):
+            server = RpcServer(
+                credentials(name, "manager"), clock=SystemClock(), leader_addr=lambda: ""
+            )
+            await stack.enter_async_context(server)
+            host, port = await stack.enter_async_context(
+                open_multiplexer("127.0.0.1", 0, {}, server.serve_connection)
+            )
+            addresses[name] = f"{host}:{port}"
+        addresses["m1"] = first._addresses["m1"]
+        source = BlobSource(lambda: list(addresses.values()), first.connect)
+        assert await source.manifest(digest) == blobs[digest]
+        first._addresses.clear()
+        first._addresses.update(addresses)
+        copies = await first.replication.push("web", digest, "ann")
+        assert (copies.managers, copies.copies, copies.pending) == (3, 1, 0)
+
+
+async def test_only_the_engine_can_pull_from_the_registry(managers: list[Manager]) -> None:
+    first = managers[0]
+    digest, blobs = image(LAYER)
+    await fill(first.images, blobs.values())
+    registry = PullRegistry(BlobSource(lambda: [first._addresses["m1"]], first.connect))
+    assert registry.name_of(f"web:1@{digest}") == ""
+    async with registry.serving(), aiohttp.ClientSession() as session:
+        name = registry.name_of(f"Registry.example:5000/team/web@{digest}")
+        address, _, rest = name.partition("/")
+        assert rest == f"registry.example-5000/team/web:latest@{digest}"
+        assert await registry.has(f"web:1@{digest}")
+        assert not await registry.has(f"web:1@{digest_of(b'other')}")
+
+        login = json.loads(base64.urlsafe_b64decode(registry.login))
+        assert login["serveraddress"] == address
+        right, wrong = (_basic(login["username"], text) for text in (login["password"], "guess"))
+        base = f"http://{address}/v2"
+        for given in ({}, wrong):
+            for path in ("/", f"/web/manifests/{digest}", f"/web/blobs/{digest_of(LAYER)}"):
+                async with session.get(base + path, headers=given) as response:
+                    assert response.status == 401
+                    assert response.headers["WWW-Authenticate"].startswith("Basic")
+        async with session.get(f"{base}/web/manifests/{digest}", headers=right) as response:
+            assert response.headers["Content-Type"].startswith("application/vnd.oci.image.manifest")
+            assert await response.read() == blobs[digest]
+        async with session.get(f"{base}/web/blobs/{digest_of(LAYER)}", headers=right) as response:
+            assert await response.read() == LAYER
+        start = {"Range": "bytes=7-"}
+        async with session.get(
+            f"{base}/web/blobs/{digest_of(LAYER)}", headers={**right, **start}
+        ) as response:
+            assert response.status == 206
+            assert await response.read() == LAYER[7:]
+        async with session.get(f"{base}/web/manifests/latest", headers=right) as response:
+            assert response.status == 404
+        async with session.post(f"{base}/web/blobs/uploads/", headers=right) as response:
+            assert response.status == 405
+
+
+def _basic(user: str, password: str) -> dict[str, str]:
+    pair = base64.b64encode(f"{user}:{password}".encode()).decode()
+    return {"Authorization": f"Basic {pair}"}
+
+
+async def test_an_image_goes_only_to_managers_where_all_of_it_fits(
+    managers: list[Manager], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    first, second, third = managers
+
+    async def push(name: str, small: Manager) -> ImageCopies:
+        monkeypatch.setattr(small.images._files, "limit_bytes", lambda _: 8 << 20)
+        digest, blobs = image(*(f"{name}{number}".encode() * (1 << 20) for number in range(2)))
+        await fill(first.images, blobs.values())
+        return await first.replication.push(name, digest, "ann")
+
+    copies = await push("left", third)
+    assert (copies.copies, copies.pending, len(copies.refusals)) == (2, 0, 1)
+    assert third.images._files.used_bytes() < 10_000
+    used = first.images._files.used_bytes()
+    with pytest.raises(FailedPrecondition, match=r"a majority must have it; manager .* no space"):
+        await push("down", second)
+    assert [one.name for one in second.replication.images] == ["left:latest"]
+    assert first.images._files.used_bytes() == used

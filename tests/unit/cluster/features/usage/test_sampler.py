@@ -1,0 +1,146 @@
+"""A node reads its counters when a client needs them, and every 15 seconds for the history."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+
+import pytest
+
+from cluster.features.usage.node.reader import RunningContainer
+from cluster.features.usage.node.sampler import UsageSampler
+from cluster.model.ids import NodeId, TaskId
+from cluster.model.usage import (
+    HostCounters,
+    TaskCounters,
+    UsageCounters,
+    UsageOrder,
+    UsageTimes,
+)
+from tests.support.builders import make_service, make_task
+from tests.support.manual_clock import ManualClock
+
+TASK = make_task("t", make_service("web"), node="n1")
+RUNNING = RunningContainer(TASK.id, "c", 7)
+
+
+class Kernel:
+    """Counts one core in full use by the one task that runs."""
+
+    def __init__(self, clock: ManualClock) -> None:
+        self._clock = clock
+        self.readings = 0
+        self.problem = ""
+
+    def read(
+        self, containers: Iterable[RunningContainer], disk: str, now: float, *, for_rates: bool
+    ) -> UsageCounters:
+        self.readings += 1
+        if self.problem:
+            raise OSError(self.problem)
+        assert disk == "/var/lib/docker"
+        used_s = self._clock.monotonic_s()
+        return UsageCounters(
+            at=now,
+            host=HostCounters(cores=2, cpu_s=used_s),
+            tasks=tuple(
+                TaskCounters(
+                    task_id=one.task_id,
+                    container_id=one.container_id,
+                    cpu_s=used_s,
+                    processes=0 if for_rates else 5,
+                )
+                for one in containers
+            ),
+        )
+
+
+@pytest.fixture
+def clock() -> ManualClock:
+    return ManualClock()
+
+
+@pytest.fixture
+def kernel(clock: ManualClock) -> Kernel:
+    return Kernel(clock)
+
+
+@pytest.fixture
+def sampler(kernel: Kernel, clock: ManualClock) -> UsageSampler:
+    return UsageSampler(
+        kernel,
+        clock,
+        NodeId("n1"),
+        lambda: {TaskId("t"): TASK},
+        lambda: [RUNNING],
+        lambda: "/var/lib/docker",
+    )
+
+
+async def test_viewers_within_a_second_share_a_reading(
+    sampler: UsageSampler, kernel: Kernel, clock: ManualClock
+) -> None:
+    async with asyncio.TaskGroup() as group:
+        for _ in range(5):
+            group.create_task(sampler.sample())
+    await sampler.counters()
+    assert kernel.readings == 1
+    clock.advance(2)
+    sample = await sampler.sample()
+    assert kernel.readings == 2
+    assert (sample.node.cpu_cores, sample.tasks[0].cpu_cores) == (1.0, 1.0)
+    clock.advance(0.5)
+    assert await sampler.sample() == sample
+
+
+async def test_a_viewer_gets_all_counters_after_a_reading_for_the_history(
+    sampler: UsageSampler, kernel: Kernel, clock: ManualClock
+) -> None:
+    await sampler.sample()
+    clock.advance(15)
+    async with asyncio.TaskGroup() as group:
+        running = group.create_task(sampler.run())
+        while kernel.readings < 2:
+            await asyncio.sleep(0.01)
+        clock.advance(0.5)
+        sample = await sampler.sample()
+        running.cancel()
+    assert (sample.tasks[0].processes, sample.tasks[0].cpu_cores) == (5, 1.0)
+
+
+async def test_unreadable_counters_are_reported_as_an_error(
+    sampler: UsageSampler, kernel: Kernel
+) -> None:
+    kernel.problem = "no /proc"
+    answer = await sampler.respond(UsageOrder(id="o"))
+    assert answer.error == "it cannot read its kernel's counters: no /proc"
+    with pytest.raises(OSError, match="no /proc"):
+        await sampler.counters()
+
+
+async def test_an_unknown_series_has_no_history(sampler: UsageSampler) -> None:
+    times = UsageTimes(start=0, step_s=15, count=2)
+    answer = await sampler.respond(UsageOrder(id="o", times=times, series="never"))
+    assert (answer.history, answer.error) == (None, "")
+
+
+async def test_a_viewer_does_not_shift_the_history(
+    sampler: UsageSampler, kernel: Kernel, clock: ManualClock
+) -> None:
+    """The step that ends at :15 has the reading that a viewer caused a moment before."""
+    clock.advance(9.9)  # 0.1 s before the end of a step
+    step = int(clock.now() / 10**9) // 15 * 15
+    async with asyncio.TaskGroup() as group:
+        running = group.create_task(sampler.run())
+        await asyncio.sleep(0.01)
+        clock.advance(14.8)
+        await sampler.sample()
+        clock.advance(0.19)
+        await asyncio.sleep(0.3)  # the end of the step passes, by a clock that is late
+        running.cancel()
+    answer = await sampler.respond(
+        UsageOrder(id="o", times=UsageTimes(start=step, step_s=15, count=2), series="n1")
+    )
+    assert kernel.readings == 2
+    assert answer.history is not None
+    assert answer.history.cpu_cores == (None, 1.0)

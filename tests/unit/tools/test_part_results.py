@@ -1,0 +1,121 @@
+"""Which tests run again, and which count as failed or unstable."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+from tools.checks.engine_parts import DIRECTORIES, PARTS, Part, files_of
+from tools.checks.outcome_log import TestRecord, read_outcomes
+from tools.checks.part_results import PartResult, Run
+from tools.lab.host import ROOT
+
+FILES = ["tests/e2e/test_a.py"]
+
+
+def result(*runs: tuple[int, dict[str, str]]) -> PartResult:
+    return PartResult(
+        Part("some", "28"),
+        [
+            Run(code, 1.0, {name: TestRecord(name, outcome) for name, outcome in tests.items()})
+            for code, tests in runs
+        ],
+    )
+
+
+def names(records: list[TestRecord]) -> list[str]:
+    return [record.name for record in records]
+
+
+def test_nothing_is_repeated_if_all_passed() -> None:
+    green = result((0, {"a": "passed", "b": "skipped"}))
+    assert green.to_run_again(FILES) == []
+    assert (green.failed, green.unstable) == ([], [])
+
+
+def test_only_a_failure_is_repeated_once() -> None:
+    red = result((1, {"a": "passed", "b": "failed"}))
+    assert red.to_run_again(FILES) == ["b"]
+    assert names(red.failed) == ["b"]
+
+
+def test_a_test_that_passes_when_repeated_is_unstable() -> None:
+    shaky = result((1, {"a": "passed", "b": "failed"}), (0, {"b": "passed"}))
+    assert shaky.to_run_again(FILES) == []
+    assert (names(shaky.failed), names(shaky.unstable)) == ([], ["b"])
+
+
+def test_a_test_that_fails_twice_has_failed() -> None:
+    red = result((1, {"a": "passed", "b": "failed"}), (1, {"b": "failed"}))
+    assert red.to_run_again(FILES) == []
+    assert (names(red.failed), names(red.unstable)) == (["b"], [])
+
+
+def test_an_aborted_run_continues_where_it_stopped() -> None:
+    broken = result((-9, {"a": "passed", "b": "unfinished"}))
+    assert broken.to_run_again(FILES) == [*FILES, "--deselect=a"]
+    done = result((-9, {"a": "passed", "b": "unfinished"}), (0, {"b": "passed", "c": "passed"}))
+    assert done.to_run_again(FILES) == []
+    assert (done.broke_off, names(done.failed), names(done.unstable)) == (False, [], ["b"])
+
+
+def test_a_test_that_was_reached_late_is_also_repeated() -> None:
+    late = result((-9, {"a": "passed"}), (1, {"c": "failed"}))
+    assert late.to_run_again(FILES) == ["c"]
+
+
+def test_a_run_that_always_aborts_has_failed() -> None:
+    broken = result((3, {}), (3, {}), (3, {}))
+    assert broken.to_run_again(FILES) == []
+    assert broken.broke_off
+
+
+def test_each_file_with_real_engines_is_in_one_part() -> None:
+    everything = [
+        str(path.relative_to(ROOT))
+        for directory in DIRECTORIES
+        for path in (ROOT / directory).rglob("test_*.py")
+    ]
+    assert sorted(file for part in PARTS for file in files_of(part)) == sorted(everything)
+    for place in (place for part in PARTS for place in part.places):
+        assert (ROOT / place).exists(), f"{place} in tools/checks/engine_parts.py is not there"
+
+
+def test_outcomes_of_pytest_are_read(tmp_path: Path) -> None:
+    (tmp_path / "test_some.py").write_text(
+        "import os, pytest\n"
+        "def test_good(record_property): record_property('what', 7)\n"
+        "def test_bad(): assert 'this' == 'that'\n"
+        "def test_unwanted(): pytest.skip('no need')\n"
+        "@pytest.fixture\n"
+        "def broken():\n"
+        "    yield\n"
+        "    raise ValueError('at the end')\n"
+        "def test_teardown(broken): pass\n"
+        "def test_killed(): os._exit(9)\n"
+        "def test_never_reached(): pass\n"
+    )
+    plugin = ["-p", "tools.checks.outcome_log", "--outcomes", str(tmp_path / "outcomes")]
+    options = ["-q", "-p", "no:cacheprovider", "--rootdir", str(tmp_path), "-c", "/dev/null"]
+    command = [sys.executable, "-m", "pytest", *plugin, *options, str(tmp_path)]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    found = read_outcomes(tmp_path / "outcomes")
+    assert {name.partition("::")[2]: record.outcome for name, record in found.items()} == {
+        "test_good": "passed",
+        "test_bad": "failed",
+        "test_unwanted": "skipped",
+        "test_teardown": "failed",
+        "test_killed": "unfinished",
+    }, done.stdout + done.stderr
+    by_name = {name.partition("::")[2]: record for name, record in found.items()}
+    assert by_name["test_good"].measured == [("what", "7")]
+    assert "this" in by_name["test_bad"].text
+    assert by_name["test_unwanted"].text == "Skipped: no need"
+    assert "at the end" in by_name["test_teardown"].text
+
+
+def test_tests_that_build_on_each_other_are_repeated_with_their_file() -> None:
+    red = result((1, {"x.py::a": "failed", "x.py::b": "failed", "y.py::c": "passed"}))
+    in_order = PartResult(Part("some", "28", is_in_order=True), red.runs)
+    assert in_order.to_run_again(FILES) == ["x.py"]

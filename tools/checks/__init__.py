@@ -1,0 +1,1 @@
+"""The check runner behind `scripts/check` and `scripts/test`."""

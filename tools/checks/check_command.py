@@ -1,0 +1,142 @@
+"""The command `scripts/check`: static checks beside the tests that need only Python.
+
+The static checks run one after the other while the tests do: together they keep two cores busy.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from pathlib import Path
+
+from tests.support.random_cases import ALL_CASES
+
+ROOT = Path(__file__).parents[2]
+MOST_WORKERS = 16
+"""Each comes to need 100 MB of its own."""
+
+
+@dataclass(frozen=True)
+class Part:
+    """One command, and what to do when it fails."""
+
+    name: str
+    command: Sequence[str]
+    way_out: str
+
+
+@dataclass(frozen=True)
+class Result:
+    part: Part
+    has_passed: bool
+    wall_s: float
+    cpu_s: float
+
+
+def main(arguments: Sequence[str] | None = None) -> int:
+    """Run all parts; return the exit code."""
+    parser = argparse.ArgumentParser(
+        prog="scripts/check",
+        description="Run everything that needs only Python: format, lint, types, imports, fast tests.",
+    )
+    parser.add_argument(
+        "--all-cases", action="store_true", help="try all random cases, not a tenth of them"
+    )
+    if parser.parse_args(arguments).all_cases:
+        os.environ[ALL_CASES] = "1"
+    # A shell that started this in the background has SIGINT ignored, which the tests would inherit.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    programs = python_programs()
+    static = [
+        Part("format", ["ruff", "format", "--check", ".", *programs], "run scripts/format"),
+        Part("lint", ["ruff", "check", "-q", ".", *programs], "scripts/format fixes a part of it"),
+        Part("types", ["mypy", "--no-error-summary"], "fix what mypy names above"),
+        Part(
+            "imports",
+            ["lint-imports", "--no-logo"],
+            "docs/architecture.md says who may import whom",
+        ),
+    ]
+    workers = min(len(os.sched_getaffinity(0)) + 1, MOST_WORKERS)  # some tests wait
+    tests = Part(
+        "tests",
+        [
+            *("pytest", "-q", "--tb=short", "--maxfail=20", "--durations=10"),
+            *("-p", "tools.checks.forked_tests", "--forks", str(workers)),
+            *("-m", "not e2e and not integration"),
+            # All of these are left out by their marks; to import them takes seconds.
+            *("--ignore=tests/e2e", "--ignore=tests/integration"),
+        ],
+        "run those that failed again with .venv/bin/pytest --last-failed",
+    )
+    return check(static, tests)
+
+
+def python_programs() -> list[str]:
+    """Return the Python programs without the .py ending, which the tools do not find."""
+    files = [*(ROOT / "scripts").iterdir(), *(ROOT / "scripts/bench").iterdir()]
+    return sorted(
+        path.relative_to(ROOT).as_posix()
+        for path in files
+        if path.is_file() and not path.suffix and b"python" in path.read_bytes().split(b"\n")[0]
+    )
+
+
+def check(static: Sequence[Part], tests: Part) -> int:
+    """Run the static parts beside the tests, and say how long each took and what to do."""
+    environment = dict(os.environ)
+    environment["PATH"] = f"{ROOT / '.venv/bin'}:{environment['PATH']}"
+    environment.pop("PYTHONDONTWRITEBYTECODE", None)  # the next run starts sooner with it
+    beside = ThreadPoolExecutor(1)
+    try:
+        running = [beside.submit(run, part, environment) for part in static]
+        result = run(tests, environment, is_shown=True)
+        results = [*(one.result() for one in running), result]
+    finally:
+        beside.shutdown(cancel_futures=True)  # Ctrl-C reaches what runs, and nothing more begins
+    print("\npart      result    wall     CPU")
+    for one in results:
+        word = "passed" if one.has_passed else "FAILED"
+        print(f"{one.part.name:<9} {word} {one.wall_s:5.0f} s {one.cpu_s:5.0f} s")
+    failed = [one.part for one in results if not one.has_passed]
+    for part in failed:
+        print(f"scripts/check: {part.name} failed: {part.way_out}")
+    return 1 if failed else 0
+
+
+def run(part: Part, environment: Mapping[str, str], *, is_shown: bool = False) -> Result:
+    """Run a part; unless its output is shown as it comes, print it when the part has failed."""
+    began = time.monotonic()
+    with tempfile.TemporaryFile() as output:
+        process = subprocess.Popen(
+            part.command,
+            cwd=ROOT,
+            env=environment,
+            stdin=subprocess.DEVNULL,
+            stdout=None if is_shown else output,
+            stderr=None if is_shown else subprocess.STDOUT,
+        )
+        _, status, usage = os.wait4(process.pid, 0)
+        process.returncode = os.waitstatus_to_exitcode(status)
+        if process.returncode and not is_shown:
+            output.seek(0)
+            text = output.read().decode(errors="replace").strip()
+            print(f"\n---- {part.name}\n{text}\n----", flush=True)
+    return Result(
+        part=part,
+        has_passed=process.returncode == 0,
+        wall_s=time.monotonic() - began,
+        cpu_s=usage.ru_utime + usage.ru_stime,
+    )
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,132 @@
+"""The parts in which the tests on real engines run side by side, and the engine of each.
+
+Each part is a pytest process with hosts of its own. A file that is new runs in the part that has no
+list, until it is named here. The order is that in which they start: the longest first.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from tools.lab.host import ROOT
+
+DIRECTORIES = ("tests/e2e", "tests/integration", "tests/compat")
+
+ONE_ENGINE = tuple(
+    str(path.relative_to(ROOT)) for path in sorted((ROOT / "tests/integration").glob("test_*.py"))
+)
+
+
+@dataclass(frozen=True)
+class Part:
+    """Tests that share a run.
+
+    Attributes:
+        name: of its log and its directory of hosts.
+        engine: what STACKYARD_LAB_ENGINE gives to its hosts.
+        places: directories and files; none for everything that no other part has.
+        is_in_order: its tests build on each other, so a file runs again as a whole.
+    """
+
+    name: str
+    engine: str
+    places: tuple[str, ...] = ()
+    is_in_order: bool = False
+
+
+PARTS = (
+    Part("rest", "20.10"),
+    Part("upgrade", "20.10", ("tests/e2e/test_cluster_upgrade.py",), is_in_order=True),
+    Part("hosts", "20.10", ("tests/e2e/test_node_add.py",), is_in_order=True),
+    Part(
+        "copies",
+        "20.10",
+        (
+            "tests/e2e/test_backups.py",
+            "tests/e2e/test_offsite_backups.py",
+            "tests/e2e/test_restore_tests.py",
+            "tests/e2e/test_recovery.py",
+        ),
+    ),
+    Part(
+        "both-engines",
+        "28,20.10",
+        (
+            "tests/e2e/test_client_tools.py",
+            "tests/e2e/test_deploy.py",
+            "tests/e2e/test_documents.py",
+            "tests/e2e/test_hooks.py",
+            "tests/e2e/test_images.py",
+            "tests/e2e/test_ipv6_networks.py",
+            "tests/e2e/test_ports_matrix.py",
+            "tests/e2e/test_registry.py",
+            "tests/e2e/test_room.py",
+            "tests/e2e/test_updates.py",
+        ),
+    ),
+    Part(
+        "nodes",
+        "28",
+        (
+            "tests/e2e/test_healing.py",
+            "tests/e2e/test_identity.py",
+            "tests/e2e/test_membership.py",
+            "tests/e2e/test_nodes.py",
+            "tests/e2e/test_rotation.py",
+        ),
+    ),
+    Part("networks", "20.10", ("tests/e2e/network",)),
+    Part(
+        "recordings",
+        "20.10",
+        (
+            "tests/e2e/test_recorded_commands.py",
+            "tests/e2e/test_docker_py_suite.py",
+            "tests/e2e/test_metrics.py",
+            "tests/e2e/test_remote_containers.py",
+            "tests/e2e/test_typed_commands.py",
+        ),
+    ),
+    Part("managers", "28", ("tests/e2e/managers",)),
+    Part(
+        "stacks",
+        "20.10",
+        (
+            "tests/e2e/test_interrupted_deployments.py",
+            "tests/e2e/test_deploy_exit_codes.py",
+            "tests/e2e/test_stack_changes.py",
+            "tests/e2e/test_stacks.py",
+        ),
+    ),
+    Part("one-engine", "28", ("tests/compat", *ONE_ENGINE)),
+    Part(
+        "entry",
+        "20.10",
+        (
+            "tests/e2e/test_proxy.py",
+            "tests/e2e/test_label_proxies.py",
+            "tests/e2e/test_cron_jobs.py",
+        ),
+    ),
+    Part("data-plane", "28", ("tests/integration/network",)),
+    Part("engines", "28,20.10", ("tests/e2e/test_engines.py",)),
+)
+
+
+def files_of(part: Part, parts: Sequence[Part] = PARTS) -> list[str]:
+    """The test files of a part, relative to the project's root."""
+    everything = [
+        str(path.relative_to(ROOT))
+        for directory in DIRECTORIES
+        for path in sorted((ROOT / directory).rglob("test_*.py"))
+    ]
+    if part.places:
+        return [file for file in everything if _is_in(file, part.places)]
+    named = [place for other in parts for place in other.places]
+    return [file for file in everything if not _is_in(file, named)]
+
+
+def _is_in(file: str, places: Sequence[str]) -> bool:
+    return any(Path(file).is_relative_to(place) for place in places)

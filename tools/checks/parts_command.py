@@ -1,0 +1,210 @@
+"""The command behind `scripts/test`: the tests on real engines, in parts side by side.
+
+Real engines keep tests waiting most of the time, so several parts share the machine. What fails is run
+once more at the end, alone. A test that passes then is named as unstable and does not fail the run.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Iterable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from threading import Lock
+
+from tools.checks.engine_parts import PARTS, Part, files_of
+from tools.checks.outcome_log import TestRecord, read_outcomes
+from tools.checks.part_results import PartResult, Run
+from tools.lab.host import ROOT, LabError
+from tools.lab.image_store import keep_images
+from tools.lab.lab import Lab
+
+RESULTS = ROOT / ".lab/results"
+AT_ONCE = (os.cpu_count() or 1) + 4
+SLOWEST = 10
+FAILURE_LINES = 80
+IMAGES = ("hello", "guestbook")
+
+
+class Pytest:
+    """Runs pytest for parts, and ends what runs when it is closed."""
+
+    def __init__(self) -> None:
+        self._running: set[subprocess.Popen[bytes]] = set()
+        self._lock = Lock()
+        self._is_closed = False
+
+    def run(self, result: PartResult, what: Sequence[str]) -> None:
+        """Run tests with hosts and engines as their part has them, and add the run to its result."""
+        name = f"{result.part.name}-{len(result.runs) + 1}"
+        log, outcomes = RESULTS / f"{name}.log", RESULTS / f"{name}.jsonl"
+        command = [sys.executable, "-m", "pytest", "-q", "-m", "integration or e2e"]
+        command += ["-p", "tools.checks.outcome_log", "--outcomes", str(outcomes), *what]
+        environment = {
+            **os.environ,
+            "STACKYARD_LAB": str(ROOT / ".lab" / f"of-{result.part.name}"),
+            "STACKYARD_LAB_ENGINE": result.part.engine,
+        }
+        environment.pop("PYTHONDONTWRITEBYTECODE", None)  # parts would compile the same modules
+        began = time.monotonic()
+        with log.open("wb") as output:
+            with self._lock:
+                if self._is_closed:
+                    return
+                process = subprocess.Popen(
+                    command,
+                    cwd=ROOT,
+                    env=environment,
+                    stdin=subprocess.DEVNULL,
+                    stdout=output,
+                    stderr=subprocess.STDOUT,
+                    start_new_session=True,
+                )
+                self._running.add(process)
+            code = process.wait()
+            with self._lock:
+                self._running.discard(process)
+        text = log.read_text(errors="replace")
+        result.runs.append(Run(code, time.monotonic() - began, read_outcomes(outcomes), text))
+
+    def close(self) -> None:
+        """Interrupt what runs and wait for it, so that it takes its hosts down."""
+        with self._lock:
+            self._is_closed = True
+            running = list(self._running)
+        for process in running:
+            with contextlib.suppress(ProcessLookupError):
+                process.send_signal(signal.SIGINT)
+        for process in running:
+            process.wait()
+
+
+def main(arguments: Sequence[str] | None = None) -> int:
+    """Run the parts that are named, or all; the exit code says whether a test failed twice."""
+    names = [part.name for part in PARTS]
+    parser = argparse.ArgumentParser(prog="scripts/test", description=__doc__)
+    parser.add_argument("parts", metavar="PART", nargs="*", help=", ".join(names))
+    parser.add_argument("--at-once", type=int, default=AT_ONCE, help="parts side by side")
+    options = parser.parse_args(arguments)
+    if unknown := set(options.parts) - set(names):
+        parser.error(f"no such part: {', '.join(sorted(unknown))}; there are {', '.join(names)}")
+    parts = [part for part in PARTS if part.name in (options.parts or names)]
+    shutil.rmtree(RESULTS, ignore_errors=True)
+    RESULTS.mkdir(parents=True)
+    # A shell may have started this in the background with SIGINT ignored, which pytest would inherit.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    prepare_images({name for part in parts for name in part.engine.split(",")})
+    with contextlib.closing(Pytest()) as pytest:
+        results = run_parts(pytest, parts, at_once=max(1, options.at_once))
+    return print_summary(results)
+
+
+def prepare_images(releases: Iterable[str]) -> None:
+    """Have one engine of each release load the images that most tests use, for all other hosts."""
+
+    def prepare(release: str) -> None:
+        try:
+            with Lab(f"images-{release.replace('.', '-')}", engine=release) as lab:
+                lab.down()  # what a run that was killed has left
+                lab.up(1, images=IMAGES)
+                lab.kill_engine(1, signal.SIGTERM)
+                keep_images(lab.host(1), release)
+        except (LabError, OSError) as error:  # as on another file system
+            print(f"scripts/test: each host of engine {release} loads its images: {error}")
+
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(prepare, releases))
+
+
+def run_parts(pytest: Pytest, parts: Sequence[Part], *, at_once: int) -> list[PartResult]:
+    """Run parts side by side, then what failed, alone."""
+    results = [PartResult(part) for part in parts]
+
+    def run(result: PartResult) -> None:
+        pytest.run(result, files_of(result.part))
+        print_run(result)
+
+    with ThreadPoolExecutor(at_once) as pool:
+        futures = [pool.submit(run, result) for result in results]
+        try:
+            for future in futures:
+                future.result()
+        except BaseException:
+            pool.shutdown(wait=False, cancel_futures=True)
+            pytest.close()
+            raise
+    for result in results:
+        while what := result.to_run_again(files_of(result.part)):
+            pytest.run(result, what)
+            print_run(result)
+    return results
+
+
+def print_run(result: PartResult) -> None:
+    """Print how the last run of a part ended."""
+    run = result.runs[-1]
+    counts = [
+        f"{run.count(outcome)} {outcome}"
+        for outcome in ("passed", "failed", "unfinished", "skipped")
+        if run.count(outcome)
+    ]
+    if not run.is_whole:
+        counts.append(f"broke off with exit code {run.code}")
+    minutes, seconds = divmod(round(run.seconds), 60)
+    again = "again, " if len(result.runs) > 1 else ""
+    name = f"{result.part.name} (engine {result.part.engine})"
+    print(f"{minutes:3}:{seconds:02}  {name}: {again}{', '.join(counts)}", flush=True)
+
+
+def print_summary(results: Sequence[PartResult]) -> int:
+    """Print failures, what was measured, the slowest tests and unstable ones; give the exit code."""
+    settled = [record for result in results for record in result.settled.values()]
+    unstable = [record for result in results for record in result.unstable]
+    failed = [record for result in results for record in result.failed]
+    failed += [
+        TestRecord(f"{result.part.name}, which broke off", text=result.runs[-1].last_lines)
+        for result in results
+        if result.broke_off
+    ]
+    for record in (*unstable, *failed):
+        print_failure(record)
+    print_list("Measured", [f"{v:>9}  {n}" for r in settled for n, v in r.measured])
+    slowest = sorted((*settled, *failed), key=lambda record: -record.seconds)[:SLOWEST]
+    print_list(
+        "Slowest tests",
+        [f"{r.seconds:7.1f} s, {r.cpu_seconds:5.1f} of CPU  {r.name}" for r in slowest],
+    )
+    skipped = [record for record in settled if record.outcome == "skipped"]
+    print_list("Skipped", [f"{r.name}: {r.text}" for r in skipped])
+    print_list("Unstable: failed, and passed when run again alone", [r.name for r in unstable])
+    print_list("Failed", [r.name for r in failed])
+    passed = len(settled) - len(skipped)
+    print(f"\n{passed} passed, {len(failed)} failed, {len(skipped)} skipped")
+    return 1 if failed or not passed else 0
+
+
+def print_failure(record: TestRecord) -> None:
+    """Print the end of what a failed test said."""
+    lines = record.text.splitlines()
+    print(f"\n==== {record.name}")
+    if len(lines) > FAILURE_LINES:
+        print(f"… {len(lines) - FAILURE_LINES} lines before these are in {RESULTS}")
+    print("\n".join(lines[-FAILURE_LINES:]))
+
+
+def print_list(title: str, lines: Sequence[str]) -> None:
+    """Print a list with its title, or nothing when it is empty."""
+    if lines:
+        print(f"\n{title}:")
+        print("\n".join(f"  {line}" for line in lines))
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,1 @@
+"""The lab: several hosts on one machine, each with a real Docker Engine."""

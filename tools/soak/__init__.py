@@ -1,0 +1,1 @@
+"""Soak tests: long runs on real hosts, with faults."""

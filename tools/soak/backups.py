@@ -1,0 +1,140 @@
+"""A service with two volumes that get copies, for tests, `scripts/copy-trial` and its benchmark.
+
+The manager takes no tasks, so one worker has the data and the other the copies.
+"""
+
+from __future__ import annotations
+
+import random
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from cluster.model.volume import VolumeBackup
+from tools.lab.cluster import MANAGER, WORKERS, Cluster, lean, wait_for
+
+VOLUMES = ("kept_first", "kept_second")
+FAULTS = ("stackd of source", "stackd of target", "stackd of leader")
+DISK_FAULTS = ("crash of source", "crash of target", "full disk of source", "full disk of target")
+
+# the second number is the first, or one behind; the file gives each round something to send
+_WRITER = (
+    "trap exit TERM; i=$(cat /1/n || echo 0); while i=$((i+1)); do for d in 1 2; do"
+    " echo $i > /$d/new; mv /$d/new /$d/n; done;"
+    " dd if=/dev/urandom of=/1/big bs=64k count=1 seek=$((i%300)) conv=notrunc 2>/dev/null;"
+    " usleep 50000; done"
+)
+_DAMAGED = """
+import sys, pathlib, cluster.features.backups.node.checksums as sums
+for one in map(pathlib.Path, sys.argv[1:]):
+    print(*sums.damaged_files(one / "files", one / "checksums"))
+"""
+
+
+class CopyTrial:
+    """The stack `kept` in a cluster."""
+
+    def __init__(self, cluster: Cluster, program: str = _WRITER) -> None:
+        self.cluster, self.lab, self.program = cluster, cluster.lab, program
+        self.source = self.target = 0
+
+    def deploy(self, **keys: Any) -> None:
+        """Deploy the service; `keys` are those of both volumes."""
+        self.cluster.docker("node", "update", "--availability", "pause", f"h{MANAGER}")
+        service = {
+            **lean(),
+            "command": ["sh", "-c", self.program.replace("$", "$$")],
+            "volumes": ["first:/1", "second:/2"],
+            "healthcheck": {"test": ["CMD", "true"], "interval": "1s", "retries": 1},
+        }
+        volumes = {name: {"x-stack": keys} for name in ("first", "second")}
+        file = self.cluster.compose_file({"services": {"app": service}, "volumes": volumes})
+        self.cluster.stack("deploy", "-c", file, "--resolve-image", "never", "kept")
+        [task] = self.cluster.wait_running("kept_app", 1)
+        self.source, [self.target] = task.host, set(WORKERS) - {task.host}
+
+    def listed(self) -> dict[str, Any]:
+        """What the API says of the copies, by volume."""
+        copies = self.cluster.api("GET", "/stackyard/volumes")["Copies"]
+        return {one["Name"]: one for one in copies if one["Name"] in VOLUMES}
+
+    def records(self) -> list[tuple[VolumeBackup, Path]]:
+        """The whole copies on the target's disk, each with its directory."""
+        found = (self.docker_dir(self.target) / "stackyard-copies").glob("kept_*/[!.]*/copy.json")
+        return [(msgspec.json.decode(p.read_bytes(), type=VolumeBackup), p.parent) for p in found]
+
+    def docker_dir(self, host: int) -> Path:
+        return self.lab.path_in(host, self.lab.engine(host, "GET", "/info")["DockerRootDir"])
+
+    def wait_for_a_copy(self, limit_s: float = 180, after: int = 0) -> None:
+        """Wait until both volumes have one of a later moment than now, and no other of that data."""
+        now = after or time.time_ns()
+
+        def is_there() -> bool:
+            kept = [[c for c in one["Kept"] if c["IsRenewed"]] for one in self.listed().values()]
+            new = [copy for copy, _ in self.records() if copy.taken_at > now]
+            return [len(one) for one in kept] == [1, 1] and len(new) == len(VOLUMES)
+
+        wait_for("a copy", is_there, limit_s=limit_s)
+
+    def check(self) -> int:
+        """Check that the target has both volumes whole and of one moment; return its number."""
+        self.lab.freeze(self.target)
+        try:
+            kept = self.records()
+            moments = (
+                {c.volume: directory for c, directory in kept if c.same_since <= at <= c.taken_at}
+                for at in sorted((copy.taken_at for copy, _ in kept), reverse=True)
+            )
+            whole = next((one for one in moments if len(one) == len(VOLUMES)), None)
+            assert whole, f"no moment has both volumes: {kept}"
+            directories = [whole[name] for name in VOLUMES]
+            inside = (
+                "/" + str(one).split("/", 4)[4] for one in directories
+            )  # after /proc/PID/root
+            damaged = self.lab.enter(self.target, sys.executable, "-c", _DAMAGED, *inside).stdout
+            assert not damaged.strip(), damaged
+            first, second = (int((one / "files/n").read_text()) for one in directories)
+        finally:
+            self.lab.thaw(self.target)
+        assert first - second in (0, 1), (first, second)
+        return first
+
+    def suffer(self, fault: str, rng: random.Random) -> None:
+        """Cause a fault at a random moment of a round, and check the copies after it."""
+        before = self.check()
+        what, _, who = fault.partition(" of ")
+        host = {"source": self.source, "target": self.target, "leader": MANAGER}[who]
+        top = self.docker_dir(self.target) / "stackyard-copies"
+        if not what.startswith("full"):
+            wait_for("a round", lambda: list(top.glob("kept_*/.new-*")), limit_s=180, pause_s=0.01)
+            time.sleep(rng.uniform(0, 1.0))
+        with self._fault(what, host):
+            if what.startswith("full"):
+                wait_for("a round to fail", lambda: self.listed()[VOLUMES[0]]["Error"], limit_s=180)
+            if fault not in ("crash of target", "stackd of target"):
+                self.check()
+        assert self.check() >= before or what == "crash"
+        self.wait_for_a_copy(limit_s=300)
+        self.check()
+
+    @contextmanager
+    def _fault(self, what: str, host: int) -> Iterator[None]:
+        if what == "stackd":
+            self.lab.kill_stackd(host)
+            yield
+            self.lab.start_stackd(host)
+        elif what == "crash":
+            self.lab.crash(host)
+            yield
+            self.lab.poweron(host)
+            self.lab.link(host, "up")
+        else:
+            self.lab.fill_disk(host, 1_000_000)
+            yield
+            self.lab.free_disk(host)

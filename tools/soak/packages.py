@@ -1,0 +1,196 @@
+"""Try the packages that scripts/package has built, on what this machine can make of other systems.
+
+    same-bytes   builds the last commit twice, in other directories and surroundings, and compares
+    pip          installs the wheel on Python 3.11 to 3.14 from wheels only; needs micromamba
+    bullseye, bookworm, trixie, forky, sid
+                 installs the .deb on that release of Debian, which has no Python, and deploys a stack
+                 on that release's Docker Engine; needs root, systemd and debootstrap
+    emulated     runs the archive of the other architecture, without an engine; needs root and debootstrap
+
+Without a name, all but bookworm and sid are tried.
+"""
+
+from __future__ import annotations
+
+import argparse
+import platform
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from functools import partial
+from pathlib import Path
+
+from tests.support.packages import WHOLE_PACKAGE
+from tools.lab.host import ROOT, LabError
+from tools.lab.systemd_host import SystemdHost
+
+DEBIAN = "http://deb.debian.org/debian"
+DEBIAN_NAMES = {"x86_64": "amd64", "aarch64": "arm64"}
+PYTHONS = ("3.11", "3.12", "3.13", "3.14")
+EXAMPLE = ROOT / "compose_examples/hello/docker-compose.yml"
+
+STACK = """
+services:
+  web:
+    image: busybox:trial
+    command: [/busybox, httpd, -f, -p, "80", -h, /run/secrets]
+    secrets: [word]
+    ports: ["8080:80"]
+    deploy: {replicas: 2}
+secrets:
+  word: {file: word}
+"""
+
+# $1 the root of the other system, which gets the kernel's directories of the host
+NODE = r"""
+set -eu
+mount --bind "$1" "$1"
+cd "$1"
+for directory in proc sys dev; do mount --rbind /$directory $directory; done
+mkdir -p var/lib/docker mnt
+for directory in run var/lib/docker; do mount -t tmpfs tmpfs $directory; done
+pivot_root . mnt
+cd /trial
+umount -l /mnt
+mount --make-rshared /
+patiently() { timeout 120 sh -c "until $1; do sleep 0.5; done" >/dev/null 2>&1 || { tail ./*.log; $1; } >&2; }
+if command -v python3 >&2; then exit 1; fi
+dockerd >dockerd.log 2>&1 &
+patiently "docker version"
+stackd install >&2
+stack-netd >netd.log 2>&1 &
+stackd >stackd.log 2>&1 &
+patiently "stack version"
+tar -c busybox | docker import - busybox:trial >&2
+stack cluster init --advertise-addr 10.0.0.1 >&2
+timeout 100 stack deploy --resolve-image never -c stack.yml trial >&2 || { tail ./*.log >&2; exit 1; }
+patiently "./busybox wget -q -O answer http://10.0.0.1:8080/word"
+cmp word answer
+echo "$(getconf GNU_LIBC_VERSION), $(nft --version), $(dockerd --version)"
+"""
+
+
+def main() -> int:
+    """Run the trials; the exit code says whether all have passed."""
+    parser = argparse.ArgumentParser(
+        "scripts/package-trial",
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    parser.add_argument("trials", nargs="*", metavar="TRIAL")
+    parser.add_argument("--packages", type=Path, default=ROOT / "dist", metavar="DIRECTORY")
+    wanted = parser.parse_args()
+    if unknown := set(wanted.trials) - set(TRIALS):
+        parser.error(f"no such trial: {', '.join(sorted(unknown))}")
+    code = 0
+    for name in wanted.trials or [name for name in TRIALS if name not in ("bookworm", "sid")]:
+        started = time.monotonic()
+        with tempfile.TemporaryDirectory(prefix="sy-pt-", dir="/var/tmp") as directory:
+            try:
+                said = f"passed: {TRIALS[name](wanted.packages.resolve(), Path(directory))}"
+            except (LabError, OSError, subprocess.TimeoutExpired) as error:
+                code, said = 1, f"FAILED: {error}"
+        print(f"{name} ({time.monotonic() - started:.0f} s) {said}", flush=True)
+    return code
+
+
+def same_bytes(_: Path, directory: Path) -> str:
+    sums = []
+    for name, surroundings in (("a", "umask 022"), ("b/other directory", "umask 077; export TZ=JST-9 LC_ALL=C")):  # fmt: skip
+        script = f'{surroundings}; git clone -q "$1" "$2" && "$2/scripts/package"'
+        run("sh", "-c", script, "sh", ROOT, directory / name)
+        run("sha256sum", "--check", "SHA256SUMS", cwd=directory / name / "dist")
+        sums.append(set((directory / name / "dist/SHA256SUMS").read_text().splitlines()))
+    if differing := sums[0] - sums[1]:
+        raise LabError(f"these differ: {sorted(line.split()[1] for line in differing)}")
+    return f"{len(sums[0])} files are the same"
+
+
+def pip(packages: Path, directory: Path) -> str:
+    versions = []
+    for version in PYTHONS:
+        programs = directory / version / "bin"
+        create = ("micromamba", "create", "-qy", "--override-channels", "-c", "conda-forge")
+        run(*create, "-p", programs.parent, f"python={version}", "pip")
+        run(programs / "pip", "install", "--only-binary", ":all:", built(packages, "*.whl"))
+        run(programs / "python", "-I", "-c", WHOLE_PACKAGE)
+        run(programs / "stack", "config", "-c", EXAMPLE)
+        versions.append(run(programs / "python", "--version").strip())
+        shutil.rmtree(programs.parent)
+    return ", ".join(versions)
+
+
+def debian(suite: str, packages: Path, directory: Path) -> str:
+    package = built(packages, f"*_{DEBIAN_NAMES[platform.machine()]}.deb")
+    root = directory / suite
+    script = "sid"  # serves all releases, also those that are newer than debootstrap
+    run("unshare", "--mount", "debootstrap", "--variant=minbase", suite, root, DEBIAN, script)
+    (root / "trial").mkdir()
+    shutil.copy(package, root / "trial/stackyard.deb")
+    shutil.copy(shutil.which("busybox") or "busybox", root / "trial/busybox")
+    (root / "trial/stack.yml").write_text(STACK)
+    (root / "trial/word").write_text(suite)
+    (root / "usr/sbin/policy-rc.d").write_text("#!/bin/sh\nexit 101\n")
+    (root / "usr/sbin/policy-rc.d").chmod(0o755)
+    client = "" if suite in ("bullseye", "bookworm") else "docker-cli"
+    install = (
+        "mount -t proc proc /proc && apt-get update && DEBIAN_FRONTEND=noninteractive apt-get"
+        f" install -y --no-install-recommends /trial/stackyard.deb docker.io {client}"
+    )
+    run("unshare", "--mount", "--pid", "--fork", "chroot", root, "sh", "-c", install)
+    run("chroot", root, "sh", "-c", 'test -z "$(dpkg --verify stackyard)"')
+    (directory / "host").mkdir()
+    with SystemdHost(directory / "host") as host:  # for its namespaces and control groups
+        host.run("systemctl", "stop", "docker.socket", "docker", "containerd")
+        host.run("sh", "-c", "ip link delete docker0; nft flush ruleset")
+        done = host.run("unshare", "--mount", "sh", "-c", NODE, "sh", str(root), check=False)
+    if done.returncode:
+        raise LabError(done.stderr)
+    return done.stdout.strip()
+
+
+def emulated(packages: Path, directory: Path) -> str:
+    (other,) = set(DEBIAN_NAMES) - {platform.machine()}
+    archive, root = built(packages, f"*-linux-{other}.tar.gz"), directory / "root"
+    # only unpacked: to install it would register the emulator with this machine's kernel
+    run("apt-get", "download", "qemu-user-static", cwd=directory)
+    run("dpkg-deb", "--extract", built(directory, "*.deb"), directory / "qemu")
+    foreign = ("--foreign", "--variant=minbase", f"--arch={DEBIAN_NAMES[other]}")
+    run("unshare", "--mount", "debootstrap", *foreign, "bullseye", root, DEBIAN)
+    run("dpkg-deb", "--extract", built(root, "var/cache/apt/archives/libstdc++6_*"), root)
+    shutil.copy(directory / f"qemu/usr/bin/qemu-{other}-static", root / "qemu")
+    shutil.copy(EXAMPLE, root)
+    run("tar", "-xf", archive, "-C", root, "--strip-components=1", "--one-top-level=package")
+    python = ("chroot", root, "/qemu", "/package/python/libexec/stack", "-I", "-B")
+    run(*python, "-c", WHOLE_PACKAGE)
+    run(*python, "/package/bin/stack", "config", "-c", f"/{EXAMPLE.name}", "hello")
+    return f"{run(*python, '/package/bin/stackd', '--version').strip()} on {other}, Debian 11"
+
+
+def built(directory: Path, pattern: str) -> Path:
+    found = list(directory.glob(pattern))
+    if len(found) != 1:
+        raise LabError(
+            f"{directory} has {len(found)} of {pattern}: empty it and run scripts/package"
+        )
+    return found[0]
+
+
+def run(*command: str | Path, cwd: Path | None = None) -> str:
+    done = subprocess.run(command, cwd=cwd, capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise LabError(f"{' '.join(map(str, command))}: {(done.stdout + done.stderr)[-2000:]}")
+    return done.stdout
+
+
+TRIALS = {
+    "same-bytes": same_bytes,
+    "pip": pip,
+    **{one: partial(debian, one) for one in ("bullseye", "bookworm", "trixie", "forky", "sid")},
+    "emulated": emulated,
+}
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,245 @@
+"""Destroys the host of services that are written to, and recovers them: `scripts/recovery-trial`.
+
+The services are PostgreSQL, many small files, and one large file. They run on one worker and have
+their copies on the other. In each round their host loses its power at a random moment, never gets
+its data back, and joins as a new node. The short form is an end-to-end test.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import random
+import shutil
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from pathlib import Path
+
+import msgspec
+
+from cluster.clock import SystemClock
+from cluster.model.volume import VolumeBackup
+from tools.lab.client_host import ClientHost
+from tools.lab.cluster import HOSTS, MANAGER, WORKERS, Cluster, wait_for
+from tools.lab.disk import FILE_SYSTEMS
+from tools.lab.ending import until_signal
+from tools.lab.host import ROOT, LabError, running
+from tools.lab.lab import Lab
+from tools.soak.volume_clients import DB, STACK, Client, Workload
+
+LIMIT_S = 1800.0
+SLACK_S = 10.0
+"""The leader looks for due copies each second, and waits five after a round."""
+
+
+def workloads(files: int, large_bytes: int) -> list[Workload]:
+    """The database, and the others unless their size is 0."""
+    small = Workload("files", 7004, ("files",), ("files", "/files", str(files)))
+    large = Workload("large", 7005, ("large",), ("blocks", "/large", str(large_bytes)))
+    return [DB, *[small] * bool(files), *[large] * bool(large_bytes)]
+
+
+class RecoveryTrial:
+    """The rounds; a broken promise is an `AssertionError`.
+
+    Attributes:
+        losses_s: for each service and round, the time from its last recovered write to the end.
+    """
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        clients: Sequence[Client],
+        seed: int,
+        say: Callable[[str], None] = print,
+    ) -> None:
+        """Take a cluster of three hosts without services, with the images of the guest book."""
+        self._cluster, self._lab = cluster, cluster.lab
+        self._clients = {f"{STACK}_{one.workload.volumes[0]}": one for one in clients}
+        self._rng = random.Random(seed)
+        self._say = say
+        self._lost: dict[str, set[int]] = {volume: set() for volume in self._clients}
+        self._seen: dict[str, float] = {}  # the time of each volume's newest copy
+        self._took_s = dict.fromkeys(self._clients, 0.0)  # the longest that one was on its way
+        self.losses_s: dict[str, list[float]] = {volume: [] for volume in self._clients}
+
+    def run(self, rounds: int, every_s: int, failover_after_s: int = 0) -> None:
+        """Deploy the services and play; with `failover_after_s` nobody types a command."""
+        host, other = WORKERS
+        self._deploy(other, {"every": f"{every_s}s", "recover_after": f"{failover_after_s}s"})
+        with contextlib.ExitStack() as writing:
+            for client in self._clients.values():
+                wait_for("it to start", partial(client.ask, "identity"), limit_s=LIMIT_S, pause_s=1)
+                client.prepare(0)
+                writing.enter_context(client.writing(pause_s=0.05, retry_s=1))
+            self._cluster.stack("node", "update", "--availability", "active", f"h{other}")
+            for number in range(1, rounds + 1):
+                since = _now_s()
+                wait_for("copies", partial(self._has_copies, since), limit_s=LIMIT_S, pause_s=0.5)
+                moment = time.monotonic() + (wait_s := self._rng.uniform(0, 2 * every_s))
+                self._say(f"round {number}: h{host} is destroyed in {wait_s:.1f} s")
+                while time.monotonic() < moment:
+                    self._has_copies(since)
+                    time.sleep(min(0.5, max(0, moment - time.monotonic())))
+                self._lose(host, every_s, is_typed=not failover_after_s)
+                if number < rounds:
+                    self._replace(host)
+                host, other = other, host
+
+    def _deploy(self, spare: int, policy: dict[str, str]) -> None:
+        for host in (MANAGER, spare):
+            self._cluster.stack("node", "update", "--availability", "pause", f"h{host}")
+        loads = [client.workload for client in self._clients.values()]
+        services = {one.name: dict(one.compose()) for one in loads}
+        volumes = {one.volumes[0]: {"x-stack": {"copies": 1, **policy}} for one in loads}
+        file = self._cluster.compose_file({"services": services, "volumes": volumes})
+        self._cluster.stack("deploy", "-c", file, "--detach", "--resolve-image", "never", STACK)
+
+    def _has_copies(self, since: float) -> bool:
+        """Whether all volumes have a copy of a later time; notes how long copies take."""
+        for volume, at in newest_copies(self._cluster).items():
+            if volume in self._clients and at > max(since, self._seen.get(volume, 0)):
+                self._seen[volume] = at
+                self._took_s[volume] = max(self._took_s[volume], _now_s() - at)
+        return all(self._seen.get(volume, 0) > since for volume in self._clients)
+
+    def _lose(self, host: int, every_s: int, *, is_typed: bool) -> None:
+        lost_at, wall_s = time.monotonic(), _now_s() - time.monotonic()
+        self._lab.poweroff(host)
+        off_at = time.monotonic()
+        self._cluster.wait_for_node(host, "down")
+        taken = newest_copies(self._cluster)
+        for volume, client in self._clients.items():
+            if is_typed:
+                wait_for("the offer", partial(self._is_offered, client, volume))
+                self._cluster.stack("volume", "recover", volume)
+        for volume, client in self._clients.items():
+            wait_for("writes", partial(client.has_written_since, off_at + 1), limit_s=LIMIT_S)
+            back_s = next(at for _, at in client.acknowledged if at > off_at + 1) - lost_at
+            acknowledged = [one for one in client.acknowledged if one[0] not in self._lost[volume]]
+            # it asks the hosts in turn, and one is off
+            listed = wait_for("the list", partial(client.ask, "list", LIMIT_S), limit_s=LIMIT_S)
+            assert not listed.startswith("damaged"), f"{volume}: {listed}"
+            assert len(client.identities) == 1, f"{volume} has begun empty"
+            assert not client.damage, f"{volume}: {client.damage}"
+            stored = set(map(int, listed.split()))
+            lost = [(number, at) for number, at in acknowledged if number not in stored]
+            first_at = min((at for _, at in lost), default=lost_at)
+            assert first_at > taken[volume] - wall_s, f"{volume} lacks {lost[0][0]}, from before"
+            holes = [n for n, at in acknowledged if (first_at <= at <= off_at + 1) == (n in stored)]
+            assert not lost or not holes, f"{volume} is not of one moment: {holes[:9]}"
+            loss_s, took_s = max(0, lost_at - first_at), self._took_s[volume]
+            promised_s = max(every_s, took_s) + took_s + SLACK_S
+            self._say(
+                f"  {volume}: {len(acknowledged) - len(lost)} writes are there, the last"
+                f" {len(lost)} ({loss_s:.1f} s) are lost; a copy took up to {took_s:.1f} s; writes"
+                f" again after {back_s:.0f} s"
+            )
+            assert loss_s <= promised_s, f"{volume}: more than {promised_s:.0f} s are lost"
+            self._lost[volume].update(number for number, _ in lost)
+            self.losses_s[volume].append(loss_s)
+
+    def _is_offered(self, client: Client, volume: str) -> bool:
+        errors = (task.error for task in self._cluster.tasks(client.workload.service))
+        return any("the newest copy is" in one and f"recover {volume}" in one for one in errors)
+
+    def _replace(self, host: int) -> None:
+        """Let a host without data, state and containers join in place of one that is off."""
+        lab, directory = self._lab, self._lab.host(host).directory
+        self._cluster.api("DELETE", f"/nodes/{self._cluster.node(host)['ID']}?force=1")
+        lab.boot(host)
+        remove = 'rm -rf "$0"/data/stackyard-copies; find "$0"/stackd/ -mindepth 1 -delete'
+        remove += '; find "$0"/data/volumes -mindepth 3 -delete'  # too slow for a call of the API
+        lab.enter(host, "sh", "-c", remove, str(directory))
+        lab.start_netd(host)
+        lab.start_engine(host)
+        for container in lab.engine(host, "GET", "/containers/json?all=1"):
+            lab.engine(host, "DELETE", f"/containers/{container['Id']}?force=1&v=1")
+        for volume in lab.engine(host, "GET", "/volumes")["Volumes"] or ():
+            lab.engine(host, "DELETE", f"/volumes/{volume['Name']}")
+        lab.start_stackd(host)
+        self._cluster.join(host)
+        self._cluster.wait_for_node(host, "ready")
+
+
+def newest_copies(cluster: Cluster) -> dict[str, float]:
+    """The Unix time of each volume's newest copy on the disks of the hosts that are on."""
+    found: dict[str, float] = {}
+    for host in filter(lambda one: running(one, "init"), cluster.lab.hosts()):
+        top = cluster.lab.path_in(host.index, host.directory / "data/stackyard-copies")
+        with contextlib.suppress(FileNotFoundError):  # replaced meanwhile
+            for path in top.glob("*/[!.]*/copy.json"):
+                copy = msgspec.json.decode(path.read_bytes(), type=VolumeBackup)
+                found[copy.volume] = max(copy.taken_at / 1e9, found.get(copy.volume, 0))
+    return found
+
+
+def _now_s() -> float:
+    return SystemClock().now() / 1e9
+
+
+def command_line() -> argparse.ArgumentParser:
+    """The options of `scripts/recovery-trial`."""
+    parser = argparse.ArgumentParser(
+        prog="scripts/recovery-trial",
+        description="Destroy the host of PostgreSQL, many small files and one large file at random"
+        " moments, recover them from their copies, and look for every write that was acknowledged"
+        " before. Needs root, and five times the large file on the disk.",
+    )
+    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--rounds", type=int, default=10)
+    parser.add_argument("--every", type=int, default=60, help="seconds between copies")
+    parser.add_argument("--files", type=int, default=100_000, help="0 for none")
+    parser.add_argument("--large-mb", type=int, default=2000, help="0 for none")
+    parser.add_argument("--recover-after", type=int, default=0, help="seconds; 0 for by hand")
+    parser.add_argument("--file-system", choices=FILE_SYSTEMS, help="default: the machine's")
+    parser.add_argument("--heartbeat", default="1s", help="longer on a busy machine")
+    parser.add_argument("--name", default="recovery", help="of the lab")
+    parser.add_argument("--subnet", default="10.88.0.0/24", help="of the lab")
+    return parser
+
+
+@contextlib.contextmanager
+def _hosts(options: argparse.Namespace) -> Iterator[Cluster]:
+    lab = Lab(options.name, subnet=options.subnet)
+    logs = ROOT / f".lab/results/{options.name}-{options.seed}"
+    with lab, tempfile.TemporaryDirectory(prefix="sy-trial-") as directory:
+        lab.down()  # what a run that was killed has left
+        for host in WORKERS if options.file_system else ():
+            lab.give_disk(host, (8 << 30) + 4 * options.large_mb * 10**6, options.file_system)
+        lab.up(len(HOSTS), stackd=True, images=("hello", "guestbook"))
+        for host in HOSTS:  # nobody syncs the images that engines load
+            lab.enter(host, "sync", "--file-system", str(lab.host(host).directory / "data"))
+        cluster = Cluster(lab, Path(directory))
+        cluster.restore()
+        cluster.docker("swarm", "update", "--dispatcher-heartbeat", options.heartbeat)
+        try:
+            yield cluster
+        finally:
+            logs.mkdir(parents=True, exist_ok=True)
+            for log in lab.state.glob("h*/*.log"):
+                shutil.copy(log, logs / f"{log.parent.name}-{log.name}")
+
+
+def main() -> int:
+    """Run the trial; the logs of the hosts are kept in `.lab/results/`."""
+    options, began = command_line().parse_args(), time.monotonic()
+    loads = workloads(options.files, options.large_mb * 10**6)
+    try:
+        with _hosts(options) as cluster, ClientHost(cluster.lab).plugged_in() as machine:
+            clients = [Client(cluster, machine, one) for one in loads]
+            trial = RecoveryTrial(cluster, clients, options.seed, partial(print, flush=True))
+            trial.run(options.rounds, options.every, options.recover_after)
+    except (AssertionError, LabError) as error:
+        print(f"recovery-trial: seed {options.seed}: {error}", file=sys.stderr)
+        return 1
+    losses = ", ".join(f"{name} {max(one):.1f} s" for name, one in trial.losses_s.items())
+    print(f"{options.rounds} rounds in {time.monotonic() - began:.0f} s; most lost: {losses}")
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(until_signal(main))
