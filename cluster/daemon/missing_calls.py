@@ -1,6 +1,6 @@
 """Adds to the standard library what the daemons use and a Python built for old systems lacks.
 
-Such are conda-forge's builds. `quick_imports` calls this, and scripts/package makes this file the
+Such are conda-forge's builds. `main` and `netd` call this; scripts/package makes this file the
 ``sitecustomize`` of the packages' interpreter: so it imports next to nothing.
 """
 

@@ -9,8 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import functools
-import warnings
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Final, TypeVar
@@ -18,7 +16,6 @@ from typing import TYPE_CHECKING, Final, TypeVar
 from cluster.engine.client import EngineClient
 from cluster.engine.errors import response_error, unreachable
 from cluster.errors import ClusterError, Unavailable
-from stack.lean_imports import lazy_patterns, stand_ins
 
 if TYPE_CHECKING:
     import docker
@@ -71,7 +68,6 @@ class SdkCalls:
             raise
 
     def _run(self, work: Callable[[docker.APIClient], T], version: str) -> T:
-        load_sdk()
         import requests
         from docker.errors import APIError, DockerException
 
@@ -114,14 +110,9 @@ class SdkCalls:
         return response_error(response.status_code, response.content)
 
 
-@functools.cache
 def load_sdk() -> None:
-    """Import the SDK, unless that is done."""
-    # `requests` guesses the encoding of text with these two and warns if both are missing; they
-    # take 1.5 MB, and the engine writes UTF-8
-    without_guesses = stand_ins({"charset_normalizer": None, "chardet": None})
-    with lazy_patterns(), without_guesses, warnings.catch_warnings(action="ignore"):
-        import docker  # noqa: F401
+    """Import the SDK now, so that the first call does not wait for it."""
+    import docker  # noqa: F401
 
 
 def _root_cause(error: BaseException) -> BaseException:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
+import gc
 import json
 import os
 import subprocess
@@ -93,20 +94,20 @@ class WarmStarts:
 
 def load(what: str) -> Callable[[], object]:
     """Import what a daemon imports at its start, in its way; returns its `main`."""
-    from cluster.daemon.quick_imports import quick_imports
+    from cluster.daemon.missing_calls import add_missing_calls
 
-    with quick_imports():
-        if what == "stackd":
-            import cluster.daemon.process
-            from cluster.daemon.stackd_command import stackd
-            from cluster.engine.sdk_calls import load_sdk
+    add_missing_calls()
+    if what == "stackd":
+        import cluster.daemon.process
+        from cluster.daemon.stackd_command import stackd as start
+        from cluster.engine.sdk_calls import load_sdk
 
-            load_sdk()
-            return stackd
+        load_sdk()
+    else:
         import cluster.network.netd_process  # noqa: F401
-        from cluster.daemon.netd_command import netd
-
-        return netd
+        from cluster.daemon.netd_command import netd as start
+    gc.freeze()
+    return start
 
 
 def serve() -> None:
