@@ -23,14 +23,26 @@
 from __future__ import annotations
 
 import errno
-from typing import Self
+from typing import Final, Self
+
+RUN_AGAIN: Final = "run the command again"
+"""The hint for a failure that is unlikely to repeat."""
 
 
 class ClusterError(Exception):
-    """Base class of all errors that are returned to callers."""
+    """Base class of all errors that are returned to callers.
+
+    `text` says what went wrong, and `hint` what the person who ran a command can do about it.
+    ``str()`` joins the two; work that no command began, such as a backup run, shows only the text.
+    """
 
     place = ""
     """The member of the request that it is about, such as ``EndpointSpec.Ports[0]``, if known."""
+
+    def __init__(self, text: str = "", hint: str = "") -> None:
+        super().__init__(f"{text}: {hint}" if hint else text)
+        self.text = text
+        self.hint = hint
 
     def at(self, place: str) -> Self:
         """Set the place, and return the error."""

@@ -33,6 +33,7 @@ LINKED: Final = b"+"
 
 MAX_PAUSE_S: Final = 30.0
 MAX_PAUSE_WITHOUT_MIRROR_S: Final = 3600.0
+MAX_PAUSE_HINT: Final = "allow more with --max-pause"
 
 _Bytes = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
 _Number = Annotated[int, msgspec.Meta(ge=0, le=2**62)]

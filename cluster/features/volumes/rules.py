@@ -221,8 +221,8 @@ def check_mirror(node: Node, source: Measures, otherwise: str) -> None:
     if not source.can_clone and needed_bytes > source.room_bytes:
         raise FailedPrecondition(
             f"a mirror of {', '.join(source.sizes)} needs {_shown(needed_bytes)} on"
-            f" {node.shown_name}, whose disk has room for {_shown(source.room_bytes)}: free some,"
-            f" or use --no-mirror, with which {otherwise}"
+            f" {node.shown_name}, whose disk has room for {_shown(source.room_bytes)}",
+            f"free some, or use --no-mirror, with which {otherwise}",
         )
 
 

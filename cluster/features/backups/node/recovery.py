@@ -12,7 +12,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from cluster.engine.engine import Engine
-from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
+from cluster.errors import RUN_AGAIN, FailedPrecondition, InvalidArgument, NotFound
 from cluster.features.backups.node.checksums import damaged_files
 from cluster.features.backups.node.clones import clone_tree
 from cluster.features.backups.node.directories import CHECKSUMS, FILES, BackupDirectories
@@ -34,7 +34,7 @@ async def take_backup(directories: BackupDirectories, step: VolumeStep, staged: 
     async with directories.locks[step.volume]:
         kept = [one for one in await directories.list(step.volume) if one.id == step.record.id]
         if not kept:
-            raise NotFound(f"the copy of volume {step.volume} is gone: run the command again")
+            raise NotFound(f"the copy of volume {step.volume} is gone", RUN_AGAIN)
         directory = await directories.directory(step.volume, kept[0].id)
         await clone_tree(directory / FILES, staged)
         if names := await in_thread(damaged_files, staged, directory / CHECKSUMS):
@@ -45,7 +45,8 @@ async def take_backup(directories: BackupDirectories, step: VolumeStep, staged: 
             more = f" and {len(names) - 1} more" * (len(names) > 1)
             raise FailedPrecondition(
                 f"the copy of volume {step.volume} is damaged ({names[0][:200]!r}{more}), and"
-                " nothing was changed: run the command again, which names other copies"
+                " nothing was changed",
+                f"{RUN_AGAIN}, which names other copies",
             )
     if kept[0].is_dump:
         await in_thread(stage_dump, staged, step.service)

@@ -19,7 +19,7 @@ from typing import Final
 
 from cluster.clock import Clock
 from cluster.dispatcher.node_requests import NodeRequests, time_limit
-from cluster.errors import ClusterError, FailedPrecondition, NotLeader, Unavailable
+from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, NotLeader, Unavailable
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S, Write, pass_on, pipe, relay
 from cluster.features.volumes.rules import (
     Move,
@@ -64,7 +64,7 @@ SMALL_BYTES: Final = 32 * 1024 * 1024
 
 LIVE_PASSES: Final = 4
 _POLL_S: Final = 0.02
-_CHANGED: Final = "the volumes of the services have changed meanwhile: run the command again"
+_CHANGED: Final = "the volumes of the services have changed meanwhile"
 
 Step = Callable[..., VolumeStep]
 Report = Callable[[str], None]
@@ -404,7 +404,7 @@ def _begin_move(tx: Transaction, name: str, move: Move, copy_id: str) -> None:
         raise no_way(name, move.target, refusals)
     planned, present = ([(p.name, p.source.id) for p in one.parts] for one in (move, moves[0]))
     if planned != present:
-        raise Unavailable(_CHANGED)
+        raise Unavailable(_CHANGED, RUN_AGAIN)
     hold = VolumeHold(id=copy_id, reason=f"is being moved to {move.target.shown_name}")
     for part in move.parts:
         begin_transfer(tx, part.name, part.source, move.target, hold)
@@ -415,7 +415,7 @@ def _check_whole(tx: Transaction, move: Move) -> None:
     places = VolumePlaces(tx.state, tx.now)
     for name in set(companions(tx.state, move.names[0])).difference(move.names):
         if places.home_of(name) not in (None, move.target.id):
-            raise Unavailable(_CHANGED)
+            raise Unavailable(_CHANGED, RUN_AGAIN)
 
 
 def _settle(tx: Transaction, names: Sequence[str], hold_id: str, node: Node) -> None:

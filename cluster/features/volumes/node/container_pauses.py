@@ -15,9 +15,10 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.engine.engine import Engine
-from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
+from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, NotFound, Unavailable
 from cluster.features.volumes.node.child_process import ChildProcess
 from cluster.log import log
+from cluster.model.volume import MAX_PAUSE_HINT
 
 UNUSED_TRIES: Final = 50
 UNUSED_PAUSE_S: Final = 0.1
@@ -74,8 +75,8 @@ class ContainerPauses:
             ClusterError: from `work` or the engine.
         """
         too_long = FailedPrecondition(
-            f"the pause has reached its limit of {limit_s:g} s, and the containers continue: allow"
-            " more with --max-pause"
+            f"the pause has reached its limit of {limit_s:g} s, and the containers continue",
+            MAX_PAUSE_HINT,
         )
         guard, users = await self._begin(volumes, limit_s)
         try:
@@ -123,7 +124,7 @@ class ContainerPauses:
         for one in await self._users(volumes):
             if one["Id"] not in ids or one.get("State") != "paused":
                 raise FailedPrecondition(
-                    f"container {_name(one)} was not paused all the time: run the command again"
+                    f"container {_name(one)} was not paused all the time", RUN_AGAIN
                 )
 
     async def _users(self, volumes: Collection[str]) -> list[dict[str, Any]]:

@@ -24,7 +24,7 @@ from typing import Final
 
 import msgspec
 
-from cluster.errors import FailedPrecondition, Unavailable
+from cluster.errors import RUN_AGAIN, FailedPrecondition, Unavailable
 from cluster.features.volumes.node.confinement import check_mounts, closed_directory, path_of
 from cluster.features.volumes.node.files import (
     is_left_out,
@@ -115,7 +115,7 @@ class Mirror:
                     can_clone=can_clone(self._root),
                 )
             if not os.path.samestat(before, self._root.stat()):
-                raise Unavailable("the volume was replaced meanwhile: run the command again")
+                raise Unavailable("the volume was replaced meanwhile", RUN_AGAIN)
             self._unchanged, self._changes = update.unchanged, update.changes
             self._renames = update.renames
 
@@ -362,7 +362,7 @@ class _Update:
     def _check_room(self) -> None:
         if not room_at(self._directory):
             raise FailedPrecondition(
-                "the disk has no room for a mirror of the volume: free some, or use --no-mirror"
+                "the disk has no room for a mirror of the volume", "free some, or use --no-mirror"
             )
 
     def _set_attributes(self, name: bytes, status: os.stat_result) -> None:

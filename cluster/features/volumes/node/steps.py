@@ -46,7 +46,14 @@ from typing import Any, Final
 import msgspec
 
 from cluster.engine.engine import Engine
-from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unavailable, Unimplemented
+from cluster.errors import (
+    RUN_AGAIN,
+    ClusterError,
+    FailedPrecondition,
+    NotFound,
+    Unavailable,
+    Unimplemented,
+)
 from cluster.features.backups.node.directories import BackupDirectories
 from cluster.features.backups.node.dumps import check_restored, place_dump, stage_dump, staged_dump
 from cluster.features.backups.node.recovery import set_aside, take_backup
@@ -314,7 +321,7 @@ class VolumeSteps:
 
     def _mirror(self, step: VolumeStep, name: str) -> Mirror:
         if (step.copy, name) not in self._mirrors:
-            raise Unavailable("the connection to the leader was lost: run the command again")
+            raise Unavailable("the connection to the leader was lost", RUN_AGAIN)
         return self._mirrors[step.copy, name]
 
     # -- at the target -----------------------------------------------------------------------
@@ -407,8 +414,8 @@ class VolumeSteps:
                 exchange(root, staged)
             elif not _is_empty(root):
                 raise FailedPrecondition(
-                    f"volume {step.volume} got other data here meanwhile: run the command again to"
-                    " replace it"
+                    f"volume {step.volume} got other data here meanwhile",
+                    f"{RUN_AGAIN} to replace it",
                 )
             else:
                 staged.rename(root)  # in one step, too
