@@ -31,34 +31,38 @@ VOLUME_AVAILABLE: Final = gauge(
 )
 VOLUME_VERIFIED: Final = gauge(
     "stackyard_volume_last_proof_timestamp_seconds",
-    "When a proof of a volume's copies last worked; 0 for never.",
+    "When a restore test of a volume last passed; 0 for never.",
     "volume",
 )
 RESTORE_TEST_FAILED: Final = gauge(
-    "stackyard_volume_proof_failed", "Whether the last proof of a volume's copies failed.", "volume"
+    "stackyard_volume_proof_failed", "Whether the last restore test of a volume failed.", "volume"
 )
 BACKUP_TIME: Final = gauge(
     "stackyard_volume_copy_timestamp_seconds",
-    "The moment that the newest copy of a volume on another node shows; 0 without one.",
+    "The time of the newest backup of a volume on another node; 0 without one.",
     "volume",
 )
 BACKUP_MAX_AGE: Final = gauge(
-    "stackyard_volume_copy_max_age_seconds", "The age beyond which that copy is too old.", "volume"
+    "stackyard_volume_copy_max_age_seconds",
+    "The age beyond which that backup is too old.",
+    "volume",
 )
 BACKUPS_MISSING: Final = gauge(
-    "stackyard_volume_copies_missing", "Copies that a volume asks for and does not have.", "volume"
+    "stackyard_volume_copies_missing", "Backups that a volume asks for and does not have.", "volume"
 )
 OFFSITE_TIME: Final = gauge(
     "stackyard_elsewhere_timestamp_seconds",
-    "The moment that the newest generation of a volume, or of `(cluster)`, shows; 0 without one.",
+    "The time of the newest off-site snapshot of a volume, or of `(cluster)`; 0 without one.",
     "volume",
 )
 OFFSITE_MAX_AGE: Final = gauge(
-    "stackyard_elsewhere_max_age_seconds", "The age beyond which it is too old.", "volume"
+    "stackyard_elsewhere_max_age_seconds",
+    "The age beyond which that snapshot is too old.",
+    "volume",
 )
 OFFSITE_FAILING: Final = gauge(
     "stackyard_elsewhere_failing",
-    "Whether saving it has failed, is paused, or has no destination.",
+    "Whether the off-site backup has failed, is paused, or has no destination.",
     "volume",
 )
 REPLICAS_WANTED: Final = gauge(

@@ -41,7 +41,7 @@ class OpenPort(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
 
 class BypassedFirewall(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """A published port that strangers reach by a family, though the host's firewall closes it.
+    """A published port that other hosts reach by an IP family, though the firewall closes it.
 
     `firewall` is "ufw", "firewalld", "iptables" or "nftables", `family` "IPv4" or "IPv6".
     """

@@ -1,4 +1,4 @@
-"""Says which networks are encrypted, and what a node reports of its WireGuard.
+"""Network encryption: which networks use it, and the WireGuard status that a node reports.
 
 A network is encrypted if its VNI has `ENCRYPTED_VNI` set. Managers of every release store and send
 that number, and no kernel makes a vxlan device with it: so a node of a release without encryption

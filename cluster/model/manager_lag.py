@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 from cluster.model.spec_struct import ObjectStruct
+from stack.engine_api.wording import format_size
 
 
 class ManagerLag(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -19,5 +20,5 @@ class ManagerLag(ObjectStruct, frozen=True, kw_only=True, gc=False):
     def __str__(self) -> str:
         """Describe the lag for a user."""
         is_one = self.entries == 1
-        what = f"{self.entries} {'entry' if is_one else 'entries'} ({self.size_bytes / 1e6:.1f} MB)"
+        what = f"{self.entries} {'entry' if is_one else 'entries'} ({format_size(self.size_bytes)})"
         return f"{self.seconds} s behind the leader: {what} {'is' if is_one else 'are'} missing"

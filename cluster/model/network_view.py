@@ -167,7 +167,7 @@ class PublishedPort(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """A port of a service that every node publishes (publish mode ingress).
 
     `host_ips` limits it to these addresses, on nodes that have them. Without `keeps_source` the
-    server sees the address of the entry node instead of the client's. `allow` is as in
+    server sees the address of the ingress node instead of the client's. `allow` is as in
     `PortExtensions`. Nodes of the first release know neither that nor `addresses`, which takes the
     place of `host_ips` if it is set: so `host_ips` is what these nodes may open to all.
     """

@@ -1,4 +1,4 @@
-"""Says who may reach a published port that is not open to all.
+"""The allow list of a published port that is not open to all.
 
 `cluster.network.port_guards` enforces it: for ports in mode ingress from the node's view, for
 those in mode host on the order of the executor, before the container starts.

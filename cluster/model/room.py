@@ -1,4 +1,4 @@
-"""How much of a disk stays free: the one rule for copies of volumes, images and tasks."""
+"""The disk space that backups, images and tasks must leave free."""
 
 from __future__ import annotations
 

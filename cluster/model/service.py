@@ -48,7 +48,7 @@ class TaskExtensions(ExtensionStruct, frozen=True, kw_only=True, gc=False):
     post_start: tuple[Hook, ...] = ()
     pre_start: tuple[PreStartStep, ...] = ()
     pre_stop: tuple[Hook, ...] = ()
-    has_http: bool = False  # the entry reaches it, in the ingress network
+    has_http: bool = False  # the reverse proxy reaches it, in the ingress network
 
     @property
     def has_hooks(self) -> bool:

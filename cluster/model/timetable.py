@@ -1,4 +1,4 @@
-"""The schedule that the labels of a service ask for, and the stored record of its runs.
+"""The schedule of a cron job, as its labels give it, and the stored history of its runs.
 
 `cluster.features.cron.leader` starts the runs; `cron` calculates their times.
 """

@@ -15,7 +15,7 @@ from cluster.model.ids import TokenId
 from cluster.model.meta import Meta
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.units import Timestamp
-from stack.engine_api.proxy import STACK as ENTRY
+from stack.engine_api.proxy import STACK as PROXY_STACK
 
 GRANTABLE: Final[Mapping[str, str]] = {
     "privileged": "privileged containers",
@@ -25,14 +25,14 @@ GRANTABLE: Final[Mapping[str, str]] = {
     "capabilities": "capabilities beyond the engine's usual ones",
     "unconfined": "other profiles, runtimes and annotations than the engine's usual ones",
     "volumes": "named volumes that do not bear the stack's name",
-    "log-drivers": "log drivers that send elsewhere",
+    "log-drivers": "log drivers that send logs to other hosts",
     "ports": "published ports below 1024 but 80 and 443, and those of the cluster itself",
     "exec": "commands and files in the containers of its services",
 }
 """Permissions that an administrator can grant to a token, with the settings that need them."""
 
 HTTP: Final = "http="
-"""Begins the permission for a name at the entry; "*." before a domain stands for all below it."""
+"""Begins the permission for a domain; "*." before a domain stands for all below it."""
 
 WORKERS_ONLY: Final = "workers-only"
 """Stored with the permissions, but restricts: services must run on workers only."""
@@ -92,12 +92,12 @@ class DeployToken(
         return replace(self, digest=self.digest.removeprefix(_DISABLED))
 
     def covers(self, stack: str) -> bool:
-        """Whether the token may deploy a stack; false for "", and for the entry's."""
-        is_open = stack.lower() not in {"", ENTRY}
+        """Whether the token may deploy a stack; false for "", and for the reverse proxy's."""
+        is_open = stack.lower() not in {"", PROXY_STACK}
         return is_open and any(fnmatchcase(stack, pattern) for pattern in self.stacks)
 
     def covers_domain(self, name: str) -> bool:
-        """Whether its services may have a name at the entry."""
+        """Whether its services may use a domain."""
         return any(fnmatchcase(HTTP + name, word) for word in self.allowed)
 
     def covers_name(self, name: str, *, longer_than: int = 0) -> bool:

@@ -1,6 +1,6 @@
-"""The rules of a service's names at the entry; `cluster.features.proxy.admission` adds whose they are.
+"""Validates the domains and paths of a service (``x-stack.http``) for the reverse proxy.
 
-A name has one spelling only, so that equal names are equal texts, and is harmless as a file's name.
+A domain has one spelling only, so that equal domains compare equal, and is safe as a file name.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _MAX_ROUTES: Final = 100
 def route_problems(routes: Sequence[HttpRoute], spec: ServiceSpec) -> Iterator[Problem]:
     """Yield what is wrong with the routes of a service, or with the service as their target."""
     if spec.name == SERVICE and (spec.mode_name != "replicated" or spec.replicas > 1):
-        text = "the entry runs once: an authority's check could reach a task that has not asked"
+        text = "the reverse proxy runs once: a CA's challenge could reach the wrong replica"
         yield Problem("Mode", text, "limit", may_stay=True)
     if routes and (text := _why_unfit(spec, len(routes))):
         yield Problem(f"{PLACE}.http", text, "limit")
@@ -35,12 +35,12 @@ def route_problems(routes: Sequence[HttpRoute], spec: ServiceSpec) -> Iterator[P
 
 def _why_unfit(spec: ServiceSpec, count: int) -> str:
     if count > _MAX_ROUTES:
-        return f"{count} names and paths, the most is {_MAX_ROUTES}"
+        return f"{count} domains and paths, the limit is {_MAX_ROUTES}"
     if spec.is_job:
-        return "a job cannot have a name: leave http out"
+        return "a job cannot have a domain: remove http"
     is_apart = any(one.target in {"host", "none"} for one in spec.task_template.networks)
     if is_apart or (spec.endpoint_spec and spec.endpoint_spec.mode == "dnsrr"):
-        return "the entry needs a virtual address: leave out endpoint_mode dnsrr and network_mode"
+        return "the proxy needs a virtual address: remove endpoint_mode dnsrr and network_mode"
     return ""
 
 
@@ -48,13 +48,13 @@ def _why_invalid(route: HttpRoute, earlier: Sequence[HttpRoute]) -> str:
     for name in (route.name, route.redirect or route.name):
         if not re.fullmatch(_NAME, name):
             return (
-                f"{shown(name)} is not a name like app.example.com: write 2 to {MAX_LABELS} parts "
-                "of a-z, 0-9 and '-', 128 characters at most; other letters as xn--…, and no '*'"
+                f"{shown(name)} is not a domain like app.example.com: write 2 to {MAX_LABELS} "
+                "parts of a-z, 0-9 and '-', up to 128 characters; other letters as xn--…, no '*'"
             )
     if not re.fullmatch(_PATH, route.path):
         return f"{shown(route.path)} is not a path of up to {MAX_PATH_PARTS} parts like {PATH_PART}"
     if route.redirect and (route.port or route.redirect == route.name):
-        return "a redirect leads to another name, and has no port"
+        return "a redirect leads to another domain, and has no port"
     if not route.redirect and not 0 < route.port < 2**16:
         return f"port {route.port} is not from 1 to 65535"
     is_repeated = any(one.address == route.address for one in earlier)

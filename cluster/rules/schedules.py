@@ -1,4 +1,4 @@
-"""The rules of a service's schedule.
+"""Validates the schedule of a cron job.
 
 An invalid own key is refused. The labels of swarm-cronjob never are, as they mean nothing to Docker
 Swarm: a service whose labels cannot be followed stays an ordinary one, with a warning.

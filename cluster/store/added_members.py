@@ -17,7 +17,7 @@ from cluster.store.change import StoredObject
 ADDED: Final[Mapping[str, tuple[int, str]]] = {
     "Cluster.offsite": (2, "off-site backups"),
     "Cluster.format_reason": (2, "its format"),
-    "Cluster.left_volumes": (2, "recoveries"),
+    "Cluster.left_volumes": (2, "failover"),
     "Cluster.stored_format": (2, "its format"),
     "Service.timetable": (2, "schedules"),
     "VolumeHome.backup_error": (2, "backups of volumes"),
@@ -27,7 +27,7 @@ ADDED: Final[Mapping[str, tuple[int, str]]] = {
     "VolumeHome.mark": (2, "backups of volumes"),
     "VolumeHome.origin": (2, "backups of volumes"),
     "VolumeHome.restore_test": (2, "backups of volumes"),
-    "VolumeHome.failover_error": (2, "recoveries"),
+    "VolumeHome.failover_error": (2, "failover"),
     "TaskExtensions.has_http": (2, "domains"),
 }
 """Kinds ("Class") and members ("Class.member") with their format, and the feature's name in errors.

@@ -139,7 +139,7 @@ def _is_new(
 def record_old_certificate(tx: Transaction, node: Node) -> None:
     """Add an entry about a node that has renewed its certificate with an outdated one."""
     name = _cut(node.shown_name)
-    why = "by a certificate that is not its newest: a copy may be elsewhere"
+    why = "by a certificate that is not its newest: somebody may have a copy"
     change = AuditedChange(deed="rotated", kind="node certificate of", name=name, note=why)
     _add(tx, Author(name=f"node {name}", node_id=node.id), "certificate renew", [change])
 

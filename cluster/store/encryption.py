@@ -1,4 +1,4 @@
-"""Says what keeps networks from being encrypted, or nodes from joining encrypted ones.
+"""Checks the preconditions of network encryption, for networks, nodes and ports.
 
 Commands warn of it or refuse, and the doctor reports it.
 """

@@ -1,4 +1,4 @@
-"""Finds in the state what concerns the entry: its tasks, the routes, and its stored directory."""
+"""Looks up the reverse proxy in the state: its tasks, routes and stored certificates."""
 
 from __future__ import annotations
 
@@ -19,20 +19,20 @@ SECRET_PREFIX: Final = f"{STACK}."
 
 
 def proxy_service(state: ClusterState) -> Service | None:
-    """Return the entry; no deploy token can make a service of its stack."""
+    """Return the proxy's service; no deploy token can make a service of its stack."""
     service = state.service_by_name(SERVICE)
     return service if service is not None and stack_of(service.spec.labels) == STACK else None
 
 
 def proxy_tasks(state: ClusterState) -> list[Task]:
-    """Return the entry's tasks that have not ended."""
+    """Return the proxy's tasks that have not ended."""
     service = proxy_service(state)
     tasks = state.tasks_of_service(service.id) if service is not None else ()
     return [task for task in tasks if not task.status.state.is_terminal]
 
 
 def owner_of(spec: ServiceSpec) -> str:
-    """Return who may use the other paths of a service's names: its stack, or it alone."""
+    """Return who may use the other paths of a service's domains: its stack, or it alone."""
     return stack_of(spec.labels) or f"service {spec.name}"
 
 
@@ -55,7 +55,7 @@ def claimed_routes(state: ClusterState) -> Iterator[tuple[Service, HttpRoute, Se
 def stored_directories(state: ClusterState) -> dict[str, Secret]:
     """Return the secrets with the directories of Caddy's storage, by name.
 
-    They are of no stack: so they outlive the entry's, and no deploy token sees or uses them.
+    They are of no stack: so they outlive the proxy's, and no deploy token sees or uses them.
     """
     found = (one for one in state.secrets if one.spec.name.startswith(SECRET_PREFIX))
     return {one.spec.name: one for one in found if not stack_of(one.spec.labels)}

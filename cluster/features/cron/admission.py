@@ -1,4 +1,4 @@
-"""Takes over the schedules of services, starts a run by hand, and says why one is not followed."""
+"""Activates the schedule of a cron job when its service is written, and starts manual runs."""
 
 from __future__ import annotations
 

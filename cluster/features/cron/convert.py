@@ -1,4 +1,4 @@
-"""Converts the schedule of a service and its runs to the API's JSON, and to metrics."""
+"""Converts the schedule and the runs of a cron job to the API's JSON, and to metrics."""
 
 from __future__ import annotations
 

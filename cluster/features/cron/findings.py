@@ -1,4 +1,4 @@
-"""Finds schedules that are not followed, and runs that did not complete; pure."""
+"""Reports cron jobs to `stack doctor` whose schedule is inactive or whose last run failed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Starts the runs of scheduled services at their times, and records how they end.
+"""The reconciler that starts cron jobs on their schedules, and records how each run ends.
 
 A run is an iteration of a job (`jobs`). One change of the service both begins it and moves the
 timetable past its time. So a new leader finds either both or neither, and no time starts two runs,
@@ -45,8 +45,8 @@ from cluster.store.change import NOTHING, Change, Plan
 from cluster.store.state import ClusterState
 from stack.engine_api.redaction import redacted
 
-MAKE_UP_NS: Final = 3600 * SECOND_NS
-"""Times that were missed by less are made up for, by one run."""
+CATCH_UP_NS: Final = 3600 * SECOND_NS
+"""Runs that were missed by less than this are caught up once."""
 
 CORRECTION_NS: Final = 3 * 3600 * SECOND_NS
 """A clock that goes back by more was wrong, and the new time counts at once, as in Debian."""
@@ -142,10 +142,10 @@ def _handle_due(
     state: ClusterState, service: Service, schedule: Schedule, now: Timestamp
 ) -> Service:
     due_at = _timetable(service).next_at
-    if due_at <= now - MAKE_UP_NS:
+    if due_at <= now - CATCH_UP_NS:
         reason = f"no manager led from then until {time_text(now)}, or the clock was set"
         service = _with(service, Run(due_at=due_at, outcome="missed", ended_at=now, reason=reason))
-        due_at = next_time(schedule.text, Timestamp(now - MAKE_UP_NS))
+        due_at = next_time(schedule.text, Timestamp(now - CATCH_UP_NS))
         if due_at > now:
             return service
     tasks = state.tasks_of_service(service.id)
@@ -272,7 +272,7 @@ class _ScheduledRun(JobRun):
         for task in slot.active:
             node = self._state.node(task.node_id)
             if node and node.status.state == "down" and policy_of(task).condition == "none":
-                until = after(node.status.since, MAKE_UP_NS)
+                until = after(node.status.since, CATCH_UP_NS)
                 if until > self._now and node.spec.availability != "drain":
                     self._reconciler.wake_times.append(until)
                     return True

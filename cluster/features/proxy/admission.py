@@ -1,7 +1,4 @@
-"""Keeps a name at the entry with one stack, and each of its paths with one service.
-
-`service_validation` and `stacks` call it wherever a service gets a spec.
-"""
+"""Refuses a service that claims a domain of another stack, or a path of another service."""
 
 from __future__ import annotations
 
@@ -17,29 +14,29 @@ from cluster.store.state import ClusterState
 from stack.engine_api.extensions import routes_of
 from stack.engine_api.proxy import FEATURE, SERVICE
 
-MAX_NAMES: Final = 1000
-"""The leader reads the certificates of all names at once."""
+MAX_DOMAINS: Final = 1000
+"""The leader reads the certificates of all domains at once."""
 
 
 def check_names(
     state: ClusterState, spec: ServiceSpec, *, leaving: Container[str] | None = ()
 ) -> None:
-    """Check that no other service has a name of this one; `state` has its present spec, if any.
+    """Check that no other service has a domain of this one; `state` has its present spec.
 
     Services of its stack that are `leaving` do not count, by name; with None, none of them does.
 
     Raises:
         AlreadyExists: one has.
-        FailedPrecondition: the cluster has too many names, or no node for the entry.
+        FailedPrecondition: the cluster has too many domains, or no node for the reverse proxy.
     """
     if spec.name == SERVICE and not any(node.supports(FEATURE) for node in state.nodes):
-        raise FailedPrecondition("no node can run the entry: it needs one without --forbid exec")
+        raise FailedPrecondition("the reverse proxy needs a node without --forbid exec")
     if not (routes := routes_of(spec.labels)):
         return
     claims = [(one.spec, route) for one, route, _ in claimed_routes(state)]
     names, own = {route.name for _, route in claims}, {route.name for route in routes}
-    if len(names | own) > max(MAX_NAMES, len(names)):
-        raise FailedPrecondition(f"a cluster has at most {MAX_NAMES} names").at(f"{PLACE}.http")
+    if len(names | own) > max(MAX_DOMAINS, len(names)):
+        raise FailedPrecondition(f"the limit is {MAX_DOMAINS} domains").at(f"{PLACE}.http")
     for other, theirs in claims:
         if other.name == spec.name or theirs.name not in own:
             continue
@@ -50,20 +47,20 @@ def check_names(
             if route.name == theirs.name and (is_foreign or route.path == theirs.path):
                 raise AlreadyExists(
                     f"{route.name if is_foreign else route.address} belongs to service "
-                    f"{other.name}: choose another name, or remove it there first"
+                    f"{other.name}: choose another domain, or remove it there first"
                 ).at(f"{PLACE}.http[{number}]")
 
 
 def domain_warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
-    """Yield what a service loses in the network of published ports, where the entry reaches it."""
+    """Yield what a service loses by joining the ingress network, where the proxy reaches it."""
     targets = spec.task_template.networks if routes_of(spec.labels) else ()
     own = [network for one in targets if (network := state.network(NetworkId(one.target)))]
     if any(network.is_encrypted for network in own) and not any(
         network.spec.ingress and network.is_encrypted for network in state.networks
     ):
         yield (
-            f"service {spec.name}: requests from the entry cross nodes in clear, as the network "
-            "ingress is not encrypted; it is in a cluster made with `stack cluster init --encrypt`"
+            f"service {spec.name}: requests from the reverse proxy cross nodes unencrypted: the "
+            "ingress network is encrypted only in a cluster made by `stack cluster init --encrypt`"
         )
     if own and all(network.spec.internal for network in own):
         yield f"service {spec.name}: with http it can reach the outside, as with a published port"

@@ -1,7 +1,7 @@
-"""Gives each task of the entry its routes and certificates, and stores the ones that it obtains.
+"""Sends routes and certificates to the reverse proxy (Caddy), and stores new certificates.
 
 The leader keeps a shell open in the task's container, as ``stack exec`` would (`node_requests`).
-`entry_directory` decides what is sent and stored. Without a leader the entry serves what it has.
+`rules` decides what is sent and stored. Without a leader the proxy serves what it has.
 """
 
 from __future__ import annotations
@@ -37,9 +37,9 @@ from cluster.task_group import TaskGroup
 from stack.engine_api.log_frames import STDOUT, split_frames
 from stack.engine_api.proxy import DIRECTORY, LOCAL_ADDRESS
 
-ROUND_S: Final = 0.5
+POLL_S: Final = 0.5
 VISIT_S: Final = 900.0
-"""Caddy obtains and renews on a visit. Let's Encrypt allows five failures an hour for a name."""
+"""Caddy obtains and renews on a visit. Let's Encrypt allows five failures an hour for a domain."""
 
 _TIMEOUT_S: Final = 30.0
 _MAX_OUTPUT_BYTES: Final = 32 * 1024 * 1024
@@ -57,12 +57,12 @@ for one in routes.*; do [ "$one" = "$new" ] || [ "$one" = "$old" ] || rm -rf "$o
 
 
 class ProxyKeeper:
-    """A duty of the leader."""
+    """Keeps the tasks of the reverse proxy in sync with the state; runs on the leader."""
 
     def __init__(
         self, store: ClusterStore, requests: NodeRequests, clock: Clock, new_id: NewId
     ) -> None:
-        """Reach the entry's nodes through `requests`."""
+        """Reach the proxy's nodes through `requests`."""
         self._store, self._requests, self._clock, self._new_id = store, requests, clock, new_id
 
     async def run(self) -> None:
@@ -87,8 +87,8 @@ class ProxyKeeper:
                 raise
             except (ClusterError, TimeoutError, msgspec.DecodeError) as error:
                 if attempt % 20 == 0:  # at first the container may not run yet
-                    log.warning("cannot reach the entry", task=task.id, error=repr(error)[:300])
-            await asyncio.sleep(ROUND_S)
+                    log.warning("cannot reach the proxy", task=task.id, error=repr(error)[:300])
+            await asyncio.sleep(POLL_S)
 
     async def _keep(self, task: Task, shell: _Shell) -> None:
         """Merge the task's storage and the stored one: what has changed on one side wins."""
@@ -116,13 +116,13 @@ class ProxyKeeper:
                 filling = unpacking(dict.fromkeys(wanted, b""), '"$new"') if wanted else ""
                 await shell.run(f"new=routes.{self._new_id()}; mkdir $new\n{filling}{_SWITCH}")
                 routes = wanted
-            # Only the task that has asked can answer the authority's check.
+            # Only the task that has asked can answer the CA's challenge.
             if [one.id for one in proxy_tasks(state) if one.is_serving] == [task.id]:
                 now, names = self._clock.monotonic_s(), {path.partition("/")[0] for path in wanted}
                 if due := sorted(name for name in names if visits.get(name, now) <= now):
                     visits |= dict.fromkeys(due, now + VISIT_S)
                     await shell.run(_visiting(due))
-            await asyncio.sleep(ROUND_S)
+            await asyncio.sleep(POLL_S)
             report = await shell.run(_REPORT)
 
     @asynccontextmanager
@@ -157,7 +157,7 @@ class ProxyKeeper:
 
 
 def _visiting(names: list[str]) -> str:
-    """Return commands that visit names in the background; `cluster.rules` has checked them."""
+    """Return commands that visit domains in the background; `cluster.rules` has checked them."""
     visit = f"sleep 1; wget -qO- http://{LOCAL_ADDRESS}/visit?domain=$name &"
     return f"(for name in {' '.join(names)}; do {visit} done; wait) >/dev/null 2>&1 &"
 

@@ -1,4 +1,4 @@
-"""Shows the entry with its names and certificates, an extension of the API."""
+"""The API route that shows the reverse proxy's status, domains and certificates."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ ROUTES = Routes()
 
 @ROUTES.add("GET", "/stackyard/entry", tokens="stack", page="look", is_plain=True)
 async def show_proxy(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Show whether the entry runs, and the routes of the services that the caller may see."""
+    """Show whether the proxy runs, and the routes of the services that the caller may see."""
     state, own = api.node.replica().view(), api.state.services
     certificates = _certificates(state)
     nodes = (state.node(task.node_id) for task in proxy_tasks(state) if task.is_serving)
@@ -60,12 +60,12 @@ def _served(name: str, certificates: dict[str, dict[str, Any]]) -> dict[str, Any
 
 
 def _certificates(state: ClusterState) -> dict[str, dict[str, Any]]:
-    """Return the certificate of each name: one of the user's, else the one obtained last."""
+    """Return the certificate of each domain: one of the user's, else the one obtained last."""
     stored = sorted(stored_directories(state).values(), key=lambda one: one.meta.created_at)
     files = (item for secret in stored for item in files_in(secret.spec.data).items())
     pems = [(pem, False) for path, pem in files if path.endswith(".crt")]
-    entry = proxy_service(state)
-    container = entry.spec.task_template.container_spec if entry is not None else None
+    proxy = proxy_service(state)
+    container = proxy.spec.task_template.container_spec if proxy is not None else None
     mounted = container.secrets if container is not None else ()
     own = (state.secrets.get(one.secret_id) for one in mounted if "_own-" in one.secret_name)
     pems += [(secret.spec.data, True) for secret in own if secret is not None]

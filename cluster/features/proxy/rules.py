@@ -1,4 +1,4 @@
-"""Converts between the entry's directory and the state, for `entry_keeper`; pure.
+"""Converts between the reverse proxy's files (routes, certificates) and the state; pure.
 
 Each directory of Caddy's storage, such as that of one certificate, is one secret: its files by
 their paths, in MessagePack.
@@ -35,14 +35,14 @@ _PART: Final = r"/(?!\.)[A-Za-z0-9_@+.-]{1,200}"
 _KEPT: Final = re.compile(
     rf"(?:acme{_PART}/users|certificates{_PART}|pki/authorities){_PART}{_PART}"
 )
-"""Each kind has one depth: a file in the place of a directory would keep all tasks from starting."""
+"""Each kind has one depth: a file in the place of a directory would keep tasks from starting."""
 
 _MAX_DIRECTORY_BYTES: Final = 64 * 1024
 _MAX_DIRECTORIES: Final = 3000
 _MAX_STORED_BYTES: Final = 32 * 1024 * 1024
 _MAX_LINES: Final = 200_000
 _CROWDED: Final = 1200
-_TOO_MUCH: Final = "the entry's storage has more than certificates"
+_TOO_MUCH: Final = "the reverse proxy's storage has more than certificates"
 
 
 def kept_tasks(state: ClusterState) -> dict[TaskId, Task]:
@@ -96,7 +96,7 @@ def reported_directories(text: bytes) -> dict[str, bytes]:
 
 
 def surplus_directories(state: ClusterState, reported: Mapping[str, bytes]) -> list[str]:
-    """Return the paths of the certificates whose names no service has, if there are many."""
+    """Return the paths of the certificates whose domains no service has, if there are many."""
     if len(reported) <= _CROWDED:
         return []
     names = {route.name for _, route, _ in claimed_routes(state)}

@@ -492,7 +492,7 @@ NOT_FROM_FILES = {
         "describes the same port", "is for a port with allow", "has a zone", "_of_allowed: (yield Problem(f'{place}.host_ips'",
         "nothing else is said of the port", "stack_problems: (yield (kind, number, Problem(place, text)))",
     ),
-    "of the entry's own service; see test_entry_names.py": ("route_problems: (yield Problem('Mode'",),
+    "of the proxy's own service; see proxy/test_admission.py": ("route_problems: (yield Problem('Mode'",),
     "of a manager of an earlier release": ("_check_guards:",),
     "the client has looked the object up before": ("{noun} not found", "{kind} {name} not found"),
 }

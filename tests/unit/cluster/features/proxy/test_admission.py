@@ -1,4 +1,4 @@
-"""A name at the entry belongs to one service, by whatever request it gets its spec."""
+"""A domain belongs to one service, by whatever request it gets its spec."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def spec(name: str) -> dict[str, Any]:
     return {"Name": name, "TaskTemplate": {"ContainerSpec": {"Image": "i"}}}
 
 
-def with_name(name: str, domain: str) -> dict[str, Any]:
+def with_domain(name: str, domain: str) -> dict[str, Any]:
     label = json.dumps({"http": [{"name": domain, "port": 80}]})
     return {**spec(name), "Labels": {EXTENSION_LABEL: label}}
 
@@ -66,12 +66,12 @@ def test_a_route_gets_one_spelling_and_the_only_port(shop: Shop, keys: str, rout
         ("x-stack: {http: [[a.test]]}", "is not NAME[:PORT][/PATH]"),
         ("x-stack: {http: {host: a.test}}", "unknown; there are name"),
         ("x-stack: {http: bücher.test}", "xn--"),
-        ("x-stack: {http: 10.0.0.1}", "is not a name"),
-        ("x-stack: {http: '{env.HOME}.test'}", "is not a name"),
+        ("x-stack: {http: 10.0.0.1}", "is not a domain"),
+        ("x-stack: {http: '{env.HOME}.test'}", "is not a domain"),
         ("x-stack: {http: 'a.test/{file./etc/passwd}'}", "is not a path"),
         ("x-stack: {http: a.test/../b}", "is not a path"),
         ("x-stack: {http: 'a.test:0'}", "port 0 is not"),
-        ("x-stack: {http: {name: a.test, redirect: a.test}}", "leads to another name"),
+        ("x-stack: {http: {name: a.test, redirect: a.test}}", "leads to another domain"),
         ("x-stack: {http: a.test}, deploy: {mode: replicated-job}", "a job cannot"),
     ],
 )
@@ -81,7 +81,7 @@ async def test_a_wrong_route_is_told_at_its_line(shop: Shop, keys: str, words: s
     assert words in said
 
 
-async def test_another_stack_gets_neither_a_name_nor_a_path_of_it(shop: Shop) -> None:
+async def test_another_stack_gets_neither_a_domain_nor_a_path_of_it(shop: Shop) -> None:
     assert "no entry runs" in await shop(*DEPLOY, file=project(web="a.test", api="a.test/api"))
     for claim in ("A.TEST.", "a.test/other", {"name": "a.test", "redirect": "b.test"}):
         for command in (DEPLOY, DRY_RUN):
@@ -89,29 +89,29 @@ async def test_another_stack_gets_neither_a_name_nor_a_path_of_it(shop: Shop) ->
             assert "a.test belongs to service shop_" in said
 
 
-async def test_the_routes_of_the_engine_api_refuse_a_taken_name(shop: Shop) -> None:
-    assert (await shop.api("POST", "/services/create", with_name("x", "a.test")))[0] == 201
+async def test_the_routes_of_the_engine_api_refuse_a_taken_domain(shop: Shop) -> None:
+    assert (await shop.api("POST", "/services/create", with_domain("x", "a.test")))[0] == 201
     assert (await update(shop, spec("x")))[0] == 200
     await shop(*DEPLOY, file=project(web="a.test"))
     for status, answer in (
         await update(shop, spec("x"), "&rollback=previous"),
-        await update(shop, with_name("x", "a.test")),
-        await shop.api("POST", "/services/create", with_name("y", "a.test")),
+        await update(shop, with_domain("x", "a.test")),
+        await shop.api("POST", "/services/create", with_domain("y", "a.test")),
     ):
         assert status == 409
         assert TAKEN in answer["message"]
     for other in ("A.test", "a.test.", "a.test\n", "*.test"):
-        assert (await shop.api("POST", "/services/create", with_name("y", other)))[0] == 400
+        assert (await shop.api("POST", "/services/create", with_domain("y", other)))[0] == 400
 
 
-async def test_a_stack_cannot_return_to_a_name_that_another_has_taken(shop: Shop) -> None:
+async def test_a_stack_cannot_return_to_a_domain_that_another_has_taken(shop: Shop) -> None:
     await shop(*DEPLOY, "old", file=project(web="a.test"))
     await shop(*DEPLOY, "old", file=project(web="b.test"))
     await shop(*DEPLOY, file=project(web="a.test"))
     assert TAKEN in await shop("rollback", "--detach", "old", code=1)
 
 
-async def test_services_of_a_stack_exchange_names_but_share_none(shop: Shop) -> None:
+async def test_services_of_a_stack_exchange_domains_but_share_none(shop: Shop) -> None:
     await shop(*DEPLOY, file=project(web="a.test", api="b.test"))
     assert TAKEN in await shop(*DEPLOY, code=1, file=project(web="a.test", api="a.test"))
     await shop(*DEPLOY, file=project(web="b.test", api="a.test"))
@@ -120,7 +120,7 @@ async def test_services_of_a_stack_exchange_names_but_share_none(shop: Shop) -> 
     assert [one["Service"] for one in routes] == ["shop_renamed", "shop_web"]
 
 
-async def test_a_token_needs_a_permission_for_each_name_and_never_gets_the_entry(
+async def test_a_token_needs_a_permission_for_each_domain_and_never_gets_the_proxy(
     shop: Shop,
 ) -> None:
     await shop(*DEPLOY, "hidden", file=project(web="hidden.test"))
@@ -161,13 +161,13 @@ async def test_a_token_needs_a_permission_for_each_name_and_never_gets_the_entry
         ("--ca-root", "missing", "No such file"),
     ],
 )
-async def test_a_wrong_option_deploys_no_entry(
+async def test_a_wrong_option_deploys_no_proxy(
     shop: Shop, option: str, value: str, words: str
 ) -> None:
     assert words in await shop("entry", "up", option, value, code=2)
 
 
-async def test_the_entry_runs_once_and_needs_a_node_that_allows_it(shop: Shop) -> None:
+async def test_the_proxy_runs_once_and_needs_a_node_that_allows_it(shop: Shop) -> None:
     for members, words in (({}, "--forbid exec"), ({"Mode": {"Global": {}}}, "runs once")):
         _, answer = await shop.api("POST", "/services/create", {**spec(SERVICE), **members})
         assert words in answer["message"]

@@ -1,4 +1,4 @@
-"""The leader stores of the entry's storage only what Caddy needs again, whatever its node sends."""
+"""The leader stores of the proxy's storage only what Caddy needs again, whatever its node sends."""
 
 from __future__ import annotations
 
@@ -86,7 +86,7 @@ def test_a_node_cannot_fill_the_state_with_one_report_after_another(count: int, 
         store_directories({}, second, new_id, tx)
 
 
-def test_certificates_of_removed_names_go_before_the_storage_is_full() -> None:
+def test_certificates_of_removed_domains_go_before_the_storage_is_full() -> None:
     label = json.dumps({"http": [{"name": "0.test", "port": 80}]})
     state = make_state(service("web", {EXTENSION_LABEL: label}))
     for count, removed in ((1000, 0), (1300, 1299)):
@@ -96,8 +96,8 @@ def test_certificates_of_removed_names_go_before_the_storage_is_full() -> None:
 
 
 def test_a_node_that_does_not_end_its_task_gets_no_more_keys() -> None:
-    entry = service(SERVICE, {NAMESPACE_LABEL: STACK})
-    tasks = (make_task("new", entry), make_task("old", entry, desired=TaskState.SHUTDOWN))
+    proxy = service(SERVICE, {NAMESPACE_LABEL: STACK})
+    tasks = (make_task("new", proxy), make_task("old", proxy, desired=TaskState.SHUTDOWN))
     container = ContainerStatus(container_id="c")
     running = (replace(one, status=replace(one.status, container=container)) for one in tasks)
-    assert list(kept_tasks(make_state(entry, *running))) == ["new"]
+    assert list(kept_tasks(make_state(proxy, *running))) == ["new"]
