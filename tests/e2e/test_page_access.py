@@ -1,4 +1,4 @@
-"""The page in a browser: through ``stack ui`` over the socket and SSH, and over TCP.
+"""The dashboard in a browser: through ``stack ui`` over the socket and SSH, and over TCP.
 
 What it looks like is tried in `tests/e2e/managers/test_page.py`.
 """
@@ -28,7 +28,7 @@ VARIABLE = "canary-of-a-variable"
 
 
 class Page:
-    """A browser with the page that a command has opened."""
+    """A browser with the dashboard that a command has opened."""
 
     def __init__(self, url: str) -> None:
         self._root = url.partition("/ui/")[0]
@@ -81,7 +81,7 @@ def page(request: pytest.FixtureRequest, cluster: Cluster, tmp_path: Path) -> It
             yield page
 
 
-def test_the_page_shows_and_changes_the_cluster(cluster: Cluster, page: Page) -> None:
+def test_the_dashboard_shows_and_changes_the_cluster(cluster: Cluster, page: Page) -> None:
     assert (page.session["Name"], page.session["CanWrite"]) == ("user root", True)
     with page.stream("GET", "/ui/") as answer:
         assert "<title>" in answer.read().decode()
@@ -123,7 +123,7 @@ def entered(cluster: Cluster, *command: str) -> str:
     return cluster.lab.enter(CLIENT, *command).stdout
 
 
-def test_a_read_only_token_opens_the_page_over_tcp(cluster: Cluster) -> None:
+def test_a_read_only_token_opens_the_dashboard_over_tcp(cluster: Cluster) -> None:
     cluster.deploy("shop", {"web": {**idle(), "environment": {"KEY": VARIABLE}}})
     with accepting_tokens(cluster) as directory:
         browser = Curl(cluster, directory)

@@ -1,4 +1,4 @@
-"""The entry serves names over HTTPS, with a real Caddy and a real ACME server."""
+"""The reverse proxy serves domains over HTTPS, with a real Caddy and a real ACME server."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from tests.support.proxy_lab import Authority, import_caddy, set_names
 from tests.support.typed_commands import commands
 from tools.lab.cluster import Cluster, wait_for
 from tools.lab.host import ROOT
-from tools.soak.proxy import NAMES, ON_WORKERS, echo, entry_host, get, run_trial
+from tools.soak.proxy import NAMES, ON_WORKERS, echo, get, proxy_host, run_trial
 
-pytestmark = pytest.mark.timeout(900)  # the entry moves several times
+pytestmark = pytest.mark.timeout(900)  # the proxy moves several times
 
 PAGE = "docs/domains.md"
 
@@ -30,7 +30,7 @@ def authority(hosts: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Itera
 
 
 def typed(cluster: Cluster, directory: Path, command: str, *more: str) -> tuple[int, str]:
-    """Type a command of the page on the first host."""
+    """Type a command of the manual on the first host."""
     assert command in commands(PAGE)
     command = command.replace("ADDRESS", cluster.address(3))
     socket = cluster.lab.host(1).stackd_socket
@@ -39,7 +39,7 @@ def typed(cluster: Cluster, directory: Path, command: str, *more: str) -> tuple[
     return done.returncode, done.stdout + done.stderr
 
 
-def test_names_are_served_and_keep_their_certificates_when_the_entrys_node_is_lost(
+def test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_lost(
     cluster: Cluster, authority: Authority, tmp_path: Path
 ) -> None:
     lab, root, here = cluster.lab, authority.root, cluster.address(1)
@@ -104,11 +104,11 @@ def test_names_are_served_and_keep_their_certificates_when_the_entrys_node_is_lo
     assert "a.own.test needs a newer certificate" in said
     assert "warning: app.test" not in said.lower()
 
-    # The way of the entry is closed to other tasks.
+    # The way of the proxy is closed to other tasks.
     vips = cluster.service("shop_api")["Endpoint"]["VirtualIPs"]
     ingress = cluster.api("GET", "/networks/ingress")["Id"]
     (vip,) = (one["Addr"].partition("/")[0] for one in vips if one["NetworkID"] == ingress)
-    host = entry_host(cluster)
+    host = proxy_host(cluster)
     beside = echo("other", "other.test", placement={"constraints": [f"node.hostname==h{host}"]})
     cluster.deploy("other", {"web": beside})
     ask = ("wget", "-qO-", f"http://{vip}:8080/")
@@ -130,12 +130,12 @@ def test_names_are_served_and_keep_their_certificates_when_the_entrys_node_is_lo
     before, accounts = served().partition("Subject:")[2], authority.requests("new-account")
     assert "BEGIN CERTIFICATE" in before
     lab.poweroff(host)
-    wait_for("the entry on another node", lambda: served().startswith("web / "))
+    wait_for("the proxy on another node", lambda: served().startswith("web / "))
     assert served().partition("Subject:")[2] == before
     cluster.stack("entry", "down", "--yes")
     assert "no entry runs" in cluster.stack("entry", code=1).stderr
     assert typed(cluster, tmp_path, "stack entry up", *authority.options)[0] == 0
-    wait_for("the new entry", lambda: served().startswith("web / "))
+    wait_for("the new proxy", lambda: served().startswith("web / "))
     assert served().partition("Subject:")[2] == before
     assert authority.requests("new-account") == accounts
     assert STACK in cluster.stack("ls").stdout
@@ -150,7 +150,7 @@ def test_names_are_served_and_keep_their_certificates_when_the_entrys_node_is_lo
     cluster.stack("token", "rm", "ci")
 
 
-def test_no_request_is_lost_during_updates_scaling_a_drain_and_a_move_of_the_entry(
+def test_no_request_is_lost_during_updates_scaling_a_drain_and_a_move_of_the_proxy(
     cluster: Cluster, authority: Authority, tmp_path: Path
 ) -> None:
     set_names(cluster.lab, dict.fromkeys(NAMES, cluster.address(1)))

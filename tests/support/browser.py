@@ -1,4 +1,4 @@
-"""Headless Chromium, driven by Playwright, for tests of the page; see `scripts/fetch-test-tools`.
+"""Headless Chromium, driven by Playwright, for tests of the dashboard; see `scripts/fetch-test-tools`.
 
 A page that is opened here records what must not happen: errors in the console, exceptions,
 violations of the content security policy, and requests to anywhere else than its own server.
@@ -77,8 +77,8 @@ class WatchedPage:
         return list(self.page.evaluate(_CLIPPED))
 
     def _on_console(self, message: ConsoleMessage) -> None:
-        # A status that the page handles, such as 503 from a manager without a leader, is printed by
-        # the browser itself. Every message of the page or its policy counts.
+        # A status that the dashboard handles, such as 503 from a manager without a leader, is printed by
+        # the browser itself. Every message of the dashboard or its policy counts.
         is_status = message.text.startswith("Failed to load resource")
         if message.type in ("error", "warning") and not is_status:
             self.wrong.append(f"console: {message.text}")

@@ -1,4 +1,4 @@
-"""Serves the page of a manager to a browser with `stack dashboard`."""
+"""Serves the dashboard of a manager to a browser with `stack dashboard`."""
 
 from __future__ import annotations
 

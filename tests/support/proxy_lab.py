@@ -1,4 +1,4 @@
-"""What the entry needs in a lab: an image of Caddy, a certificate authority, and names.
+"""What the reverse proxy needs in a lab: an image of Caddy, a certificate authority, and domains.
 
 The authority is a second Caddy on the first host. Names are in /etc/hosts of that host, which has
 an /etc of its own.

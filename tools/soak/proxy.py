@@ -1,4 +1,4 @@
-"""The command `scripts/entry-trial`: requests through the entry while the cluster changes."""
+"""`scripts/soak proxy`: requests through the reverse proxy while the cluster changes."""
 
 from __future__ import annotations
 
@@ -52,16 +52,16 @@ def get(cluster: Cluster, root: Path, url: str, *options: str) -> str:
     return done.stdout + done.stderr
 
 
-def entry_host(cluster: Cluster) -> int:
-    """The host of the entry, once it has one task."""
-    wait_for("one entry", lambda: len(cluster.containers(SERVICE)) == 1)
+def proxy_host(cluster: Cluster) -> int:
+    """The host of the proxy, once it has one task."""
+    wait_for("one proxy", lambda: len(cluster.containers(SERVICE)) == 1)
     return cluster.containers(SERVICE)[0].host
 
 
 def run_trial(
     cluster: Cluster, authority: Authority, requests: int, sockets: int, say: Callable[[str], None]
 ) -> Counter[str]:
-    """Change a cluster whose entry runs on a worker, for so many requests; return the counts."""
+    """Change a cluster whose proxy runs on a worker, for so many requests; return the counts."""
     on_manager = {"constraints": ["node.role==manager"]}
     cluster.deploy("chat", {"web": echo("chat", "chat.test", placement=on_manager)})
     cluster.deploy("shop", {"web": echo("0", "shop.test", replicas=2)})
@@ -94,7 +94,7 @@ def run_trial(
             step("updated")
             cluster.stack("service", "scale", "shop_web=4")
             step("scaled up", "wait", "--stable", "0", "shop")
-            drain(5 - entry_host(cluster))
+            drain(5 - proxy_host(cluster))
             step("scaled down", "service", "scale", "shop_web=2")
             cluster.deploy("new", {"web": echo("new", "new.test")})
             wait_for(
@@ -109,10 +109,10 @@ def run_trial(
         assert not counts()["closed sockets"], counts()
         assert counts()["connections"] <= opened, f"kept connections were closed: {counts()}"
         orders = authority.requests("new-order")
-        drain(entry_host(cluster))
+        drain(proxy_host(cluster))
         while counts()["answered"] < requests:
             change(edition := edition + 1)
-            drain(entry_host(cluster))
+            drain(proxy_host(cluster))
         assert authority.requests("new-order") == orders, "a certificate was asked for again"
         return counts()
 
@@ -140,9 +140,9 @@ def _load(cluster: Cluster, root: Path, sockets: int) -> Iterator[Callable[[], C
 def main() -> int:
     """Run the trial in a lab of its own, or prepare the lab of `scripts/lab` for trying by hand."""
     parser = argparse.ArgumentParser(
-        prog="scripts/entry-trial",
+        prog="scripts/soak proxy",
         description="POST over kept HTTPS connections, and keep WebSockets open, during updates,"
-        " scaling, drained nodes and moves of the entry. Needs root.",
+        " scaling, drained nodes and moves of the proxy. Needs root.",
     )
     parser.add_argument("--requests", type=int, default=100_000)
     parser.add_argument("--sockets", type=int, default=100)
@@ -174,7 +174,7 @@ def main() -> int:
                     lambda text: print(text, flush=True),
                 )
     except (AssertionError, LabError) as error:
-        print(f"entry-trial: {error}", file=sys.stderr)
+        print(f"soak proxy: {error}", file=sys.stderr)
         return 1
     finally:
         lab.down()

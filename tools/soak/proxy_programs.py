@@ -1,4 +1,4 @@
-"""Programs of the entry's trial: `serve` runs in containers, and `load` on a host of the lab."""
+"""Programs of the proxy's soak test: `serve` runs in containers, and `load` on a host of the lab."""
 
 from __future__ import annotations
 

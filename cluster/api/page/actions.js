@@ -8,7 +8,7 @@ import { count, fullTime, image, userName } from "./format.js";
 import { refresh } from "./store.js";
 import { Changes } from "./views/changes.js";
 
-// Changes one thing about a service: the page has specs without values, so it sends none back.
+// Changes one thing about a service: the dashboard has specs without values, so it sends none back.
 async function act(service, action, body) {
   const answer = await send("POST", `/stackyard/services/${service.id}/${action}`, body);
   refresh("services", "tasks", "stacks");

@@ -1,4 +1,4 @@
-// Calls the API of the manager that served the page.
+// Calls the API of the manager that served the dashboard.
 //
 //   await get("/nodes", {filters: …})        the JSON of an answer; objects become JSON texts
 //   await send("POST", "/services/ID/update", body, {version: 3})    a change, with the CSRF token
@@ -88,7 +88,7 @@ export async function whileVisible(follow, signal, pauseMs) {
   }
 }
 
-// Who uses the page and what they may do; signs nobody in.
+// Who uses the dashboard and what they may do; signs nobody in.
 export async function loadSession() {
   session.set(await get("/ui/session"));
   return session.get();

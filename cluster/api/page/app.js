@@ -87,7 +87,7 @@ function Navigation({ user }) {
       ${
         user &&
         html`<p class="who">
-        <span class="server" title="The manager that serves this page">${user.Server}</span>
+        <span class="server" title="The manager that serves this dashboard">${user.Server}</span>
         <span>${userName(user.Name, user.Server) || "you"}${user.CanWrite ? "" : ", read-only"}</span>
         ${user.Stacks && html`<span>for ${user.Stacks.length === 1 ? "stack" : "stacks"} ${user.Stacks.join(", ")}</span>`}
       </p>`
@@ -154,7 +154,7 @@ function View() {
         (error) => {
           console.error(error);
           if (isCurrent)
-            setLoaded({ route: found.route, error: new Error("This part of the page did not load."), load });
+            setLoaded({ route: found.route, error: new Error("This part of the dashboard did not load."), load });
         },
       );
     load();
@@ -214,7 +214,7 @@ function SignIn() {
     <form class="card" onSubmit=${submit}>
       <img src="icon.svg" alt="" width="40" height="40" />
       <h1>Stackyard</h1>
-      <p>Sign in with a token of this cluster, or run <code>stack dashboard</code> on your computer: it opens this page without one.</p>
+      <p>Sign in with a token of this cluster, or run <code>stack dashboard</code> on your computer: it opens the dashboard without one.</p>
       <label class="field">
         <span>Token</span>
         <input name="token" type="password" autocomplete="current-password" required autofocus />

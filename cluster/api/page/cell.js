@@ -1,4 +1,4 @@
-// A value that parts of the page follow: `cell.set(value)` renders every component again that
+// A value that parts of the dashboard follow: `cell.set(value)` renders every component again that
 // called `useCell(cell)`. An equal value (Object.is) renders nothing. `onUse(isUsed)` is called when
 // the first follower comes and when the last one goes.
 

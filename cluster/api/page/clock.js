@@ -1,4 +1,4 @@
-// The server's time. All times on the page are from there, so "5 min ago" is right even where the
+// The server's time. All times on the dashboard are from there, so "5 min ago" is right even where the
 // browser's clock is wrong.
 
 const LEAST_MS = 2000; // the header has whole seconds, and answers take a while

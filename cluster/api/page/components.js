@@ -182,7 +182,7 @@ const compare = (one, other) =>
 
 // ---- small parts ----
 
-const minute = makeCell(0); // one clock for all times on the page
+const minute = makeCell(0); // one clock for all times on the dashboard
 setInterval(() => document.hidden || minute.set(minute.get() + 1), 10_000);
 
 export function Ago({ time, suffix = " ago" }) {
@@ -484,7 +484,7 @@ function Question({ title, text, button = "OK", isDangerous, fields = [], run, r
     if (question.get()?.resolve === resolve) question.set(null);
     resolve(answer); // only the first answer counts
   };
-  // browsers close a dialog at the second Escape, whatever the page says
+  // browsers close a dialog at the second Escape, whatever the dashboard says
   const onClose = () => (isBusy.current ? dialog.current.showModal() : close(false));
   const submit = async (event) => {
     event.preventDefault();

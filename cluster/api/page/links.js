@@ -5,7 +5,7 @@ const NOT_WEB = [21, 22, 25, 53, 110, 143, 389, 465, 587, 636, 993, 995, 1433, 1
 const ANY = ["0.0.0.0", "::"];
 
 // → an address, or "" if there is none. `tasks` are the service's; `server` is the name of the manager
-// that serves the page, and `fallback` the host for those who are not told the nodes' addresses.
+// that serves the dashboard, and `fallback` the host for those who are not told the nodes' addresses.
 export function linkOf(port, { nodes, tasks, server, fallback }) {
   if (port.protocol !== "tcp" || !port.published || NOT_WEB.includes(port.target)) return "";
   const running = new Set(tasks.filter(({ state }) => state === "running").map(({ nodeId }) => nodeId));

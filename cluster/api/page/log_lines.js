@@ -1,5 +1,5 @@
 // Reads the log of a service from all its hosts: frames of the API to lines, and lines to coloured
-// parts. At most KEPT lines are held, so a page that is open for days needs no more memory.
+// parts. At most KEPT lines are held, so a tab that is open for days needs no more memory.
 
 import { readBytes } from "./api.js";
 import { serverTime } from "./clock.js";

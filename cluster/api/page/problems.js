@@ -12,8 +12,8 @@ export function findProblems({ nodes, services, tasks, volumes = [] }, now = ser
   const byService = Map.groupBy(tasks, (task) => task.serviceId);
   const found = [
     ...nodes.map(nodeProblem),
-    ...volumes.map(proofProblem),
-    ...(volumes.copies ?? []).map((one) => copyProblem(one.Trouble || !one.Elsewhere ? one : { ...one, ...one.Elsewhere, Kept: [one.Elsewhere] })),
+    ...volumes.map(restoreTestProblem),
+    ...(volumes.backups ?? []).map((one) => backupProblem(one.Trouble || !one.Elsewhere ? one : { ...one, ...one.Elsewhere, Kept: [one.Elsewhere] })),
     ...services.map((service) => serviceProblem(service, byService.get(service.id) ?? [], nodes, now)),
   ].filter(Boolean);
   const weight = { bad: 0, warn: 1, busy: 2 };
@@ -36,13 +36,13 @@ function nodeProblem(node) {
   };
 }
 
-function copyProblem({ Name, Trouble, Error, Kept }) {
+function backupProblem({ Name, Trouble, Error, Kept }) {
   const at = Date.parse(Kept[0]?.TakenAt) || 0;
-  return Trouble && { id: `copies ${Name}`, kind: "warn", title: Name, href: "#/volumes", what: Trouble, why: Error, where: Kept[0]?.Node ?? "", at, times: 1 };
+  return Trouble && { id: `backups ${Name}`, kind: "warn", title: Name, href: "#/volumes", what: Trouble, why: Error, where: Kept[0]?.Node ?? "", at, times: 1 };
 }
 
-function proofProblem({ id, Name, Proof }) {
-  return Proof?.Error && { id: `proof ${id}`, kind: "bad", title: Name, href: "#/volumes", what: "the proof of its copies failed", why: Proof.Error, where: "", at: Date.parse(Proof.At), times: 1 };
+function restoreTestProblem({ id, Name, Proof }) {
+  return Proof?.Error && { id: `restore test ${id}`, kind: "bad", title: Name, href: "#/volumes", what: "its restore test failed", why: Proof.Error, where: "", at: Date.parse(Proof.At), times: 1 };
 }
 
 function serviceProblem(service, tasks, nodes, now) {

@@ -1,4 +1,4 @@
-// Lists the page's views. `path` is what follows "#/"; a part that begins with ":" becomes a member
+// Lists the dashboard's views. `path` is what follows "#/"; a part that begins with ":" becomes a member
 // of `params`. Rows with `nav` are in the navigation, in this order. A view's module exports as
 // default a component with the props {params, query}; it is loaded when it is first opened. Views
 // of the whole cluster (`isWhole`) are not for deploy tokens, which see their stacks only.

@@ -1,6 +1,6 @@
 // Pure: the settings of a service's spec, one by one and by name, for the service's view and for
 // `differences.js`. Numbers, switches and the texts of the table below are shown. Any other text may
-// hold a password: of such a setting the page says only that it is set.
+// hold a password: of such a setting the dashboard says only that it is set.
 
 import { bytes, digestOf, duration, image } from "./format.js";
 

@@ -1,5 +1,5 @@
 // Pure: takes from the API's objects what the views show. Settings of containers are left out on
-// purpose: they may hold passwords, which no page shows.
+// purpose: they may hold passwords, which the dashboard never shows.
 
 const STACK_LABEL = "com.docker.stack.namespace";
 
@@ -130,10 +130,10 @@ export function usageOf(usage) {
 }
 
 // The volumes as the API has them, with an `id`, as nodes may have equal names; `unreported` has the
-// names of nodes that have not told theirs yet, and `copies` what other nodes keep of each volume.
+// names of nodes that have not told theirs yet, and `backups` the backups of each volume.
 export function volumesOf({ Volumes, Copies, Unreported }) {
   const all = makeList(Volumes.map((volume) => ({ id: `${volume.Name} ${volume.NodeID}`, ...volume })));
-  all.copies = Copies ?? [];
+  all.backups = Copies ?? [];
   all.unreported = Unreported ?? [];
   return all;
 }

@@ -89,7 +89,7 @@ function cellOf(name) {
 let viewers = 0;
 let tag = "";
 let isWatching = false;
-let early = isIdle() ? null : get("/stackyard/changes"); // on its way while the page is still being made
+let early = isIdle() ? null : get("/stackyard/changes"); // on its way while the dashboard is still being made
 early?.catch(() => {});
 
 const watched = Object.fromEntries(
@@ -236,7 +236,7 @@ async function followEvents(signal) {
 
 const keyOf = (event) => `${event.timeNano} ${event.Actor.ID} ${event.Action}`;
 
-// ---- when the page is looked at again, or another user has signed in ----
+// ---- when the dashboard is looked at again, or another user has signed in ----
 
 document.addEventListener("visibilitychange", () => {
   if (!document.hidden) refresh();

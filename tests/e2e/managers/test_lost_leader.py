@@ -1,4 +1,4 @@
-"""The leader's host is lost together with the entry and the data of a service."""
+"""The leader's host is lost together with the proxy and the data of a service."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ import pytest
 from tests.support.proxy_lab import IMAGE, import_caddy
 from tools.lab.cluster import wait_for
 from tools.lab.manager_group import HOSTS, WORKERS, ManagerGroup, healed
-from tools.soak.proxy import echo, entry_host
+from tools.soak.proxy import echo, proxy_host
 
 pytestmark = pytest.mark.timeout(900)
 
-ENTRY = "/stackyard/entry"
+PROXY = "/stackyard/entry"
 
 
 def test_the_next_leader_brings_back_certificates_and_data(group: ManagerGroup) -> None:
@@ -46,9 +46,9 @@ def test_the_next_leader_brings_back_certificates_and_data(group: ManagerGroup) 
     finally:
         for node in others:
             group.docker("node", "update", "--availability", "active", node)
-    assert entry_host(group) == lost
-    wait_for("a copy", lambda: any(one["Kept"] for one in listed("Copies")), limit_s=180)
-    wait_for("a stored certificate", lambda: group.api("GET", ENTRY)["Routes"][0]["Certificate"])
+    assert proxy_host(group) == lost
+    wait_for("a backup", lambda: any(one["Kept"] for one in listed("Copies")), limit_s=180)
+    wait_for("a stored certificate", lambda: group.api("GET", PROXY)["Routes"][0]["Certificate"])
     before = served("first.test").partition("Subject:")[2]
     assert "BEGIN CERTIFICATE" in before
 

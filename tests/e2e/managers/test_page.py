@@ -1,4 +1,4 @@
-"""The page in a real browser: all views and actions, the loss of a leader, and signing in.
+"""The dashboard in a real browser: all views and actions, the loss of a leader, and signing in.
 
 All tests share one cluster, one stack, one browser and mostly one page.
 """
@@ -102,7 +102,7 @@ class Shop:
 
     @contextmanager
     def page_at(self, host: int, size: tuple[int, int] = WIDE) -> Iterator[View]:
-        """Open the page of a manager through `stack dashboard`."""
+        """Open the dashboard of a manager through `stack dashboard`."""
         socket = self.group.lab.host(host).stackd_socket
         with (
             page_address(socket, self.client.argv()) as address,
@@ -184,7 +184,7 @@ def shop(five_hosts: ManagerGroup) -> Iterator[Shop]:
 
 @pytest.fixture(scope="module")
 def view(shop: Shop) -> Iterator[View]:
-    """The page of a manager that does not lead."""
+    """The dashboard of a manager that does not lead."""
     leader = shop.group.leader()
     with shop.page_at(next(host for host in MANAGERS if host != leader)) as view:
         yield view
@@ -292,7 +292,7 @@ def test_buttons_change_services_and_nodes(shop: Shop, view: View) -> None:
     assert {one["Who"] for one in entries} == {"user root"}
 
 
-def test_a_scheduled_service_shows_its_runs_and_is_run_by_a_button(shop: Shop) -> None:
+def test_a_cron_job_shows_its_runs_and_is_run_by_a_button(shop: Shop) -> None:
     job = {**lean(), "command": [MARKUP], "x-stack": {"schedule": "0 3 29 2 *"}}
     del job["deploy"]
     shop.group.deploy("night", {"job": job})
@@ -304,7 +304,7 @@ def test_a_scheduled_service_shows_its_runs_and_is_run_by_a_button(shop: Shop) -
     shop.group.stack("rm", "night")
 
 
-def test_the_copies_of_a_volume_and_their_proof_are_shown(shop: Shop) -> None:
+def test_the_backups_of_a_volume_and_their_restore_test_are_shown(shop: Shop) -> None:
     group = shop.group
     check = {"test": ["CMD", "true"], "interval": "1s"}
     service = {**lean(), "volumes": ["rows:/rows"], "healthcheck": check}
@@ -312,7 +312,8 @@ def test_the_copies_of_a_volume_and_their_proof_are_shown(shop: Shop) -> None:
     file = group.compose_file({"services": {"db": service}, "volumes": volumes})
     group.stack("deploy", "--resolve-image", "never", "-c", file, "kept")
     wait_for(
-        "a proof", lambda: not group.stack("volume", "prove", "kept_rows", code=None).returncode
+        "a restore test",
+        lambda: not group.stack("volume", "prove", "kept_rows", code=None).returncode,
     )
     with shop.page_at(MANAGERS[0], PHONE) as view:
         view.go("volumes", "Kept on", "healthy", "It is not saved elsewhere")
@@ -340,7 +341,7 @@ def test_redeploy_gets_a_moved_tag_and_rollback_returns_to_the_old_image(
     assert view.watched.wrong == []
 
 
-def test_the_page_continues_after_the_leader_was_killed(shop: Shop) -> None:
+def test_the_dashboard_continues_after_the_leader_was_killed(shop: Shop) -> None:
     group = shop.group
     leader = group.leader()
     follower = next(host for host in MANAGERS if host != leader)
@@ -407,7 +408,7 @@ def test_tokens_sign_in_with_their_permissions(shop: Shop) -> None:
 
 @contextmanager
 def served_over_tls(group: ManagerGroup, host: int) -> Iterator[str]:
-    """Have a manager serve the page on TCP as well, and give its address there."""
+    """Have a manager serve the dashboard on TCP as well, and give its address there."""
     address = group.address(host)
     server = TestAuthority().fill(Path(group.docker_config) / "page", address=address)
     group.lab.kill_stackd(host)

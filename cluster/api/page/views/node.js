@@ -141,7 +141,7 @@ const drain = (node, running) =>
 const activate = (node) =>
   change({
     title: `Activate ${node.name}?`,
-    text: "It may get tasks again. Those that run elsewhere stay there.",
+    text: "It may get tasks again. Those that run on other nodes stay there.",
     button: "Activate",
     run: () => updateSpec(node, { Availability: "active" }),
     done: `${node.name} is active`,

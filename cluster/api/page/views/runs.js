@@ -1,4 +1,4 @@
-// The schedule of a service: when it runs next, and how its last runs went.
+// The schedule of a cron job: when it runs next, and how its last runs went.
 
 import { Card, Empty, html, StateDot, Table } from "../components.js";
 import { duration, fullTime } from "../format.js";

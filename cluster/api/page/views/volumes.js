@@ -1,4 +1,4 @@
-// Volumes of all nodes: which node has the data, old copies, and sizes when asked for.
+// Volumes of all nodes: which node has the data, backups, old copies, and sizes when asked for.
 
 import { get } from "../api.js";
 import { Ago, Badge, Card, Empty, Filter, html, Page, StateDot, Table, toast, useMemo, useState, Waiting } from "../components.js";
@@ -17,8 +17,8 @@ export default function Volumes() {
     [row.Name, row.Node, ...row.Services].some((part) => part.toLowerCase().includes(text)),
   );
   const names = new Set(rows.map((row) => row.Name)).size;
-  const copies = rows.filter((row) => row.Use === "copy").length;
-  const kept = copyRows(live.volumes.copies.filter((one) => one.Name.toLowerCase().includes(text)));
+  const oldCopies = rows.filter((row) => row.Use === "copy").length;
+  const backups = backupRows(live.volumes.backups.filter((one) => one.Name.toLowerCase().includes(text)));
   const measure = async () => {
     setSizes({ ...sizes, isBusy: true });
     try {
@@ -51,10 +51,10 @@ export default function Volumes() {
           : html`<${Empty} title="No named volumes">Services get them from <code>volumes:</code> in their compose file.</${Empty}>`}
       />
     </${Card}>
-    ${kept.length > 0 &&
-    html`<${Card} title="Copies"><${Table} caption="Copies" columns=${COPY_COLUMNS} rows=${kept} more=${troubleOf} /></${Card}>`}
-    ${copies > 0 &&
-    html`<p class="note">${count(copies, "old copy", "old copies")} stayed when volumes were moved. <code>stack volume prune</code> removes old copies.</p>`}
+    ${backups.length > 0 &&
+    html`<${Card} title="Backups"><${Table} caption="Backups" columns=${BACKUP_COLUMNS} rows=${backups} more=${troubleOf} /></${Card}>`}
+    ${oldCopies > 0 &&
+    html`<p class="note">${count(oldCopies, "old copy", "old copies")} stayed when volumes were moved. <code>stack volume prune</code> removes old copies.</p>`}
   </${Page}>`;
 }
 
@@ -68,50 +68,50 @@ const COLUMNS = [
     value: (one) => one.Node,
   },
   { title: "Holds", cell: (one) => html`<${Use} volume=${one} />`, value: (one) => one.Use },
-  { title: "Proven", cell: (one) => html`<${Proof} proof=${one.Proof} />`, value: (one) => one.Proof?.WorkedAt ?? "" },
+  { title: "Verified", cell: (one) => html`<${RestoreTest} test=${one.Proof} />`, value: (one) => one.Proof?.WorkedAt ?? "" },
   { title: "Services", minor: true, cell: (one) => one.Services.join(", ") || html`<span class="muted">none</span>`, value: (one) => one.Services.join() },
   { title: "Size", align: "end", value: (one) => one.size, format: bytes },
   { title: "Created", minor: true, cell: (one) => html`<${Ago} time=${one.CreatedAt && Date.parse(one.CreatedAt)} />`, value: (one) => one.CreatedAt ?? "" },
 ];
 
-// a row for each copy, and one for a volume that has none
-const copyRows = (volumes) =>
+// a row for each backup, and one for a volume that has none
+const backupRows = (volumes) =>
   volumes.flatMap((one) =>
-    [...(one.Kept.length || !one.Wanted ? one.Kept : [{}]), ...(one.Elsewhere ? [{ ...one.Elsewhere, isElsewhere: true }] : [])].map(
-      (copy, index) => ({ ...one, ...copy, id: `${one.Name} ${index}` }),
+    [...(one.Kept.length || !one.Wanted ? one.Kept : [{}]), ...(one.Elsewhere ? [{ ...one.Elsewhere, isOffsite: true }] : [])].map(
+      (backup, index) => ({ ...one, ...backup, id: `${one.Name} ${index}` }),
     ),
   );
 
-const COPY_COLUMNS = [
+const BACKUP_COLUMNS = [
   COLUMNS[0],
-  { title: "Kept on", cell: (one) => (one.isElsewhere ? "elsewhere" : one.Node && COLUMNS[1].cell(one)), value: (one) => one.Node ?? "" },
+  { title: "Kept on", cell: (one) => (one.isOffsite ? "off-site" : one.Node && COLUMNS[1].cell(one)), value: (one) => one.Node ?? "" },
   { title: "Taken", cell: (one) => html`<${Ago} time=${one.TakenAt && Date.parse(one.TakenAt)} />`, value: (one) => one.TakenAt ?? "" },
   { title: "Size", minor: true, align: "end", value: (one) => one.Size, format: bytes },
-  { title: "State", cell: (one) => html`<${CopyState} copy=${one} />`, value: (one) => one.Trouble ?? "" },
+  { title: "State", cell: (one) => html`<${BackupState} backup=${one} />`, value: (one) => one.Trouble ?? "" },
 ];
 
-const troubleOf = (copy) => copy.Trouble && html`<span class="error-text">It ${copy.Trouble}${copy.Error && `: ${copy.Error}`}</span>`;
+const troubleOf = (backup) => backup.Trouble && html`<span class="error-text">It ${backup.Trouble}${backup.Error && `: ${backup.Error}`}</span>`;
 
-function CopyState({ copy }) {
-  if (copy.IsDamaged) return html`<${Badge} kind="bad">damaged</${Badge}>`;
-  if (copy.IsRenewed === false) return html`<${Badge} kind="warn" title="stack volume rm --old-copies removes it">not renewed</${Badge}>`;
-  if (copy.Trouble) return html`<${Badge} kind="warn">behind</${Badge}>`;
-  if (copy.isElsewhere && copy.TakenAt) return html`<${Badge} kind="ok">saved</${Badge}>`;
-  return copy.Node ? html`<${Badge} kind="ok">${copy.IsDump ? "dump" : "files"}</${Badge}>` : html`<span class="muted">being made</span>`;
+function BackupState({ backup }) {
+  if (backup.IsDamaged) return html`<${Badge} kind="bad">damaged</${Badge}>`;
+  if (backup.IsRenewed === false) return html`<${Badge} kind="warn" title="stack volume rm --old-copies removes it">not renewed</${Badge}>`;
+  if (backup.Trouble) return html`<${Badge} kind="warn">behind</${Badge}>`;
+  if (backup.isOffsite && backup.TakenAt) return html`<${Badge} kind="ok">saved</${Badge}>`;
+  return backup.Node ? html`<${Badge} kind="ok">${backup.IsDump ? "dump" : "files"}</${Badge}>` : html`<span class="muted">being made</span>`;
 }
 
 const NodeNote = ({ volume }) =>
   volume.NodeState && volume.NodeState !== "ready" && html`<${StateDot} state=${volume.NodeState} />`;
 
-function Proof({ proof }) {
-  if (!proof) return "–";
-  if (proof.Error) return html`<${Badge} kind="bad">failed</${Badge}>`;
-  const label = { healthy: "healthy", started: "started only", checksums: "files only" }[proof.Reached];
-  return html`<${Badge} kind=${proof.Reached === "healthy" ? "ok" : "warn"} title=${proof.Summary}>${label}</${Badge}> <${Ago} time=${Date.parse(proof.WorkedAt)} />`;
+function RestoreTest({ test }) {
+  if (!test) return "–";
+  if (test.Error) return html`<${Badge} kind="bad">failed</${Badge}>`;
+  const label = { healthy: "healthy", started: "started only", checksums: "files only" }[test.Reached];
+  return html`<${Badge} kind=${test.Reached === "healthy" ? "ok" : "warn"} title=${test.Summary}>${label}</${Badge}> <${Ago} time=${Date.parse(test.WorkedAt)} />`;
 }
 
 function Use({ volume }) {
-  if (volume.Aside) return html`<${Badge} kind="warn" title="As it was when a copy took its place">${volume.Aside}</${Badge}>`;
+  if (volume.Aside) return html`<${Badge} kind="warn" title="As it was when a backup was restored in its place">${volume.Aside}</${Badge}>`;
   if (volume.IsMissing) return html`<${Badge} kind="bad" title="The node had the data, and does not have the volume any more">missing</${Badge}>`;
   const uses = {
     data: html`<${Badge} kind="ok">data</${Badge}>`,

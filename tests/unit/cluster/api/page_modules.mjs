@@ -1,4 +1,4 @@
-// The page's pure modules; `test_page_modules.py` runs this with Node.
+// The dashboard's pure modules; `test_page_modules.py` runs this with Node.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -37,7 +37,7 @@ test("differences have values only of settings that hold no passwords", () => {
   assert.deepEqual(differencesOf(before, structuredClone(before)), []);
 });
 
-test("every setting that differs is named, also one that the page does not know", () => {
+test("every setting that differs is named, also one that the dashboard does not know", () => {
   const before = spec({ Healthcheck: { Test: ["CMD", "true"], Interval: 5e9 }, Mounts: [{ Source: "data", Target: "/d" }] });
   const after = spec({
     Healthcheck: { Test: ["CMD", "true"], Interval: 90e9 },
@@ -211,10 +211,10 @@ test("problems come worst first, each with its reason", () => {
   assert.equal(taskName({ ...tasks[0], slot: 0 }, services, nodes), "crashing.host-n1");
 });
 
-test("a failed proof and a copy that is behind need attention", () => {
-  const proof = { At: "2026-01-02T03:00:00Z", Error: "a file is damaged" };
-  const volumes = makeList([{ id: "a", Name: "rows", Proof: proof }, { id: "b", Name: "fine", Proof: { ...proof, Error: "" } }]);
-  volumes.copies = [{ Name: "files", Kept: [], Elsewhere: { TakenAt: "", Trouble: "is not saved elsewhere", Error: "it is full" } }];
+test("a failed restore test and a backup that is behind need attention", () => {
+  const failed = { At: "2026-01-02T03:00:00Z", Error: "a file is damaged" };
+  const volumes = makeList([{ id: "a", Name: "rows", Proof: failed }, { id: "b", Name: "fine", Proof: { ...failed, Error: "" } }]);
+  volumes.backups = [{ Name: "files", Kept: [], Elsewhere: { TakenAt: "", Trouble: "is not saved elsewhere", Error: "it is full" } }];
   const found = findProblems({ nodes: makeList([]), services: makeList([]), tasks: makeList([]), volumes }, NOW);
   assert.deepEqual(found.map(({ kind, title, why }) => [kind, title, why]), [["bad", "rows", "a file is damaged"], ["warn", "files", "it is full"]]);
 });

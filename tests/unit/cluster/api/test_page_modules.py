@@ -1,4 +1,4 @@
-"""Runs the tests of the page's pure modules, which are in `page_modules.mjs`."""
+"""Runs the tests of the dashboard's pure modules, which are in `page_modules.mjs`."""
 
 from __future__ import annotations
 
