@@ -54,14 +54,14 @@ def _instead_of_path(project: Project, source: str, mount: Part) -> str:
     is_code = not _OF_CODE.isdisjoint(path.rpartition("/")[2] for path in (source, target))
     if not content and (is_code or mount.is_true("read_only")):
         return (
-            f"copy it into the image (COPY DIRECTORY {target} in a Dockerfile), or make a config of "
-            "each file; only data that tasks write needs a named volume"
+            f"copy it into the image (COPY DIRECTORY {target} in a Dockerfile), or make a config "
+            "of each file; only data that tasks write needs a named volume"
         )
     if not content:
         return (
             "for data use a named volume, and fill it: tar -C DIRECTORY -c . | stack volume load "
-            "--plain --node NODE STACK_VOLUME; copy code into the image, and make a config of "
-            "each file with settings"
+            "--plain --node NODE STACK_VOLUME; copy code into the image, and make a config "
+            "of each file with settings"
         )
     name = re.sub(r"[^a-zA-Z0-9]+", "_", source.rpartition("/")[2]).strip("_") or "file"
     file, target = (json.dumps(path) for path in (project.as_written(source), target))

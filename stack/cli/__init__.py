@@ -1,1 +1,1 @@
-"""The commands of `stack`: parse options, call the other packages, print results."""
+"""The root command `stack`, and the commands for stacks, services, nodes and the cluster."""

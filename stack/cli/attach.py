@@ -10,10 +10,10 @@ from types import FrameType
 
 import click
 
-from stack.cli.command_context import pass_client
 from stack.cli.container_terminal import converse, exit_code
 from stack.cli.task_target import find_target, reaching
-from stack.cli.terminal import say
+from stack.console.command_context import pass_client
+from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.containers import Containers
 from stack.errors import StackError

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import click
 
-from stack.cli.command_context import parse_since, pass_client
-from stack.cli.output.tables import Listing, list_options
+from stack.console.command_context import parse_since, pass_client
+from stack.console.output.tables import Listing, list_options
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.errors import NotFound

@@ -9,23 +9,23 @@ from typing import TYPE_CHECKING
 import click
 
 from stack.check.refusals import misnamed_images
-from stack.cli.command_context import api_client
 from stack.cli.deployable import deployable
-from stack.cli.project import ProjectOptions, load_project, project_options
-from stack.cli.terminal import say
+from stack.console.command_context import api_client
+from stack.console.project import ProjectOptions, load_project, project_options
+from stack.console.terminal import show_progress
 from stack.deploy.build import build_images, images_without_registry, pin_images
-from stack.deploy.image_push import as_if_pushed, check_server, push_images
 from stack.deploy.plan_file import PlanFile, check_plan
 from stack.deploy.stack_reader import read_stack
 from stack.deploy.trial import try_stack
 from stack.engine.client import EngineClient
 from stack.engine.local_engine import LocalEngine, find_local_engine
 from stack.errors import ComposeError, EngineError
+from stack.features.registry.push import as_if_pushed, check_server, push_images
 from stack.translate.stack_spec import StackSpec
 
 if TYPE_CHECKING:
-    from stack.cli.image_options import ImageOptions
     from stack.compose.builds import Build
+    from stack.console.image_options import ImageOptions
 
 
 @click.command()
@@ -101,8 +101,3 @@ def _is_of_no_registry(client: EngineClient, image: str, stack: str) -> bool:
         check_server(client, [image])
         return True
     return False
-
-
-def show_progress(line: str) -> None:
-    """Print a line to standard error."""
-    say(line, err=True)

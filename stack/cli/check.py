@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import click
 
-from stack.cli.project import ProjectOptions, source_options
-from stack.cli.terminal import say
+from stack.console.project import ProjectOptions, source_options
+from stack.console.terminal import say
 from stack.errors import UsageError
 from stack.version import package_version
 

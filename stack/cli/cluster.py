@@ -1,7 +1,7 @@
 """``stack cluster``: initialize, join, leave and inspect a cluster.
 
-`stack.cli.cluster_backup`, `cluster_encryption`, `cluster_keys` and `cluster_upgrade` have the
-other commands.
+`stack.cli.cluster_encryption`, `cluster_keys`, `cluster_upgrade` and `stack.features.backups` have
+the other commands.
 """
 
 from __future__ import annotations
@@ -14,23 +14,23 @@ from pathlib import Path, PurePosixPath
 
 import click
 
-from stack.cli.cluster_backup import backup, restore
 from stack.cli.cluster_encryption import encryption, init_labels, require_encryption, summary
 from stack.cli.cluster_keys import ca, lock, print_unlock_key, unlock, unlock_key
 from stack.cli.cluster_upgrade import upgrade
-from stack.cli.command_context import api_client, context_of, pass_client
-from stack.cli.confirmation import confirm, yes_option
-from stack.cli.elsewhere import elsewhere
-from stack.cli.files import read_text
-from stack.cli.node_options import node_options, print_address_warnings
-from stack.cli.output.tables import Listing, list_options, object_format_option, show_objects
-from stack.cli.terminal import say
+from stack.console.command_context import api_client, context_of, pass_client
+from stack.console.confirmation import confirm, yes_option
+from stack.console.files import read_text
+from stack.console.node_options import node_options, print_address_warnings
+from stack.console.output.tables import Listing, list_options, object_format_option, show_objects
+from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.daemon_start import wait_for_daemon
 from stack.engine.endpoint import STACKD_SOCKET, add_context_note
 from stack.engine.payloads import Json
 from stack.engine_api.well_known import DEFAULT_ENCRYPTION_PORT
 from stack.errors import StackError, UsageError
+from stack.features.backups.cluster import backup, restore
+from stack.features.backups.offsite import elsewhere
 
 _FORCE_QUESTION = (
     "This manager becomes the only one, with the state it has. Other managers become workers if"

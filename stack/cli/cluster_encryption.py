@@ -7,8 +7,8 @@ from collections.abc import Iterator
 
 import click
 
-from stack.cli.command_context import pass_client
-from stack.cli.terminal import say
+from stack.console.command_context import pass_client
+from stack.console.terminal import say
 from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Node

@@ -7,11 +7,11 @@ from typing import Any
 
 import click
 
-from stack.cli.command_context import pass_client
-from stack.cli.confirmation import read_secret
-from stack.cli.files import read_text
-from stack.cli.terminal import say
 from stack.compose.quantities import duration_ns
+from stack.console.command_context import pass_client
+from stack.console.confirmation import read_secret
+from stack.console.files import read_text
+from stack.console.terminal import say
 from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient
 from stack.errors import StackError, UsageError

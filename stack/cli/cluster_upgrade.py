@@ -8,15 +8,15 @@ from typing import TYPE_CHECKING
 
 import click
 
-from stack.cli.cluster_backup import write_backup
-from stack.cli.command_context import pass_client, print_warnings
-from stack.cli.confirmation import confirm, yes_option
-from stack.cli.duration_type import seconds_option
-from stack.cli.elsewhere import passphrase_option
 from stack.cli.fleet_options import open_fleet, package_option
-from stack.cli.terminal import one_line, say
+from stack.console.command_context import pass_client, print_warnings
+from stack.console.confirmation import confirm, yes_option
+from stack.console.duration_type import seconds_option
+from stack.console.terminal import one_line, say
 from stack.engine.payloads import Node
 from stack.errors import StackError, UsageError
+from stack.features.backups.cluster import write_backup
+from stack.features.backups.offsite import passphrase_option
 
 if TYPE_CHECKING:
     from stack.engine.client import EngineClient

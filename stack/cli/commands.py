@@ -34,51 +34,54 @@ Exit codes:
 
 SECTIONS = {
     "Stacks": {
-        "deploy": ("deploy:deploy", "Deploy or update a stack from a compose file."),
-        "build": ("build:build", "Build the images of a compose project."),
-        "diff": ("diff:diff", "Show what a deployment would change."),
-        "status": ("status:status", "Show the status of a stack's services."),
-        "wait": ("history:wait", "Wait until all services of a stack are running."),
-        "ls": ("ls:ls", "List stacks."),
-        "ps": ("services:ps", "List the tasks of a stack."),
-        "services": ("services:services", "List the services of a stack."),
-        "top": ("top:top", "Show what nodes, services and tasks use."),
-        "logs": ("logs:stack_logs", "Show the logs of a stack, service or task."),
-        "exec": ("exec:exec_", "Run a command in a task, on any node."),
-        "cp": ("cp:cp", "Copy files from and to a task, on any node."),
-        "attach": ("attach:attach", "Connect to the main process of a task."),
-        "history": ("history:history", "List the revisions of a stack."),
-        "rollback": ("history:rollback", "Roll back a stack to an earlier revision."),
-        "rm": ("remove:rm", "Remove stacks."),
-        "unlock": ("status:unlock", "Release the deployment lock of a stack."),
+        "deploy": ("cli.deploy:deploy", "Deploy or update a stack from a compose file."),
+        "build": ("cli.build:build", "Build the images of a compose project."),
+        "diff": ("cli.diff:diff", "Show what a deployment would change."),
+        "status": ("cli.status:status", "Show the status of a stack's services."),
+        "wait": ("cli.history:wait", "Wait until all services of a stack are running."),
+        "ls": ("cli.ls:ls", "List stacks."),
+        "ps": ("cli.services:ps", "List the tasks of a stack."),
+        "services": ("cli.services:services", "List the services of a stack."),
+        "top": ("features.usage.commands:top", "Show what nodes, services and tasks use."),
+        "logs": ("cli.logs:stack_logs", "Show the logs of a stack, service or task."),
+        "exec": ("cli.exec:exec_", "Run a command in a task, on any node."),
+        "cp": ("cli.cp:cp", "Copy files from and to a task, on any node."),
+        "attach": ("cli.attach:attach", "Connect to the main process of a task."),
+        "history": ("cli.history:history", "List the revisions of a stack."),
+        "rollback": ("cli.history:rollback", "Roll back a stack to an earlier revision."),
+        "rm": ("cli.remove:rm", "Remove stacks."),
+        "unlock": ("cli.status:unlock", "Release the deployment lock of a stack."),
     },
     "Compose files": {
-        "config": ("config:config", "Validate a compose project and print it."),
-        "check": ("check:check", "Check a compose project for problems on several nodes."),
-        "import": ("import_stack:import_stack", "Write compose files for a running stack."),
+        "config": ("cli.config:config", "Validate a compose project and print it."),
+        "check": ("cli.check:check", "Check a compose project for problems on several nodes."),
+        "import": ("cli.import_stack:import_stack", "Write compose files for a running stack."),
     },
     "Cluster": {
-        "cluster": ("cluster:cluster", "Manage the cluster."),
-        "node": ("node:node", "Manage nodes."),
-        "service": ("service:service", "Manage services."),
-        "network": ("network:network", "Manage networks."),
-        "entry": ("entry:entry", "Manage the entry, which gives services domains and HTTPS."),
-        "image": ("image:image", "Manage images that the cluster keeps."),
-        "volume": ("volume:volume", "Manage named volumes."),
-        "secret": ("secrets_and_configs:secret", "Manage secrets."),
-        "configs": ("secrets_and_configs:configs", "Manage configs of services."),
-        "token": ("token:token", "Manage deploy tokens."),
-        "audit": ("audit:audit", "Show the audit log of the cluster."),
-        "dashboard": ("ui:ui", "Open the dashboard in a browser."),
-        "ui": ("ui:ui", "Open the dashboard in a browser."),
+        "cluster": ("cli.cluster:cluster", "Manage the cluster."),
+        "node": ("cli.node:node", "Manage nodes."),
+        "service": ("cli.service:service", "Manage services."),
+        "network": ("cli.network:network", "Manage networks."),
+        "entry": (
+            "features.proxy.commands:entry",
+            "Manage the entry, which gives services domains and HTTPS.",
+        ),
+        "image": ("features.registry.commands:image", "Manage images that the cluster keeps."),
+        "volume": ("features.volumes.commands:volume", "Manage named volumes."),
+        "secret": ("cli.secrets_and_configs:secret", "Manage secrets."),
+        "configs": ("cli.secrets_and_configs:configs", "Manage configs of services."),
+        "token": ("cli.token:token", "Manage deploy tokens."),
+        "audit": ("cli.audit:audit", "Show the audit log of the cluster."),
+        "dashboard": ("cli.ui:ui", "Open the dashboard in a browser."),
+        "ui": ("cli.ui:ui", "Open the dashboard in a browser."),
     },
     "Tools": {
-        "completion": ("completion:completion", "Print a shell completion script."),
-        "version": ("versions:version", "Show the versions of client, daemon and engine."),
-        "system": ("system:system", "Low-level commands for other tools."),
+        "completion": ("cli.completion:completion", "Print a shell completion script."),
+        "version": ("cli.versions:version", "Show the versions of client, daemon and engine."),
+        "system": ("cli.system:system", "Low-level commands for other tools."),
     },
 }
-"""The commands as ``stack --help`` groups them: where each is in `stack.cli`, and its summary."""
+"""The commands as ``stack --help`` groups them: where each is in `stack`, and its summary."""
 
 _ALIASES = {"secrets": "secret"}
 _OF_CONFIGS = ("ls", "create", "inspect", "rm")
@@ -95,7 +98,7 @@ def import_command(name: str) -> click.Command | None:
     for rows in SECTIONS.values():
         if name in rows:
             module, _, attribute = rows[name][0].partition(":")
-            command: click.Command = vars(importlib.import_module(f"stack.cli.{module}"))[attribute]
+            command: click.Command = vars(importlib.import_module(f"stack.{module}"))[attribute]
             return command
     return None
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 from click.shell_completion import get_completion_class
 
-from stack.cli.terminal import say
+from stack.console.terminal import say
 from stack.errors import StackError
 
 VARIABLE = "_STACK_COMPLETE"

@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Any
 import click
 import msgspec
 
-from stack.cli.files import write_private
-from stack.cli.option_groups import option_group
-from stack.cli.project import ProjectOptions, load_project, project_options, report
 from stack.compose.yaml_output import write_yaml
+from stack.console.files import write_private
+from stack.console.option_groups import option_group
+from stack.console.project import ProjectOptions, load_project, project_options, report
 from stack.errors import ComposeError, UsageError
 
 if TYPE_CHECKING:

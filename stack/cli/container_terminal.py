@@ -15,7 +15,7 @@ from typing import Final
 
 from click.exceptions import Exit
 
-from stack.cli.terminal import size
+from stack.console.terminal import size
 from stack.engine.payloads import Json
 from stack.engine.raw_stream import RawStream, wait_for_any
 from stack.engine_api.log_frames import STDERR, split_frames

@@ -19,8 +19,8 @@ from typing import Any, Final, NamedTuple
 
 import click
 
-from stack.cli.command_context import pass_client
 from stack.cli.task_target import find_target, reaching
+from stack.console.command_context import pass_client
 from stack.engine.client import EngineClient
 from stack.engine.containers import Containers, PathStat
 from stack.errors import NotFound, StackError, UsageError

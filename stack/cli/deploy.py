@@ -1,6 +1,6 @@
 """``stack deploy``: deploys or updates a stack.
 
-`stack.cli.project` loads the compose project, `stack.translate` makes API objects of it, and
+`stack.console.project` loads the compose project, `stack.translate` makes API objects of it, and
 `stack.deploy.deployment` sends what differs and waits. `deploy_output` shows progress.
 """
 
@@ -13,12 +13,12 @@ import click
 import msgspec
 
 from stack.check.refusals import misnamed_images, translated
-from stack.cli.command_context import api_client, print_warnings
 from stack.cli.deployable import apply_rules, deployable
-from stack.cli.image_options import ImageOptions, image_options
-from stack.cli.output.deploy_output import JsonLines, Output, output_option
-from stack.cli.project import ProjectOptions, load_project, project_options, report
-from stack.cli.wait_options import lock_options, waiting_options
+from stack.console.command_context import api_client, print_warnings
+from stack.console.image_options import ImageOptions, image_options
+from stack.console.output.deploy_output import JsonLines, Output, output_option
+from stack.console.project import ProjectOptions, load_project, project_options, report
+from stack.console.wait_options import lock_options, waiting_options
 from stack.deploy.deployment import Deployment, DeployOptions
 from stack.deploy.events import AddressEvent, WarningEvent
 from stack.deploy.options import StackOptions, WaitOptions

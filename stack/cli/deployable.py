@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from stack.check.refusals import Refusal, refusals, translated
-from stack.cli.project import report
+from stack.console.project import report
 from stack.errors import ComposeError, StackError
 from stack.translate.object_names import stack_label
 from stack.translate.stack_spec import StackSpec

@@ -8,13 +8,13 @@ import os
 import click
 import msgspec
 
-from stack.cli.command_context import api_client, print_warnings
 from stack.cli.deployable import deployable
-from stack.cli.files import write_private
-from stack.cli.image_options import ImageOptions, image_options
-from stack.cli.output.listings import node_name
-from stack.cli.project import ProjectOptions, load_project, project_options
-from stack.cli.terminal import say
+from stack.console.command_context import api_client, print_warnings
+from stack.console.files import write_private
+from stack.console.image_options import ImageOptions, image_options
+from stack.console.output.listings import node_name
+from stack.console.project import ProjectOptions, load_project, project_options
+from stack.console.terminal import say
 from stack.deploy.differences import ObjectChange, changes_of, text_lines
 from stack.deploy.plan import ObservedStack, make_plan
 from stack.deploy.plan_file import plan_file

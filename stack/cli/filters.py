@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from stack.cli.option_groups import Decorator, option_group
+from stack.console.option_groups import Decorator, option_group
 from stack.errors import UsageError
 
 if TYPE_CHECKING:

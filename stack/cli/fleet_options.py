@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from stack.cli.terminal import one_line, say
+from stack.console.terminal import one_line, say
 from stack.errors import UsageError
 
 if TYPE_CHECKING:

@@ -8,12 +8,12 @@ from itertools import zip_longest
 
 import click
 
-from stack.cli.command_context import pass_client
-from stack.cli.output.deploy_output import Output, output_option
-from stack.cli.output.tables import Listing, age, format_options
 from stack.cli.stack_argument import stack_argument
-from stack.cli.terminal import say
-from stack.cli.wait_options import wait_lock_option, wait_time_options, waiting_options
+from stack.console.command_context import pass_client
+from stack.console.output.deploy_output import Output, output_option
+from stack.console.output.tables import Listing, age, format_options
+from stack.console.terminal import say
+from stack.console.wait_options import wait_lock_option, wait_time_options, waiting_options
 from stack.deploy.converge import converge, list_ended
 from stack.deploy.events import WarningEvent
 from stack.deploy.lease import StackLease, author

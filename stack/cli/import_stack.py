@@ -6,10 +6,10 @@ from pathlib import Path
 
 import click
 
-from stack.cli.command_context import pass_client, print_warnings
-from stack.cli.files import write_private
-from stack.cli.terminal import say
 from stack.compose.yaml_output import write_yaml
+from stack.console.command_context import pass_client, print_warnings
+from stack.console.files import write_private
+from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.errors import StackError, UsageError
 from stack.translate.object_names import stack_label

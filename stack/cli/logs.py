@@ -13,12 +13,12 @@ from typing import NamedTuple
 import click
 import msgspec
 
-from stack.cli.command_context import parse_since, pass_client
-from stack.cli.option_groups import option_group
-from stack.cli.output.listings import node_name
-from stack.cli.service_names import add_full_names, services_called
 from stack.cli.stack_argument import stack_here
-from stack.cli.terminal import one_line
+from stack.console.command_context import parse_since, pass_client
+from stack.console.option_groups import option_group
+from stack.console.output.listings import node_name
+from stack.console.service_names import add_full_names, services_called
+from stack.console.terminal import one_line
 from stack.engine.client import EngineClient
 from stack.engine.log_lines import LogLine
 from stack.engine.log_order import in_order_of_time

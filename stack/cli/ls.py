@@ -6,9 +6,9 @@ from collections import defaultdict
 
 import click
 
-from stack.cli.command_context import pass_client
-from stack.cli.output.rows import WORDS
-from stack.cli.output.tables import Listing, list_options
+from stack.console.command_context import pass_client
+from stack.console.output.rows import WORDS
+from stack.console.output.tables import Listing, list_options
 from stack.deploy.schedule_status import is_scheduled
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Service

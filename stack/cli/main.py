@@ -12,7 +12,7 @@ import sys
 import click
 
 from stack.cli.root_command import cli
-from stack.cli.terminal import RED, paint, say
+from stack.console.terminal import RED, paint, say
 from stack.errors import StackError
 
 _GC_THRESHOLD = 100_000

@@ -17,7 +17,7 @@ from typing import Any
 import click
 from click.shell_completion import CompletionItem
 
-from stack.cli.command_context import new_client
+from stack.console.command_context import new_client
 from stack.engine.client import EngineClient
 from stack.engine.docker_contexts import context_names
 from stack.engine_api.well_known import NAMESPACE_LABEL

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import click
 
-from stack.cli.command_context import pairs, pass_client, print_warnings
 from stack.cli.filters import NETWORK_KEYS, Wanted, filter_option
-from stack.cli.output.tables import (
+from stack.console.command_context import pairs, pass_client, print_warnings
+from stack.console.output.tables import (
     Listing,
     label_list,
     list_options,
@@ -14,7 +14,7 @@ from stack.cli.output.tables import (
     short_id,
     show_objects,
 )
-from stack.cli.terminal import say
+from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.errors import NotFound, UsageError

@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING
 
 import click
 
-from stack.cli.command_context import now_s, pass_client, print_warnings
-from stack.cli.duration_type import seconds_option
 from stack.cli.filters import NODE_KEYS, Wanted, filter_option, of_tasks, within
 from stack.cli.node_hosts import add, uninstall
-from stack.cli.output.listings import node_name, show_tasks
-from stack.cli.output.tables import Listing, list_options, object_format_option, show_objects
-from stack.cli.terminal import say
+from stack.console.command_context import now_s, pass_client, print_warnings
+from stack.console.duration_type import seconds_option
+from stack.console.output.listings import node_name, show_tasks
+from stack.console.output.tables import Listing, list_options, object_format_option, show_objects
+from stack.console.terminal import say
 from stack.engine.payloads import Json, Node
 from stack.errors import EngineError, NotFound, OutOfSequence, StackError, UsageError
 
@@ -253,7 +253,7 @@ def drain(
     """
     found = [_find(client, name) for name in names]
     if move_volumes:
-        from stack.cli.volume_copies import move_volume  # other commands do not need it
+        from stack.features.volumes.transfers import move_volume  # other commands do not need it
 
         try:
             for one in found:  # all first: no volume may move to a node that is drained next

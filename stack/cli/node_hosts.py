@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING
 
 import click
 
-from stack.cli.command_context import api_client, context_of, given_context, print_warnings
-from stack.cli.confirmation import confirm, yes_option
-from stack.cli.duration_type import seconds_option
 from stack.cli.fleet_options import open_fleet, package_option
-from stack.cli.terminal import say
+from stack.console.command_context import api_client, context_of, given_context, print_warnings
+from stack.console.confirmation import confirm, yes_option
+from stack.console.duration_type import seconds_option
+from stack.console.terminal import say
 from stack.errors import EngineUnreachable, StackError, UsageError
 
 if TYPE_CHECKING:
@@ -98,8 +98,8 @@ def uninstall(
     Volumes with data are named first, and nothing happens until --volumes says what becomes of
     them. With the last manager the cluster ends. Run it again to finish what has failed.
     """
-    from stack.cli.volume_copies import move_volume  # slow to import
     from stack.engine.own_cluster import own_cluster
+    from stack.features.volumes.transfers import move_volume  # slow to import
     from stack.hosts.removal import Removal
 
     client = _cluster(ctx)

@@ -10,9 +10,9 @@ from typing import Any
 import click
 from click.shell_completion import CompletionItem
 
-from stack.cli.command_context import add_server_notes
 from stack.cli.commands import EXIT_CODES, HELP, SECTIONS, import_command, without_alias
-from stack.cli.terminal import say
+from stack.console.command_context import add_server_notes
+from stack.console.terminal import say
 from stack.errors import StackError
 
 

@@ -6,11 +6,11 @@ import base64
 
 import click
 
-from stack.cli.command_context import pairs, pass_client
-from stack.cli.confirmation import confirm, yes_option
-from stack.cli.files import read_bytes
 from stack.cli.filters import FILE_KEYS, Wanted, filter_option
-from stack.cli.output.tables import (
+from stack.console.command_context import pairs, pass_client
+from stack.console.confirmation import confirm, yes_option
+from stack.console.files import read_bytes
+from stack.console.output.tables import (
     Listing,
     age,
     label_list,
@@ -18,7 +18,7 @@ from stack.cli.output.tables import (
     object_format_option,
     show_objects,
 )
-from stack.cli.terminal import say
+from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import FileKind, Json, Named
 

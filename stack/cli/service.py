@@ -11,19 +11,19 @@ from typing import TYPE_CHECKING
 
 import click
 
-from stack.cli.command_context import pass_client, print_warnings
-from stack.cli.confirmation import confirm, yes_option
 from stack.cli.filters import SERVICE_KEYS, TASK_KEYS, Wanted, filter_option, of_tasks, within
 from stack.cli.logs import logs
-from stack.cli.output.listings import SERVICE_COLUMNS, service_rows, show_schedules, show_tasks
-from stack.cli.output.tables import Listing, list_options, object_format_option, show_objects
-from stack.cli.service_names import add_full_names, find_service
-from stack.cli.service_runs import run, runs
 from stack.cli.service_spec import create, rollback, update
-from stack.cli.terminal import say
+from stack.console.command_context import pass_client, print_warnings
+from stack.console.confirmation import confirm, yes_option
+from stack.console.output.listings import SERVICE_COLUMNS, service_rows, show_schedules, show_tasks
+from stack.console.output.tables import Listing, list_options, object_format_option, show_objects
+from stack.console.service_names import add_full_names, find_service
+from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine_api.well_known import SCRATCH, VOLUME_LABEL
 from stack.errors import NotFound, OutOfSequence, StackError, UsageError
+from stack.features.cron.commands import run, runs
 
 if TYPE_CHECKING:
     from stack.engine.payloads import Json

@@ -14,15 +14,15 @@ from typing import Any
 import click
 import msgspec
 
-from stack.cli.command_context import pass_client, print_warnings
-from stack.cli.duration_type import seconds_option
-from stack.cli.files import read_text
-from stack.cli.image_options import IMAGE_OPTIONS, ImageOptions
-from stack.cli.option_groups import option_group
-from stack.cli.output.deploy_output import Lines, output_of
-from stack.cli.service_names import find_service
-from stack.cli.terminal import say
 from stack.compose.env_file import read_raw_env_text
+from stack.console.command_context import pass_client, print_warnings
+from stack.console.duration_type import seconds_option
+from stack.console.files import read_text
+from stack.console.image_options import IMAGE_OPTIONS, ImageOptions
+from stack.console.option_groups import option_group
+from stack.console.output.deploy_output import Lines, output_of
+from stack.console.service_names import find_service
+from stack.console.terminal import say
 from stack.deploy.converge import converge, list_ended
 from stack.deploy.events import AnyEvent, ObjectEvent, ServiceEvent
 from stack.deploy.image_digests import ResolveImage

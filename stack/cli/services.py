@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import click
 
-from stack.cli.command_context import pass_client
 from stack.cli.filters import SERVICE_KEYS, TASK_KEYS, Wanted, filter_option, of_tasks, within
-from stack.cli.output.listings import SERVICE_COLUMNS, service_rows, show_schedules, show_tasks
-from stack.cli.output.tables import Listing, list_options
 from stack.cli.stack_argument import stack_argument
-from stack.cli.terminal import say
+from stack.console.command_context import pass_client
+from stack.console.output.listings import SERVICE_COLUMNS, service_rows, show_schedules, show_tasks
+from stack.console.output.tables import Listing, list_options
+from stack.console.terminal import say
 from stack.deploy.schedule_status import is_scheduled
 from stack.engine.client import EngineClient
 from stack.engine_api.well_known import NAMESPACE_LABEL

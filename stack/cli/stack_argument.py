@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from stack.cli.option_groups import Function
+from stack.console.option_groups import Function
 from stack.errors import ComposeError, UsageError
 
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import click
 
-from stack.cli.command_context import pass_client
-from stack.cli.output.tables import Listing, format_options
 from stack.cli.stack_argument import stack_argument
-from stack.cli.terminal import say
+from stack.console.command_context import pass_client
+from stack.console.output.tables import Listing, format_options
+from stack.console.terminal import say
 from stack.deploy.converge import read_progress
 from stack.deploy.rollout_status import describe_holder, describe_rollout, stack_state
 from stack.deploy.way_back import way_back

@@ -53,14 +53,13 @@ ELSEWHERE = {
 """What does the work of commands that people know from Docker and Compose."""
 
 
-_OF_SERVICES = ("restart", "start", "stop", "pause", "unpause", "kill", "run", "stats", "events")
+_OF_SERVICES = ("restart", "start", "stop", "pause", "unpause", "kill", "stats", "events")
 IN_GROUPS = {
     **{("service", name): ELSEWHERE[name] for name in _OF_SERVICES},
     ("service", "exec"): "'stack exec SERVICE COMMAND' runs a command in a task",
     ("service", "status"): "'stack service ps SERVICE' lists the tasks of a service",
     ("volume", "create"): "a deployment creates volumes, 'stack volume load' one with data",
     ("volume", "backup"): "'stack volume save VOLUME -o FILE' writes an archive",
-    ("volume", "restore"): "'stack volume load VOLUME -i FILE' reads an archive",
     ("node", "join"): "'stack node add USER@HOST' adds a node",
     ("node", "leave"): ELSEWHERE["leave"],
     ("cluster", "join-token"): "'stack cluster token worker' prints the command that adds a node",

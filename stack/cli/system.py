@@ -9,7 +9,7 @@ from contextlib import closing
 
 import click
 
-from stack.cli.command_context import given_context
+from stack.console.command_context import given_context
 from stack.engine.dial import connect_streams
 from stack.engine.endpoint import STACKD_SOCKET, find_address
 from stack.engine.transport import open_socket

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
-from stack.cli.output.listings import natural_order, node_name
-from stack.cli.service_names import services_called
+from stack.console.output.listings import natural_order, node_name
+from stack.console.service_names import services_called
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Service, Task
 from stack.engine_api.rollout_rules import NOT_HEALTHY_YET

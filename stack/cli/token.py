@@ -6,9 +6,9 @@ import re
 
 import click
 
-from stack.cli.command_context import pass_client, print_warnings
-from stack.cli.output.tables import Listing, age, list_options
-from stack.cli.terminal import say
+from stack.console.command_context import pass_client, print_warnings
+from stack.console.output.tables import Listing, age, list_options
+from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.errors import UsageError

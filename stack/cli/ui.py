@@ -10,8 +10,8 @@ from getpass import getuser
 
 import click
 
-from stack.cli.command_context import pass_client
-from stack.cli.terminal import say
+from stack.console.command_context import pass_client
+from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.errors import NotFound, StackError
 
@@ -33,7 +33,7 @@ def ui(client: EngineClient, *, port: int, no_browser: bool) -> None:
     that it connects with. The printed address works once, in one browser. Root has to open it by
     hand. End with Ctrl-C.
     """
-    from stack.engine.page_relay import PageRelay  # imports an HTTP server
+    from stack.engine.dashboard_relay import PageRelay  # imports an HTTP server
 
     try:
         with client:

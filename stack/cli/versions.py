@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import click
 
-from stack.cli.command_context import pass_client, print_warnings
-from stack.cli.output.rows import Row
-from stack.cli.output.tables import Listing, format_options
+from stack.console.command_context import pass_client, print_warnings
+from stack.console.output.rows import Row
+from stack.console.output.tables import Listing, format_options
 from stack.engine.client import EngineClient
 from stack.errors import EngineUnreachable
 from stack.version import LAST_RELEASE, package_version

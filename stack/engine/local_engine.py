@@ -45,7 +45,7 @@ def find_local_engine(environment: Mapping[str, str]) -> Endpoint:
 
 
 class LocalEngine(Connection):
-    """The requests about images that `stack.deploy.image_push` needs."""
+    """The requests about images that `stack.features.registry.push` needs."""
 
     def has(self, image: str) -> bool:
         """Whether the engine has an image."""

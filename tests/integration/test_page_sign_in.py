@@ -14,8 +14,8 @@ import aiohttp
 import pytest
 
 from cluster.api.tcp_endpoint import TcpEndpoint
+from stack.engine.dashboard_relay import PageRelay
 from stack.engine.endpoint import Endpoint
-from stack.engine.page_relay import PageRelay
 from tests.support.browser import chromium
 from tests.support.remote_engine import remote_engine
 from tests.unit.cluster.api.test_page_session import Browser

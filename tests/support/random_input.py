@@ -52,7 +52,6 @@ from cluster.model.service import ServiceSpec
 from cluster.network.names.dns_message import parse_query
 from cluster.rpc.client_hello import NotTls, record_bytes, server_name
 from cluster.rpc.join_messages import REQUESTS, RESPONSES, InvalidFrame, read_frame
-from stack.cli.output.row_templates import check_template
 from stack.compose.env_file import read_env_text, read_raw_env_text
 from stack.compose.loader import load
 from stack.compose.quantities import duration_ns
@@ -62,6 +61,7 @@ from stack.compose.shell_words import split_words
 from stack.compose.source import Source, SourceFile
 from stack.compose.tree import to_plain
 from stack.compose.yaml_reader import read_yaml
+from stack.console.output.row_templates import check_template
 from stack.engine_api.redaction import redacted, without_values
 from stack.engine_api.volume_archive import ArchiveReader, ArchiveWriter, DamagedArchive
 from stack.errors import StackError

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from stack.cli.confirmation import read_secret
 from stack.cli.main import run
+from stack.console.confirmation import read_secret
 from stack.errors import UsageError
 from tests.unit.stack.engine_server import EngineServer, serving
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from stack.cli.output.deploy_output import LiveView
+from stack.console.output.deploy_output import LiveView
 from stack.deploy.events import EndEvent, ObjectEvent, ServiceEvent
 from stack.engine.client import EngineClient
 from tests.unit.stack.cli.command_line import DEPLOY, FILE, Cli

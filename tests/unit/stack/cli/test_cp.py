@@ -12,8 +12,8 @@ from types import SimpleNamespace
 import pytest
 from click.testing import CliRunner
 
-from stack.cli import command_context
 from stack.cli.cp import cp
+from stack.console import command_context
 from stack.engine.containers import PathStat
 from stack.errors import NotFound
 

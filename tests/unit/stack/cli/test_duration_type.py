@@ -3,7 +3,7 @@
 import click
 import pytest
 
-from stack.cli.duration_type import duration
+from stack.console.duration_type import duration
 
 
 @pytest.mark.parametrize(

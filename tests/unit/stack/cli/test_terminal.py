@@ -12,9 +12,9 @@ from contextlib import redirect_stdout
 
 import pytest
 
-from stack.cli.output.deploy_output import Lines, LiveView
-from stack.cli.output.terminal_table import fitted, shortened, terminal_table
-from stack.cli.terminal import RED, harmless, paint, text_width
+from stack.console.output.deploy_output import Lines, LiveView
+from stack.console.output.terminal_table import fitted, shortened, terminal_table
+from stack.console.terminal import RED, harmless, paint, text_width
 from stack.deploy.events import EndEvent, FailureEvent, ServiceEvent
 from tests.unit.stack.cli.command_line import Cli
 from tests.unit.stack.cli.test_audit import entry

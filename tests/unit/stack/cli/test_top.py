@@ -17,7 +17,8 @@ from typing import Any
 
 import pytest
 
-from stack.cli.output.top_rows import (
+from stack.console.terminal import text_width
+from stack.features.usage.output import (
     GROUPS,
     SORTS,
     columns_of,
@@ -26,7 +27,6 @@ from stack.cli.output.top_rows import (
     screen,
     usage_rows,
 )
-from stack.cli.terminal import text_width
 from tests.unit.stack.cli.command_line import Cli
 from tests.unit.stack.engine_server import Failure
 

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from stack.cli.volume_input import plain_chunks
 from stack.engine_api.volume_archive import ArchiveWriter, DamagedArchive
+from stack.features.volumes.archives import plain_chunks
 from tests.unit.stack.cli.command_line import Cli
 from tests.unit.stack.engine_server import Failure
 
@@ -88,7 +88,7 @@ def test_copies_are_listed_with_their_volume_or_alone(cli: Cli, volumes: Volumes
     copy = {"Node": "h3", "NodeID": "id-h3", "NodeState": "ready", "Size": 2_000_000}
     copy |= {"TakenAt": "2020-01-01T00:00:00Z", "IsDump": False, "IsDamaged": False}
     trouble = {"Trouble": "has only copies that are too old", "Error": "no room"}
-    volumes.transfers = [
+    volumes.backups = [
         {"Name": "data", "Kept": [{**copy, "IsRenewed": True}], **trouble},
         {"Name": "gone", "Kept": [{**copy, "IsRenewed": False}]},
     ]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from stack.cli.image_options import ImageOptions
+from stack.console.image_options import ImageOptions
 from stack.deploy.deployment import Deployment, DeployOptions
 from stack.deploy.options import StackOptions, WaitOptions
 from stack.deploy.poller import Poller

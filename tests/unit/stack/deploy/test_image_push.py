@@ -14,11 +14,11 @@ from typing import Any, BinaryIO
 
 import pytest
 
-from stack.deploy.image_push import CHUNK_BYTES, BlobSender, push_images
-from stack.deploy.push_registry import PushRegistry
 from stack.engine.endpoint import Endpoint
 from stack.engine.local_engine import LocalEngine
 from stack.errors import EngineError, EngineUnreachable, StackError
+from stack.features.registry.push import CHUNK_BYTES, BlobSender, push_images
+from stack.features.registry.relay import PushRegistry
 
 
 def digest_of(content: bytes) -> str:

@@ -15,8 +15,8 @@ import aiohttp
 import pytest
 from aiohttp import web
 
+from stack.engine.dashboard_relay import PageRelay
 from stack.engine.endpoint import Endpoint
-from stack.engine.page_relay import PageRelay
 from stack.engine_api.well_known import CSRF_HEADER, PAGE_HEADER
 
 

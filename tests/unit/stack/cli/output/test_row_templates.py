@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from stack.cli.output.row_templates import aligned, filled_in
+from stack.console.output.row_templates import aligned, filled_in
 from stack.errors import UsageError
 
 COLUMNS = {"ID": "ID", "Name": "NAME", "Mode": "MODE", "Ports": "PORTS"}

@@ -2,8 +2,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from stack.cli.output.tables import markdown_table, table
-from stack.cli.output.terminal_table import terminal_table
+from stack.console.output.tables import markdown_table, table
+from stack.console.output.terminal_table import terminal_table
 from tests.unit.stack.cli.command_line import DEPLOY, Cli
 
 CELLS = st.text(st.characters(min_codepoint=32, max_codepoint=126), max_size=8)

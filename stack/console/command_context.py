@@ -1,0 +1,140 @@
+"""Connects commands to the API, and has what else they share: time, KEY=VALUE options, output."""
+
+from __future__ import annotations
+
+import functools
+import os
+import time
+from collections.abc import Callable, Iterable, Sequence
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from stack.console.terminal import YELLOW, one_line, paint, say
+from stack.errors import EngineUnreachable, NotFound, StackError, Unavailable, UsageError
+
+if TYPE_CHECKING:
+    from stack.engine.client import EngineClient
+    from stack.engine.endpoint import FollowedContext
+
+_OF_WORKERS = "Worker nodes can't be used"
+"""What only workers say, in the words of Docker."""
+
+
+def api_client(ctx: click.Context) -> EngineClient:
+    """Connect to the API that the user has chosen; the command closes the client.
+
+    `stack.engine.endpoint` finds it.
+    """
+    client = new_client(ctx)
+    ctx.call_on_close(client.close)
+    return client
+
+
+def pass_client(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Pass the API client that `api_client` returns as the first argument."""
+
+    @click.pass_context
+    @functools.wraps(command)
+    def run(ctx: click.Context, *arguments: Any, **options: Any) -> Any:
+        return command(api_client(ctx), *arguments, **options)
+
+    return run
+
+
+def new_client(ctx: click.Context) -> EngineClient:
+    """Like `api_client`, but the caller closes the client."""
+    from stack.engine.client import EngineClient  # `stack config` needs none
+
+    file = ctx.meta.get("stack.credential")
+    return EngineClient.at(ctx.obj, _read_token(file) if file else "", given_context(ctx))
+
+
+def given_context(ctx: click.Context) -> str:
+    """The value of --context, or ""."""
+    return str(ctx.meta.get("stack.context", ""))
+
+
+def context_of(ctx: click.Context) -> FollowedContext | None:
+    """The context of Docker's client that decides where a command connects, if any does."""
+    from stack.engine.endpoint import followed_context, remembered_host
+
+    if remembered_host(ctx.obj, os.environ, given_context(ctx)):
+        return None
+    return followed_context(ctx.obj, os.environ, given_context(ctx))
+
+
+def add_server_notes(error: StackError, ctx: click.Context) -> None:
+    """Say in an error that another server may not have why this one was asked, and name others.
+
+    Those are the managers, if it is a worker; the why is the followed context of Docker's client.
+    """
+    if isinstance(error, Unavailable) and _OF_WORKERS in str(error):
+        _add_managers(error, ctx)
+    if isinstance(error, EngineUnreachable | NotFound | Unavailable):
+        from stack.engine.endpoint import add_context_note as add_note  # only errors need it here
+
+        add_note(error, context_of(ctx))
+    if isinstance(error, EngineUnreachable | Unavailable):
+        from stack.engine.endpoint import remembered_host
+        from stack.engine.own_cluster import cluster_file
+
+        if remembered_host(ctx.obj, os.environ, given_context(ctx)):
+            error.add_note(
+                f"{cluster_file(os.environ)} names this manager: choose another with -H, or remove"
+                " the file if the cluster is gone"
+            )
+
+
+def _add_managers(error: StackError, ctx: click.Context) -> None:
+    try:
+        with new_client(ctx) as client:
+            swarm = client.info().get("Swarm") or {}
+            has_stack = client.is_stackd()  # an address with ssh:// needs our program there
+    except StackError:  # the first error says enough
+        return
+    managers = swarm.get("RemoteManagers") or ()
+    hosts = sorted(one["Addr"].rpartition(":")[0] for one in managers)
+    if hosts:
+        example = f", or from here with an SSH login: stack -H ssh://root@{hosts[0]} ls"
+        error.add_note(
+            f"The managers are {', '.join(hosts)}: run the command there{example * has_stack}"
+        )
+
+
+def _read_token(file: str) -> str:
+    from stack.console.files import read_text  # few commands get a token
+
+    return read_text(file).strip() or "-"
+
+
+def now_s() -> float:
+    """This machine's Unix time, for what it writes itself; see `EngineClient.now_s`."""
+    return time.time()  # noqa: TID251 (the only clock of the command line)
+
+
+def parse_since(text: str, client: EngineClient) -> str:
+    """Convert the value of --since, an age such as 10m or a Unix time, to a Unix time."""
+    if not text or text.replace(".", "", 1).isdigit():
+        return text
+    from stack.compose.quantities import duration_ns  # few commands have --since
+
+    try:
+        age_ns = duration_ns(text)
+    except ValueError as error:
+        raise UsageError(f"--since: {error}") from None
+    return f"{client.now_s() - age_ns / 1e9:.9f}"
+
+
+def pairs(option: str, texts: Sequence[str]) -> dict[str, str]:
+    """Convert the values of an option, each KEY=VALUE or only KEY."""
+    for text in texts:
+        if text[:1] in ("", "="):
+            raise UsageError(f"invalid {option} {text!r}: expected KEY=VALUE")
+    return dict(text.partition("=")[::2] for text in texts)
+
+
+def print_warnings(warnings: Iterable[object]) -> None:
+    """Print warnings to standard error, each once."""
+    for warning in dict.fromkeys(str(warning) for warning in warnings):
+        say(f"{paint('warning:', YELLOW, err=True)} {one_line(warning)}", err=True)

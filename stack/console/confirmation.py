@@ -1,0 +1,53 @@
+"""Asks for confirmation before something is destroyed, and reads secrets that a command needs."""
+
+from __future__ import annotations
+
+import os
+import sys
+
+import click
+
+from stack.console.files import read_text
+from stack.console.terminal import harmless
+from stack.errors import StackError, UsageError
+
+yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
+
+
+def confirm(question: str, *, yes: bool) -> None:
+    """Ask for confirmation on a terminal; scripts are not asked.
+
+    Raises:
+        StackError: the user declined.
+    """
+    if yes or not (sys.stdin.isatty() and sys.stderr.isatty()):
+        return
+    if not click.confirm(harmless(question, err=True), err=True):
+        raise StackError("aborted, nothing was changed")
+
+
+def read_secret(
+    file: os.PathLike[str] | None, variable: str, prompt: str, *, twice: bool = False
+) -> str:
+    """Read a secret from a file, an environment variable, or standard input.
+
+    Args:
+        file: the file, if the user named one.
+        variable: the environment variable that is used otherwise.
+        prompt: what a terminal shows.
+        twice: whether the user must repeat it there.
+
+    Raises:
+        UsageError: the secret is missing or empty.
+    """
+    if file is not None:
+        secret = read_text(os.fspath(file)).rstrip("\r\n")
+    elif variable in os.environ:
+        secret = os.environ[variable]
+    elif sys.stdin.isatty():
+        secret = str(click.prompt(prompt, hide_input=True, confirmation_prompt=twice, err=True))
+    else:
+        secret = sys.stdin.readline().rstrip("\r\n")
+    if not secret:
+        raise UsageError(f"{prompt} missing: pass it in a file, in {variable} or on standard input")
+    return secret

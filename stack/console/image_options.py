@@ -1,0 +1,161 @@
+"""The options --resolve-image and --with-registry-auth: pin images to digests, send logins.
+
+`stack.deploy.image_digests` does the work.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Collection, Iterable
+from functools import cache
+
+import click
+import msgspec
+
+from stack.console.option_groups import option_group
+from stack.console.project import report
+from stack.console.terminal import say
+from stack.deploy.image_digests import (
+    Lookup,
+    Resolved,
+    ResolveImage,
+    engine_lookup,
+    image_of,
+    new_origins,
+    pusher_lookup,
+    registry_lookup,
+    resolve_images,
+)
+from stack.deploy.plan import ObservedStack
+from stack.deploy.step_images import observed_steps, step_specs, with_step_images
+from stack.engine.client import EngineClient
+from stack.engine.payloads import Json
+from stack.engine.registry_logins import RegistryLogins
+from stack.engine_api.well_known import NAMESPACE_LABEL
+from stack.errors import StackError
+from stack.translate.stack_spec import StackSpec
+
+
+class ImageOptions(msgspec.Struct, frozen=True):
+    """The values of the options."""
+
+    resolve: ResolveImage
+    with_login: bool
+    strict: bool = False  # an unreachable registry is an error
+    is_preview: bool = False  # an image that is not built yet is no error
+
+    def logins(self, services: Iterable[Json]) -> dict[str, str]:
+        """The encoded registry login of each service, by the service's name."""
+        if not self.with_login:
+            return {}
+        known = RegistryLogins(os.environ, lambda text: report([text], strict=False))
+        found = {spec["Name"]: known.encoded(image_of(spec)) for spec in services}
+        return {name: login for name, login in found.items() if login}
+
+    def pinning(self, client: EngineClient) -> StackPinning:
+        """Return an object that pins the images of a stack."""
+        return StackPinning(self, client)
+
+    def of_one(self, client: EngineClient, spec: Json, *, is_new: bool) -> tuple[Json, str]:
+        """Pin the image of a service if it `is_new`; also returns the login to send, or ""."""
+        named = {**spec, "Name": spec.get("Name", "")}
+        logins = self.logins([named])
+        stack = (spec.get("Labels") or {}).get(NAMESPACE_LABEL, "")
+        lookup = registry_lookup(client.another, stack)
+        nothing = ObservedStack(services={}, network_ids={})
+        resolve = self.resolve if is_new else "never"
+        resolved = resolve_images([named], nothing, resolve, logins, lookup, engine_lookup(client))
+        self.report(resolved, ())
+        (pinned,) = resolved.services
+        return pinned, logins.get(named["Name"], "")
+
+    def report(self, resolved: Resolved, printed: Collection[str]) -> None:
+        """Print the warnings that are not in `printed`.
+
+        Raises:
+            StackError: an image has no digest.
+        """
+        warnings, refused = resolved.warnings, resolved.refused
+        if self.is_preview:
+            warnings += resolved.unbuilt
+        else:
+            refused += resolved.unbuilt
+        report((text for text in warnings if text not in printed), strict=self.strict)
+        if refused:
+            raise StackError("\n".join(refused))
+
+
+class StackPinning:
+    """Pins the images of one stack, with one registry request per image and each line once."""
+
+    def __init__(self, choice: ImageOptions, client: EngineClient) -> None:
+        self._choice = choice
+        self._client = client
+        self._lookup: Lookup | None = None
+        self._local = engine_lookup(client)
+        self._who = pusher_lookup(client)
+        self._printed: set[str] = set()
+
+    def refresh(self) -> None:
+        """Clear the cached digests, as tags may have moved."""
+        self._lookup = None
+        self._local = engine_lookup(self._client)
+
+    def pinned(self, wanted: StackSpec, observed: ObservedStack) -> StackSpec:
+        """Return the stack with pinned images, and say which come from elsewhere than before.
+
+        Warnings name the registries that do not respond.
+
+        Raises:
+            ComposeError: a registry does not respond, and --strict is set.
+            StackError: an image has no digest.
+        """
+        choice = self._choice
+        if self._lookup is None:
+            self._lookup = cache(registry_lookup(self._client.another, wanted.name))
+        steps = tuple(step for spec in wanted.services for step in step_specs(spec))
+        specs = (*wanted.services, *steps)
+        known = {**observed.services, **observed_steps(observed.services.values())}
+        observed = msgspec.structs.replace(observed, services=known)
+        resolved = resolve_images(
+            specs,
+            observed,
+            choice.resolve,
+            choice.logins(specs),
+            self._lookup,
+            self._local,
+            wanted.built_images,
+        )
+        choice.report(resolved, self._printed)
+        self._printed.update(resolved.warnings)
+        for line in new_origins(wanted.name, specs, resolved.services, observed, self._who):
+            if line not in self._printed:
+                say(line, err=True)
+                self._printed.add(line)
+        number = len(wanted.services)
+        services, steps = resolved.services[:number], resolved.services[number:]
+        return msgspec.structs.replace(
+            wanted, services=tuple(with_step_images(spec, steps) for spec in services)
+        )
+
+
+IMAGE_OPTIONS = (
+    click.option(
+        "--resolve-image",
+        "resolve",
+        type=click.Choice(("always", "changed", "never")),
+        default="always",
+        show_default=True,
+        help="Pin images to their registry digests: always, only new and changed images, or "
+        "never. A new image without a digest is an error, unless it is a local image of the "
+        "manager.",
+    ),
+    click.option(
+        "--with-registry-auth",
+        "with_login",
+        is_flag=True,
+        help="Send your registry logins (from docker login) to the nodes that pull the images.",
+    ),
+)
+
+image_options = option_group("images", ImageOptions, *IMAGE_OPTIONS)

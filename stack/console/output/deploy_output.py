@@ -1,0 +1,230 @@
+"""Shows the progress of a deployment: as lines, as a live view on a terminal, or as JSON."""
+
+from __future__ import annotations
+
+import json
+import math
+import os
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from datetime import UTC, datetime
+
+import click
+import msgspec
+
+from stack.console import terminal
+from stack.console.command_context import now_s, print_warnings
+from stack.console.option_groups import option_group
+from stack.console.terminal import GREEN, RED, YELLOW, say
+from stack.deploy.events import (
+    AddressEvent,
+    AnyEvent,
+    EndEvent,
+    FailureEvent,
+    ObjectEvent,
+    Phase,
+    Result,
+    ScaleEvent,
+    ServiceEvent,
+    WarningEvent,
+    failure_lines,
+    line_of,
+)
+from stack.deploy.failure_details import failure_events
+from stack.deploy.poller import Poller
+from stack.engine.client import EngineClient
+from stack.errors import NotConverged, StackError
+
+_RESULTS: dict[int, Result] = {
+    2: "wrong",
+    3: "rolled back",
+    4: "unschedulable",
+    5: "timed out",
+}
+"""The result for each exit code; others are failures."""
+
+
+class Output:
+    """Shows the events of a deployment."""
+
+    def show(self, event: AnyEvent) -> None:
+        """Show an event."""
+        raise NotImplementedError
+
+    def tick(self) -> None:
+        """Bring times up to date; called every moment while a command waits."""
+
+    def poller(self) -> Poller:
+        """Return a poller that keeps the output up to date while it sleeps."""
+
+        def sleep(seconds: float) -> None:
+            time.sleep(seconds)
+            self.tick()
+
+        return Poller(sleep=sleep)
+
+    @contextmanager
+    def showing_errors(self, client: EngineClient | None = None) -> Iterator[None]:
+        """Show an error as the last event; with a client, also why tasks failed."""
+        try:
+            yield
+        except StackError as error:
+            if client is not None and isinstance(error, NotConverged):
+                for event in failure_events(client, error.failed):
+                    self.show(event)
+            code = error.exit_code
+            result = _RESULTS.get(code, "failed")
+            self.show(EndEvent(result=result, exit_code=code, message=str(error)))
+            raise
+
+    def end(self, *, is_detached: bool = False) -> None:
+        """Show the last event of a deployment that has succeeded."""
+        self.show(EndEvent(result="accepted" if is_detached else "converged", exit_code=0))
+
+
+class Lines(Output):
+    """Prints a line per state change; warnings and failures go to standard error."""
+
+    def __init__(self) -> None:
+        self._printed: dict[str, str] = {}  # the last line of each service
+
+    def show(self, event: AnyEvent) -> None:
+        """Print an event."""
+        match event:
+            case ServiceEvent():
+                line = terminal.one_line(line_of(event))
+                if self._printed.get(event.name) != line:
+                    self._printed[event.name] = line
+                    say(line)
+            case ObjectEvent() | ScaleEvent():
+                say(line_of(event))
+            case AddressEvent():
+                say(f"{event.service}: {event.url} ({event.target})")
+            case WarningEvent():
+                print_warnings([event.message])
+            case FailureEvent():
+                for line in failure_lines(event):
+                    say(line, err=True)
+            case EndEvent():
+                pass  # `stack.cli.main` prints the error
+
+
+class LiveView(Output):
+    """Prints lines, and below them one line per service that is updated in place."""
+
+    def __init__(self, now: Callable[[], float] = time.monotonic) -> None:
+        self._now = now
+        self._began = self._drawn_at = now()
+        self._lines = Lines()
+        self._services: dict[str, tuple[ServiceEvent, float]] = {}  # each with its time
+        self._drawn = 0
+
+    def show(self, event: AnyEvent) -> None:
+        """Show an event."""
+        self._erase()
+        match event:
+            case ServiceEvent():
+                self._services[event.name] = event, self._now()
+                self._draw()
+            case AddressEvent() | FailureEvent() | EndEvent():
+                self._draw(is_last=True)
+                self._drawn = 0  # so that it is not erased
+                self._services.clear()
+                self._lines.show(event)
+            case _:
+                self._lines.show(event)
+                self._draw()
+
+    def tick(self) -> None:
+        """Draw the lines again when their seconds have changed."""
+        if self._drawn and self._now() - self._drawn_at >= 1:
+            self._erase()
+            self._draw()
+
+    def _erase(self) -> None:
+        if self._drawn:
+            sys.stdout.write(f"\x1b[{self._drawn}A\x1b[J")
+            self._drawn = 0
+
+    def _draw(self, *, is_last: bool = False) -> None:
+        width, height = terminal.size()
+        now = self._drawn_at = self._now()
+        lines = [self._line(name, now, max(width - 1, 20)) for name in sorted(self._services)]
+        if not is_last and len(lines) >= height:  # what has left the screen cannot be erased
+            lines[height - 2 :] = [f"and {len(lines) - height + 2} more services"]
+        for line in lines:
+            say(line)
+        self._drawn = len(lines)
+
+    def _line(self, name: str, now: float, width: int) -> str:
+        from stack.console.output.terminal_table import shortened  # only terminals need it
+
+        event, since = self._services[name]
+        is_done = event.phase in {"running", "completed"}
+        progress = terminal.one_line(line_of(event).removesuffix(f": {event.reason}"))
+        seconds = int((since if is_done else now) - self._began)
+        details = [event.reason, _wait_text(event, now - since)]
+        phase = "" if is_done else f"{event.phase}, "
+        shown = f"{progress} ({phase}{seconds} s)"
+        whole = ": ".join(filter(None, (shown, ", ".join(filter(None, details)))))
+        text = shortened(terminal.one_line(whole), width)  # one line, or it could not be erased
+        return terminal.paint(text[: len(progress)], _COLORS[event.phase]) + text[len(progress) :]
+
+
+_COLORS: dict[Phase, str] = {
+    "waiting": YELLOW,
+    "starting": YELLOW,
+    "updating": YELLOW,
+    "running": GREEN,
+    "completed": GREEN,
+    "rolling back": RED,
+    "stopped": RED,
+    "failed": RED,
+}
+
+
+def _wait_text(event: ServiceEvent, passed_s: float) -> str:
+    left = max(0, math.ceil(event.wait_s - passed_s))
+    match event.waits_for:
+        case "old task":
+            return f"stopping the old task, up to {left} s" if left else "stopping the old task"
+        case "next try":
+            return f"next try in {left} s"
+        case _:
+            return ""
+
+
+class JsonLines(Output):
+    """Prints a JSON object per event; docs/deploy.md describes them."""
+
+    def show(self, event: AnyEvent) -> None:
+        """Print an event with its timestamp."""
+        moment = datetime.fromtimestamp(now_s(), UTC).isoformat(timespec="milliseconds")
+        document = {"time": moment, **msgspec.to_builtins(event)}
+        say(json.dumps(document, ensure_ascii=False))
+
+
+def output_of(form: str = "auto") -> Output:
+    """Return the output for a value of ``--output``."""
+    if form == "json":
+        return JsonLines()
+    if form == "auto" and terminal.is_capable(sys.stdout.isatty(), os.environ):
+        return LiveView()
+    return Lines()
+
+
+output_option = option_group(
+    "output",
+    output_of,
+    click.option(
+        "--output",
+        "form",
+        type=click.Choice(["auto", "plain", "json"]),
+        default="auto",
+        show_default=True,
+        help="Progress output: plain prints a line per state change, json an event per line; auto "
+        "is a live view on a terminal, else plain.",
+    ),
+)

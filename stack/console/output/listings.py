@@ -1,0 +1,183 @@
+"""Makes the rows and columns of tables of services and tasks, such as that of ``stack ps``.
+
+`stack.console.output.tables` prints them.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING
+
+from stack.console.output.rows import is_table
+from stack.console.output.tables import Listing, age, short_id
+from stack.console.terminal import one_line, say
+from stack.deploy.schedule_status import is_scheduled, schedule_line
+from stack.engine.payloads import Json, Node, Service, ServiceStatus, Task
+from stack.engine_api.well_known import EXTENSION_LABEL
+
+if TYPE_CHECKING:
+    from stack.engine.client import EngineClient
+
+SERVICE_COLUMNS = {
+    "ID": "ID",
+    "Name": "NAME",
+    "Mode": "MODE",
+    "Replicas": "REPLICAS",
+    "Image": "IMAGE",
+    "Ports": "PORTS",
+}
+
+TASK_COLUMNS = {
+    "ID": "ID",
+    "Name": "NAME",
+    "Image": "IMAGE",
+    "Node": "NODE",
+    "DesiredState": "DESIRED STATE",
+    "CurrentState": "CURRENT STATE",
+    "Error": "ERROR",
+    "Ports": "PORTS",
+}
+
+
+def service_rows(services: Iterable[Service]) -> list[dict[str, str]]:
+    """The rows of services that were listed with their status, sorted by name."""
+    rows = [_service_row(service) for service in services]
+    return sorted(rows, key=lambda row: natural_order(row["Name"]))
+
+
+def _service_row(service: Service) -> dict[str, str]:
+    spec = service["Spec"]
+    mode = spec.get("Mode") or {}
+    return {
+        "ID": short_id(service["ID"]),
+        "Name": spec["Name"],
+        "Mode": next((name for key, name in _MODES.items() if key in mode), "replicated"),
+        "Replicas": _counts({} if is_scheduled(service) else mode, service.get("ServiceStatus")),
+        "Image": _image(spec.get("TaskTemplate") or {}),
+        "Ports": _ports(_endpoint_ports(service), _allowed(service)),
+    }
+
+
+_MODES = {"Global": "global", "ReplicatedJob": "replicated job", "GlobalJob": "global job"}
+
+
+def _counts(mode: Json, status: ServiceStatus | None) -> str:
+    """Running and desired tasks; for a job or another one-shot, also the completed ones."""
+    if not status:
+        return ""
+    counts = f"{status['RunningTasks']}/{status['DesiredTasks']}"
+    completed = status.get("CompletedTasks", 0)
+    if "ReplicatedJob" in mode:
+        total = (mode["ReplicatedJob"] or {}).get("TotalCompletions", 1)
+    elif "GlobalJob" in mode:
+        total = status["DesiredTasks"] + completed
+    elif completed:  # a one-shot that is no job
+        total = status["DesiredTasks"] + (completed if "Global" in mode else 0)
+    else:
+        return counts
+    return f"{counts} ({completed}/{total} completed)"
+
+
+def _endpoint_ports(service: Service) -> list[Json]:
+    endpoint = service.get("Endpoint") or {}
+    spec = service["Spec"].get("EndpointSpec") or {}
+    return endpoint.get("Ports") or spec.get("Ports") or []
+
+
+def _allowed(service: Service) -> dict[tuple[int, int, str], tuple[str, ...]]:
+    """The allowed sources of ports, by target, published port and protocol."""
+    labels = service["Spec"].get("Labels") or {}
+    if '"allow"' not in labels.get(EXTENSION_LABEL, ""):
+        return {}
+    from stack.engine_api.extensions import port_settings_of  # slow to import
+
+    said = {(p.target, p.published, str(p.protocol)): p.allow for p in port_settings_of(labels)}
+    named = set(map(_numbers, (service["Spec"].get("EndpointSpec") or {}).get("Ports") or ()))
+    return {  # the cluster has chosen the number of a port that the spec does not name
+        key: said.get(key if key in named else (key[0], 0, key[2]), ())
+        for key in map(_numbers, _endpoint_ports(service))
+    }
+
+
+def _numbers(port: Json) -> tuple[int, int, str]:
+    return port.get("TargetPort", 0), port.get("PublishedPort", 0), port.get("Protocol", "tcp")
+
+
+def show_tasks(client: EngineClient, tasks: Iterable[Task], listing: Listing) -> None:
+    """Print tasks, sorted by name, the newest of each slot first, in a table with older ones below.
+
+    Tasks with the same creation time are sorted by desired state, as some were replaced at once.
+    """
+    tasks = sorted(
+        tasks,
+        key=lambda task: (task.get("CreatedAt", ""), task.get("DesiredState") != "shutdown"),
+        reverse=True,
+    )
+    services = {one["ID"]: str(one["Spec"]["Name"]) for one in client.services()} if tasks else {}
+    nodes = {one["ID"]: node_name(one) for one in client.nodes()} if tasks else {}
+    now_s = client.now_s()
+    rows = [_task_row(task, services, nodes, now_s) for task in tasks]
+    rows.sort(key=lambda row: natural_order(row["Name"]))
+    if is_table(listing.form):
+        previous = ""
+        for row in rows:
+            name = row["Name"]
+            row["Name"] = f"\\_ {name}" if name == previous else name
+            previous = name
+    listing.show(rows, TASK_COLUMNS)
+
+
+def show_schedules(services: Iterable[Service], listing: Listing) -> None:
+    """Say below a table when these services run next, and how their last runs went."""
+    lines = [f"{one['Spec']['Name']}: {line}" for one in services if (line := schedule_line(one))]
+    for line in sorted(lines) if listing.form == "table" else ():
+        say(one_line(line), err=True)
+
+
+def _task_row(
+    task: Task, services: Mapping[str, str], nodes: Mapping[str, str], now_s: float
+) -> dict[str, str]:
+    status = task.get("Status") or {}
+    service_id, node_id = task.get("ServiceID", ""), task.get("NodeID", "")
+    service = services.get(service_id, service_id)
+    state = status.get("State", "").capitalize()
+    return {
+        "ID": short_id(task["ID"]),
+        "Name": f"{service}.{task.get('Slot') or node_id}",
+        "Image": _image(task.get("Spec") or {}),
+        "Node": nodes.get(node_id, node_id),
+        "DesiredState": task.get("DesiredState", "").capitalize(),
+        "CurrentState": f"{state} {age(status.get('Timestamp', ''), now_s)}".strip(),
+        "Error": status.get("Err", ""),
+        "Ports": _ports((status.get("PortStatus") or {}).get("Ports") or []),
+    }
+
+
+def node_name(node: Node) -> str:
+    """A node's host name, or its ID if the host name is not known yet."""
+    return str((node.get("Description") or {}).get("Hostname") or node["ID"])
+
+
+def _image(template: Json) -> str:
+    image = str((template.get("ContainerSpec") or {}).get("Image", ""))
+    return image.split("@", 1)[0]
+
+
+def _ports(
+    ports: Iterable[Json], allowed: Mapping[tuple[int, int, str], tuple[str, ...]] | None = None
+) -> str:
+    texts = []
+    for port in ports:
+        target, published, protocol = _numbers(port)
+        front = f"*:{published}->" if published else ""  # 0: chosen by each node
+        sources = (allowed or {}).get((target, published, protocol))
+        only = f" (only {' '.join(sources)})" if sources else ""
+        texts.append(f"{front}{target}/{protocol}{only}")
+    return ", ".join(dict.fromkeys(texts))  # engines list IPv4 and IPv6 separately
+
+
+def natural_order(text: str) -> list[tuple[int, str]]:
+    """A sort key that puts web.2 before web.10."""
+    parts = re.split(r"([0-9]+)", text)
+    return [(int(part), "") if part.isdigit() else (0, part) for part in parts]

@@ -1,0 +1,209 @@
+"""Prints lists: as tables like Docker's client, Markdown, JSON, by a template, or as bare IDs."""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Callable, Mapping, Sequence
+from datetime import datetime
+from typing import Any
+
+import click
+
+from stack.console.option_groups import option_group
+from stack.console.output.rows import WORDS, Columns, Row, is_table
+from stack.console.output.terminal_table import terminal_table
+from stack.console.terminal import ellipsis, harmless, one_line, say, text_width, width
+from stack.errors import UsageError
+
+
+def list_form(value: str) -> str:
+    """Check the form of a list: a word, or a template.
+
+    Raises:
+        UsageError: the template is wrong.
+    """
+    if value not in WORDS:
+        from stack.console.output.row_templates import check_template  # only who gives one needs it
+
+        check_template(value)
+    return value
+
+
+def _complete_form(_ctx: object, _param: object, incomplete: str) -> list[str]:
+    return [word for word in WORDS if word.startswith(incomplete)]
+
+
+_LONGEST_CELL = 1000
+"""All cells of a column are as long as its longest."""
+
+
+class Listing:
+    """How a command prints a list: the options --format, --json, --no-trunc and --quiet.
+
+    Attributes:
+        form: one of `WORDS` or a template.
+        quiet: print only what names a row, unless there is a template.
+    """
+
+    def __init__(self, form: str, *, is_json: bool, no_trunc: bool, quiet: bool = False) -> None:
+        self.form = "json" if is_json else form
+        self.quiet = quiet
+        self._is_whole = no_trunc
+
+    def show(self, rows: Sequence[Row], columns: Columns, identity: str = "ID") -> None:
+        """Print rows.
+
+        Args:
+            rows: members by name; a row may hold more than the columns show.
+            columns: what a table shows.
+            identity: the member that names a row.
+        """
+        if self.form not in WORDS:
+            from stack.console.output.row_templates import filled_in
+
+            _write(filled_in(self.form, rows, columns))
+        elif self.quiet:
+            for row in rows:
+                say(one_line(str(row[identity])))
+        elif self.form == "json":
+            say(json.dumps([dict(row) for row in rows], indent=2))
+        else:
+            cells = [[_cell(str(row[name])) for name in columns] for row in rows]
+            headings = [*columns.values()]
+            if self.form == "markdown":
+                say(markdown_table(cells, headings))
+            elif sys.stdout.isatty():
+                say(terminal_table(cells, headings, None if self._is_whole else width()))
+            else:
+                say(table(cells, headings))
+
+
+_FORMAT_OPTIONS = (
+    click.option(
+        "--format",
+        "form",
+        type=list_form,
+        shell_complete=_complete_form,
+        metavar="FORM",
+        default="table",
+        help="table; json: an array of objects; markdown; or a template as for Docker's client: "
+        "'{{.Name}}', 'table {{.ID}}\\t{{.Name}}'.",
+    ),
+    click.option("--json", "is_json", is_flag=True, help="The same as --format json."),
+    click.option("--no-trunc", is_flag=True, help="Do not shorten columns to fit the terminal."),
+)
+
+format_options = option_group("listing", Listing, *_FORMAT_OPTIONS)
+"""For a command that shows rows."""
+
+list_options = option_group(
+    "listing",
+    Listing,
+    *_FORMAT_OPTIONS,
+    click.option("-q", "--quiet", is_flag=True, help="Only IDs or names."),
+)
+"""For a command that lists objects."""
+
+
+def object_form(value: str) -> str:
+    """Check the form of whole objects: json, or a template.
+
+    An empty one is json, as a script's variable may be that is not set.
+
+    Raises:
+        UsageError: the template is wrong, or a word that lists and other clients know.
+    """
+    if value in {"pretty", "raw"} or is_table(value):
+        raise UsageError(f"--format {value} is not supported: take json or a template")
+    return list_form(value or "json")
+
+
+def object_format_option(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add --format to a command that shows objects as the API gives them."""
+    return click.option(
+        "-f",
+        "--format",
+        "form",
+        type=object_form,
+        metavar="FORM",
+        default="json",
+        help="json, or a template for each object as for Docker's client: '{{.Spec.Name}}', "
+        "'{{json .Spec}}'.",
+    )(command)
+
+
+def show_objects(
+    found: Sequence[Mapping[str, Any]], form: str, *, may_lack: Sequence[str] = ()
+) -> None:
+    """Print objects as the API gives them, or by a template.
+
+    Args:
+        found: the objects.
+        form: "json" or a template.
+        may_lack: members that an object need not have; a template may name them all the same.
+    """
+    if form == "json":
+        say(json.dumps(found, indent=2))
+        return
+    from stack.console.output.row_templates import filled_in
+
+    rows = [dict.fromkeys(may_lack) | dict(one) for one in found]
+    _write(filled_in(form, rows, {}))
+
+
+def _write(text: str) -> None:
+    """Print a text that a user's template gives, for programs with all characters."""
+    sys.stdout.write(harmless(text) if sys.stdout.isatty() else text)
+
+
+def _cell(text: str) -> str:
+    text = one_line(text)
+    return text if len(text) <= _LONGEST_CELL else text[: _LONGEST_CELL - 1] + ellipsis()
+
+
+def table(rows: Sequence[Sequence[str]], headings: Sequence[str]) -> str:
+    """A table with three blanks between columns and no lines, for files and pipes."""
+    lines = [[cell.strip() for cell in line] for line in (headings, *rows)]
+    if any(text_width(cell) != len(cell) for line in lines for cell in line):
+        # tabulate needs wcwidth for wide characters, whose import would slow every listing
+        return terminal_table(lines[1:], lines[0], None)
+    from tabulate import simple_separated_format, tabulate  # slow to import
+
+    return tabulate(lines, tablefmt=simple_separated_format("   "), disable_numparse=True)
+
+
+def markdown_table(rows: Sequence[Sequence[str]], headings: Sequence[str]) -> str:
+    """A table for issues and the summaries of pipelines."""
+    import tabulate  # slow to import
+
+    cells = [[" ".join(cell.replace("|", "\\|").split()) for cell in row] for row in rows]
+    return tabulate.tabulate(cells, headings, tablefmt="github", disable_numparse=True)
+
+
+def short_id(identifier: str) -> str:
+    """An ID as tables show it; it still names the object in every command."""
+    return identifier[:12]
+
+
+def label_list(labels: Mapping[str, str] | None) -> str:
+    """Labels as Docker's client prints them: "a=1,b=2"."""
+    return ",".join(f"{key}={value}" for key, value in sorted((labels or {}).items()))
+
+
+_AGES = ((1, "second"), (60, "minute"), (3600, "hour"), (86400, "day"), (604800, "week"))
+
+
+def age(timestamp: str, now_s: float) -> str:
+    """How long ago an RFC 3339 time was: "5 minutes ago"; "" when there is none."""
+    if not timestamp:
+        return ""
+    whole, _, rest = timestamp.partition(".")
+    zone = rest.lstrip("0123456789") if rest else ""
+    moment = datetime.fromisoformat(whole + zone)
+    seconds = max(0, int(now_s - moment.timestamp()))
+    if seconds < 1:
+        return "less than a second ago"
+    size, unit = next(one for one in reversed(_AGES) if seconds >= one[0])
+    count = seconds // size
+    return f"{count} {unit}{'' if count == 1 else 's'} ago"

@@ -1,0 +1,128 @@
+"""Lays out tables for a terminal: with colours, and no wider than it.
+
+`stack.console.output.tables` prints them, and has tabulate lay out those for files and pipes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from stack.console.terminal import BOLD, GREEN, RED, YELLOW, ellipsis, paint, text_width
+
+_GAP, _NARROW_GAP = 3, 2
+_LEAST = {"ID": 99, "NAME": 13, "HOSTNAME": 13, "VOLUME NAME": 13, "ERROR": 12}
+_LEAST_OTHER = 7
+"""The least widths of columns; IDs stay whole, since commands take them."""
+
+_SHORT_HEADINGS = {
+    "DESIRED STATE": "DESIRED",
+    "CURRENT STATE": "STATE",
+    "MANAGER STATUS": "MANAGER",
+    "ENGINE VERSION": "ENGINE",
+}
+_SHORT_AGES = {
+    " less than a second ago": " 0 s",
+    **{f" {unit}s ago": f" {unit[:1]}" for unit in ("second", "minute", "hour", "day", "week")},
+    **{f" {unit} ago": f" {unit[:1]}" for unit in ("second", "minute", "hour", "day", "week")},
+    " minutes ago": " min",
+    " minute ago": " min",
+}
+_ENDS_MATTER = ("IMAGE",)
+"""Columns that are shortened at their beginning: the end of an image names what it is."""
+
+_COLORED = ("CURRENT STATE", "PHASE", "STATUS", "STATE", "MANAGER STATUS")
+_COLORS = {
+    **dict.fromkeys(("running", "ready", "complete", "completed", "leader", "reachable"), GREEN),
+    **dict.fromkeys(("failed", "rejected", "orphaned", "down", "unreachable", "stopped"), RED),
+    **dict.fromkeys(
+        ("new", "pending", "assigned", "accepted", "preparing", "starting", "waiting", "updating"),
+        YELLOW,
+    ),
+}
+
+
+def terminal_table(
+    rows: Sequence[Sequence[str]], headings: Sequence[str], columns: int | None
+) -> str:
+    """Return a table.
+
+    Args:
+        rows: the cells.
+        headings: one for each column.
+        columns: the width of the terminal, to which long cells are shortened; None keeps them.
+    """
+    widths, gap, shown_headings = _widths(headings, rows), _GAP, headings
+    if columns is not None and sum(widths) + gap * (len(widths) - 1) > columns:
+        headings, rows = _without_empty_columns(headings, rows)
+        rows = [[_short_age(cell) for cell in row] for row in rows]
+        shown_headings = [_SHORT_HEADINGS.get(heading, heading) for heading in headings]
+        gap = _NARROW_GAP
+        available = columns - gap * (len(headings) - 1)
+        widths = fitted(_widths(shown_headings, rows), headings, available)
+    shown = []
+    for number, line in enumerate([shown_headings, *rows]):
+        cells = [
+            _cell(text, heading, wide, is_heading=number == 0)
+            for text, heading, wide in zip(line, headings, widths, strict=True)
+        ]
+        shown.append((" " * gap).join(cells).rstrip())
+    return "\n".join(shown)
+
+
+def _widths(headings: Sequence[str], lines: Sequence[Sequence[str]]) -> list[int]:
+    return [max(map(text_width, column)) for column in zip(headings, *lines, strict=True)]
+
+
+def _without_empty_columns(
+    headings: Sequence[str], lines: Sequence[Sequence[str]]
+) -> tuple[list[str], list[list[str]]]:
+    if not lines:
+        return [*headings], []
+    kept = [number for number, _ in enumerate(headings) if any(line[number] for line in lines)]
+    return [headings[number] for number in kept], [[line[one] for one in kept] for line in lines]
+
+
+def _short_age(text: str) -> str:
+    """Abbreviate an age at the end of a text: "Running 5 min"."""
+    for long, short in _SHORT_AGES.items():
+        if text.endswith(long):
+            return text.removesuffix(long) + short
+    return text
+
+
+def fitted(widths: Sequence[int], headings: Sequence[str], available: int) -> list[int]:
+    """Return widths whose sum is `available` if possible: the widest columns give way first."""
+    least = [
+        min(wide, _LEAST.get(heading, _LEAST_OTHER))
+        for wide, heading in zip(widths, headings, strict=True)
+    ]
+    found = list(widths)
+    while sum(found) > available:
+        candidates = [number for number, wide in enumerate(found) if wide > least[number]]
+        if not candidates:
+            break
+        found[max(candidates, key=found.__getitem__)] -= 1
+    return found
+
+
+def _cell(text: str, heading: str, wide: int, *, is_heading: bool) -> str:
+    shown = shortened(text, wide, keeps_end=heading in _ENDS_MATTER and not is_heading)
+    blanks = " " * (wide - text_width(shown))
+    if is_heading:
+        return paint(shown, BOLD) + blanks
+    color = _COLORS.get(text.partition(" ")[0].rstrip(":").lower()) if heading in _COLORED else None
+    if heading == "ERROR" and text:
+        color = RED
+    return (paint(shown, color) if color else shown) + blanks
+
+
+def shortened(text: str, wide: int, *, keeps_end: bool = False) -> str:
+    """Cut a text to a width, with an ellipsis where something is missing."""
+    if text_width(text) <= wide:
+        return text
+    kept = ""
+    for letter in reversed(text) if keeps_end else text:
+        if text_width(kept + letter) >= wide:
+            break
+        kept += letter
+    return f"{ellipsis()}{kept[::-1]}" if keeps_end else f"{kept}{ellipsis()}"

@@ -1,0 +1,114 @@
+"""Loads the compose project that a command's options select, and prints its warnings.
+
+`stack.compose.source` finds and reads the files, `stack.compose.loader` makes the model of them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
+import click
+import msgspec
+
+from stack.console.command_context import print_warnings
+from stack.console.option_groups import option_group
+
+if TYPE_CHECKING:  # imported when used: not every command with these options loads a project
+    from stack.compose.loader import Loaded
+    from stack.compose.source import Source
+    from stack.compose.tree import Notice
+
+_SOURCE_OPTIONS = (
+    click.option(
+        "-c",
+        "-f",
+        "--compose-file",
+        "--file",
+        "files",
+        multiple=True,
+        metavar="FILE",
+        help="Compose file, or '-' for standard input. Repeat it to merge several files in order. "
+        "Default: compose.yaml or docker-compose.yml in this directory or the nearest parent.",
+    ),
+    click.option(
+        "--env-file",
+        "env_files",
+        multiple=True,
+        metavar="FILE",
+        help="Environment file to use instead of .env. Repeatable; later files win.",
+    ),
+    click.option(
+        "--profile",
+        "profiles",
+        multiple=True,
+        metavar="NAME",
+        help="Profile to enable, in place of COMPOSE_PROFILES; '*' enables all. Repeatable.",
+    ),
+    click.option(
+        "--project-directory",
+        "directory",
+        default="",
+        metavar="DIRECTORY",
+        help="Base directory of relative paths and of .env. Default: that of the first file.",
+    ),
+)
+
+
+class ProjectOptions(msgspec.Struct, frozen=True):
+    """The compose project that a command's options select."""
+
+    files: tuple[str, ...] = ()
+    env_files: tuple[str, ...] = ()
+    profiles: tuple[str, ...] = ()
+    directory: str = ""  # base of relative paths; "" for the first file's directory
+    strict: bool = False  # warnings are errors
+
+    def source(self, further_files: tuple[str, ...] = ()) -> Source:
+        """Read the files, then `further_files`, which are merged over them."""
+        from stack.compose.source import read_source
+
+        files = (*self.files, *further_files)
+        return read_source(files, env_files=self.env_files, directory=self.directory)
+
+
+source_options = option_group("project", ProjectOptions, *_SOURCE_OPTIONS)
+"""Adds -c, --env-file, --profile and --project-directory."""
+
+project_options = option_group(
+    "project",
+    ProjectOptions,
+    *_SOURCE_OPTIONS,
+    click.option(
+        "--strict", is_flag=True, help="Fail if any part of the project would be ignored."
+    ),
+)
+
+
+def load_project(project: ProjectOptions, stack: str, *, builds: bool = False) -> Loaded:
+    """Load a project and print its warnings to standard error.
+
+    Raises:
+        ComposeError: the project is invalid, or has warnings and --strict is set.
+    """
+    from stack.compose.loader import load
+
+    loaded = load(project.source(), stack, project.profiles, builds=builds)
+    report(loaded.notices, strict=project.strict)
+    return loaded
+
+
+def report(notices: Iterable[Notice | str], *, strict: bool) -> None:
+    """Print warnings to standard error, each once.
+
+    Raises:
+        ComposeError: `strict` is set and there is a warning that is not harmless.
+    """
+    from stack.errors import ComposeError
+
+    notices = list(notices)
+    harmless = {str(one) for one in notices if not isinstance(one, str) and one.harmless}
+    refused = dict.fromkeys(str(one) for one in notices if strict and str(one) not in harmless)
+    print_warnings(one for one in notices if str(one) not in refused)
+    if refused:
+        raise ComposeError("\n".join([*refused, "aborted because of --strict"]))

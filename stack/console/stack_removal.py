@@ -1,0 +1,60 @@
+"""Asks before it removes stacks, and prints the progress of `stack.deploy.removal`."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from stack.console.confirmation import confirm
+from stack.console.terminal import say
+from stack.deploy.lease import StackLease, author
+from stack.deploy.poller import Poller
+from stack.deploy.removal import remove_stack
+from stack.engine.client import EngineClient
+from stack.errors import EngineError
+from stack.translate.object_names import stack_label
+
+
+def remove_stacks(
+    client: EngineClient, stacks: tuple[str, ...], *, timeout_s: float, yes: bool, wait_s: float
+) -> None:
+    """Remove stacks one after another, each under its deployment lock."""
+    poller = Poller()
+    services = {stack: len(client.services({"label": stack_label(stack)})) for stack in stacks}
+    listed = ", ".join(
+        f"{stack} ({number} service{'' if number == 1 else 's'})"
+        for stack, number in services.items()
+    )
+    confirm(f"Remove {listed} with all secrets, configs and networks?", yes=yes)
+    for stack in stacks:
+        with StackLease.acquire(client, stack, author(), wait_s=wait_s, poller=poller) as lease:
+            if lease.is_kept and services[stack]:
+                _save_revision(client, stack, lease.token)
+            found = remove_stack(
+                client,
+                stack,
+                timeout_s=timeout_s,
+                report=say,
+                poller=lease.poller,
+                at_once=lease.can_remove,
+            )
+        if not found:
+            say(f"Nothing found in stack: {stack}", err=True)
+        elif lease.is_kept and _is_restorable(client, stack):
+            say(
+                f"To restore it within a day, with its secrets: stack rollback {stack}",
+                err=True,
+            )
+
+
+def _save_revision(client: EngineClient, stack: str, lease: str) -> None:
+    """Save the current state of a stack as a revision, in case other clients have changed it."""
+    request = {"Services": [], "Message": "as it was removed", "Author": author(), "Lease": lease}
+    with suppress(EngineError):  # the stack is removed in any case
+        client.deploy_stack(stack, request)
+
+
+def _is_restorable(client: EngineClient, stack: str) -> bool:
+    try:
+        return bool(client.stack_history(stack))
+    except EngineError:  # older servers keep no removed stacks
+        return False

@@ -1,0 +1,104 @@
+"""Prints texts, and fits them to the terminal: its width, colours and no control characters."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Mapping
+
+_MAX_COLUMNS = 10_000
+
+BOLD, DIM, RED, GREEN, YELLOW = "1", "2", "31", "32", "33"
+_STYLES = ("0", BOLD, DIM, RED, GREEN, YELLOW)
+
+_ESCAPES = {
+    code: f"\\u{code:04x}"
+    for codes in (range(32), range(127, 160), range(0x2028, 0x202F), range(0x2066, 0x206A))
+    for code in codes
+}
+"""Control characters as JSON writes them: those of terminals, and of the order of letters."""
+
+_LINE_ESCAPES = {code: text for code, text in _ESCAPES.items() if chr(code) not in "\n\t"}
+
+
+def width(default: int = 80) -> int:
+    """The columns of the terminal: COLUMNS, else those of standard output, else `default`."""
+    text = os.environ.get("COLUMNS", "")
+    if text.isascii() and text.isdigit() and 0 < int(text) < _MAX_COLUMNS:
+        return int(text)
+    try:
+        return os.get_terminal_size(sys.stdout.fileno()).columns or default
+    except (OSError, ValueError):  # not a terminal, or closed
+        return default
+
+
+def size() -> tuple[int, int]:
+    """The columns and lines of the terminal."""
+    try:
+        lines = os.get_terminal_size(sys.stdout.fileno()).lines
+    except (OSError, ValueError):
+        lines = 0
+    return width(), lines or 24
+
+
+def is_capable(is_terminal: bool, environment: Mapping[str, str]) -> bool:  # noqa: FBT001
+    """Whether a stream shows colours and can be redrawn; NO_COLOR is about colours alone."""
+    return is_terminal and environment.get("TERM", "") != "dumb"
+
+
+def ellipsis() -> str:
+    """Return what stands for missing letters, in the encoding of standard output."""
+    try:
+        "…".encode(sys.stdout.encoding or "utf-8")
+    except UnicodeEncodeError:
+        return "~"
+    return "…"
+
+
+def say(message: object = "", *, nl: bool = True, err: bool = False) -> None:
+    """Print a line with its control characters escaped, unbuffered even in a pipe."""
+    stream = sys.stderr if err else sys.stdout
+    stream.write(harmless(str(message), err=err) + ("\n" if nl else ""))
+    stream.flush()
+
+
+def harmless(text: str, *, err: bool = False) -> str:
+    """Return a text for a terminal, which obeys no control characters in it except `paint`'s."""
+    if text.isprintable():
+        return text
+    shown = text.translate(_LINE_ESCAPES)
+    if "\x1b" in text and _has_colors(err=err):
+        for style in _STYLES:
+            shown = shown.replace(f"\\u001b[{style}m", f"\x1b[{style}m")
+    return shown
+
+
+def one_line(text: str) -> str:
+    """Return a user's text, such as a name, for a line with other things."""
+    return text if text.isprintable() else " ".join(text.split()).translate(_ESCAPES)
+
+
+def _has_colors(*, err: bool) -> bool:
+    stream = sys.stderr if err else sys.stdout
+    return not os.environ.get("NO_COLOR") and is_capable(stream.isatty(), os.environ)
+
+
+def paint(text: str, style: str, *, err: bool = False) -> str:
+    """Return a text in a colour, or unchanged where colours are not shown or not wanted."""
+    return f"\x1b[{style}m{text}\x1b[0m" if _has_colors(err=err) else text
+
+
+def text_width(text: str) -> int:
+    """Return how many columns a text takes."""
+    if text.isascii():
+        return len(text)
+    from unicodedata import combining, east_asian_width  # most tables are plain
+
+    return sum(
+        0 if combining(letter) else 2 if east_asian_width(letter) in "WF" else 1 for letter in text
+    )
+
+
+def show_progress(line: str) -> None:
+    """Print a line to standard error."""
+    say(line, err=True)

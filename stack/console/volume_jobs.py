@@ -1,0 +1,27 @@
+"""Follows a job that the leader runs on a volume, such as a move or a restore."""
+
+from __future__ import annotations
+
+from stack.console.terminal import say
+from stack.deploy.poller import INTERVAL_S, Poller
+from stack.engine.client import EngineClient
+from stack.errors import StackError
+
+
+def follow_job(client: EngineClient, name: str, job_id: str) -> None:
+    """Print the steps of a job until it is done.
+
+    Raises:
+        StackError: it failed.
+    """
+    poller, shown = Poller(), 0
+    while True:
+        job = client.volume_job(job_id)
+        for step in job["Steps"][shown:]:
+            say(f"{name}: {step}")
+        shown = len(job["Steps"])
+        if job["Error"]:
+            raise StackError(job["Error"])
+        if job["IsDone"]:
+            return
+        poller.sleep(INTERVAL_S)

@@ -1,0 +1,1 @@
+"""``stack backup``: backups of volumes on other nodes and off-site, and of the cluster."""

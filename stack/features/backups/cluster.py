@@ -1,0 +1,135 @@
+"""``stack cluster backup`` and ``restore``: save the cluster's state to a file, and restore it."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+
+from stack.compose.source import open_file
+from stack.console.command_context import pass_client
+from stack.console.confirmation import read_secret
+from stack.console.files import whole_file
+from stack.console.node_options import node_options, print_address_warnings
+from stack.console.output.listings import node_name
+from stack.console.terminal import say
+from stack.engine.client import EngineClient
+from stack.engine.payloads import Json
+from stack.errors import StackError, UsageError
+from stack.features.backups.offsite import (
+    PASSPHRASE_VARIABLE,
+    credential_options,
+    destination_of,
+    generation_option,
+    passphrase_option,
+    wait_for_volumes,
+)
+
+
+@click.command("backup")
+@click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
+@passphrase_option
+@click.option("--force", is_flag=True, help="Overwrite an existing file.")
+@pass_client
+def backup(client: EngineClient, file: Path, *, passphrase_file: Path | None, force: bool) -> None:
+    """Back up the running cluster to FILE.
+
+    The backup has all services, secrets and keys, encrypted with a passphrase of at least 8
+    characters. It does not have images, nor data in volumes. Any manager can create it.
+    """
+    if file.exists() and not file.is_file():  # such as /dev/null, which would be replaced
+        raise UsageError(f"{file}: not a regular file")
+    if file.exists() and not force:
+        raise UsageError(f"{file}: file exists: use --force to overwrite it")
+    write_backup(client, file, passphrase_file, "Passphrase")
+
+
+def write_backup(
+    client: EngineClient, file: Path, passphrase_file: Path | None, prompt: str
+) -> None:
+    """Ask for a passphrase unless one is given, and back the cluster up to a file."""
+    passphrase = read_secret(passphrase_file, PASSPHRASE_VARIABLE, prompt, twice=True)
+    content = client.backup(passphrase)
+    try:
+        with whole_file(str(file)) as output:
+            output.write(content)
+    except OSError as error:
+        raise StackError(f"{file}: cannot write the file: {error.strerror}") from error
+    say(f"{file}: {len(content)} bytes. It cannot be restored without the passphrase.")
+
+
+@click.command("restore")
+@click.argument(
+    "file", required=False, type=click.Path(exists=True, dir_okay=False, path_type=Path)
+)
+@click.option(
+    "--from",
+    "source",
+    default="",
+    metavar="DESTINATION",
+    help="Instead of FILE: bring all back from there, with images and volumes.",
+)
+@passphrase_option
+@credential_options
+@generation_option
+@click.option(
+    "--keep-root",
+    is_flag=True,
+    help="Keep the root certificate and the join tokens of the backup.",
+)
+@node_options
+@pass_client
+def restore(
+    client: EngineClient,
+    file: Path | None,
+    *,
+    source: str,
+    passphrase_file: Path | None,
+    credentials: Json,
+    generation: str,
+    keep_root: bool,
+    node: Json,
+) -> None:
+    """Restore a cluster from the backup FILE, or from elsewhere.
+
+    This node must not be in a cluster. It becomes the only manager, and the services start on it at
+    once. Stop the former managers first, as they cannot rejoin. Workers reconnect if they find a
+    manager at an address they know; otherwise they must join again.
+    """
+    if (file is None) != bool(source) or (file and (generation or any(credentials.values()))):
+        raise UsageError("name either a FILE, or a destination with --from and its options")
+    passphrase = read_secret(passphrase_file, PASSPHRASE_VARIABLE, "Passphrase")
+    request: Json = {"Passphrase": passphrase, **node}
+    if not node["DataPathAddr"]:
+        del request["DataPathAddr"]  # unknown to earlier releases
+    if keep_root:
+        request["KeepRoot"] = True
+    if source:
+        request["Source"] = destination_of(source, passphrase, credentials)
+        request["Generation"] = generation
+        node_id = client.request("POST", "/stackyard/elsewhere/restore-cluster", body=request)
+    else:
+        with open_file(str(file)) as backup:
+            node_id = client.restore(backup.read(), request)
+    say(f"Cluster restored: this node ({node_id}) is now its manager.")
+    kept = "those of the backup" if keep_root else "new"
+    say(f"The root certificate and the join tokens are {kept}: see 'stack cluster token worker'.")
+    _print_restored_access(client, node_id)
+    print_address_warnings(node, client.info())
+    if source:
+        wait_for_volumes(client)
+
+
+def _print_restored_access(client: EngineClient, node_id: str) -> None:
+    """List the nodes and tokens of the backup, as some may have been removed since."""
+    members = [node_name(one) for one in client.nodes({}) if one["ID"] != node_id]
+    tokens = [str(one["Name"]) for one in client.tokens()]
+    if not members and not tokens:
+        return
+    say("\nRestored from the backup, even if removed since:\n")
+    if members:
+        say(f"  nodes          {', '.join(sorted(members))}")
+        say("                 to remove one: stack node rm --force NODE")
+    if tokens:
+        say(f"  deploy tokens  {', '.join(sorted(tokens))}")
+        say("                 disabled until 'stack token confirm NAME'; or 'stack token rm NAME'")

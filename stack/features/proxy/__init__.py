@@ -1,0 +1,1 @@
+"""``stack proxy``: the built-in HTTPS reverse proxy."""

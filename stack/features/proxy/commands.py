@@ -1,0 +1,172 @@
+"""``stack entry``: deploys, shows and removes the proxy that gives services their names.
+
+`stack.features.proxy.rules` makes its stack, and `stack.features.proxy.probe` tries its names.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import json
+import ssl
+import time
+from pathlib import Path
+
+import click
+
+from stack.check.refusals import translated
+from stack.compose.loader import load
+from stack.compose.source import Source, SourceFile
+from stack.console.command_context import pass_client, print_warnings
+from stack.console.confirmation import confirm, yes_option
+from stack.console.image_options import ImageOptions, image_options
+from stack.console.option_groups import option_group
+from stack.console.output.deploy_output import Output, output_option
+from stack.console.output.tables import Listing, list_options
+from stack.console.stack_removal import remove_stacks
+from stack.console.terminal import say
+from stack.console.wait_options import waiting_options
+from stack.deploy.deployment import Deployment, DeployOptions
+from stack.deploy.options import WaitOptions
+from stack.engine.client import EngineClient
+from stack.engine_api.proxy import STACK
+from stack.errors import StackError, UsageError
+from stack.features.proxy.probe import problems_of
+from stack.features.proxy.rules import IMAGE, LETS_ENCRYPT, LOCAL_CA, ProxyOptions, proxy_project
+
+_COLUMNS = {"Address": "ADDRESS", "Target": "LEADS TO", "Issuer": "ISSUER", "Expires": "EXPIRES"}
+
+
+@click.group()
+def entry() -> None:
+    """Manage the entry, which serves the names in 'x-stack: {http: NAME}' over HTTPS.
+
+    'stack entry' alone is 'stack entry status'.
+    """
+
+
+@entry.command("up")
+@option_group(
+    "options",
+    ProxyOptions,
+    click.option("--email", default="", metavar="ADDRESS", help="Contact for the authority."),
+    click.option(
+        "--ca",
+        default=LETS_ENCRYPT,
+        metavar="URL",
+        help=f"ACME directory of the certificate authority, or '{LOCAL_CA}' for one in the entry, "
+        "which browsers do not trust. Default: Let's Encrypt.",
+    ),
+    click.option("--ca-root", default="", metavar="FILE", help="Root certificate of that URL."),
+    click.option(
+        "--certificate",
+        "certificates",
+        multiple=True,
+        metavar="FILE",
+        help="A certificate of your own, with its chain and key in one PEM file. Repeatable.",
+    ),
+    click.option(
+        "--behind",
+        "balancers",
+        multiple=True,
+        metavar="CIDR",
+        help="Addresses of a load balancer, which may name the client. Repeatable.",
+    ),
+    click.option(
+        "--constraint",
+        "constraints",
+        multiple=True,
+        metavar="EXPRESSION",
+        help="Placement constraint, such as node.role==manager. Repeatable.",
+    ),
+    click.option("--image", default=IMAGE, metavar="IMAGE", help=f"Caddy. Default: {IMAGE}."),
+)
+@waiting_options
+@image_options
+@output_option
+@pass_client
+def up(
+    client: EngineClient,
+    *,
+    options: ProxyOptions,
+    waiting: WaitOptions,
+    images: ImageOptions,
+    output: Output,
+) -> None:
+    """Deploy or update the entry: Caddy on ports 80 and 443, as the stack stackyard-entry.
+
+    Give all options each time: those that are left out return to their defaults.
+    """
+    with output.showing_errors():
+        _check(options)
+        content = json.dumps(proxy_project(options, client.entry()["ClusterID"])).encode()
+        source = Source((SourceFile("stack entry up", content),), str(Path.cwd()), {})
+        wanted = translated(load(source, STACK, ()))
+        choices = DeployOptions(images=images, waiting=waiting)
+        Deployment(client, wanted, output.show, choices, output.poller()).run()
+    output.end(is_detached=waiting.is_detached)
+
+
+def _check(options: ProxyOptions) -> None:
+    """Refuse what Caddy would fail with; it would also fill in placeholders in braces."""
+    if options.ca != LOCAL_CA and not options.ca.startswith("https://"):
+        raise UsageError(f"--ca {options.ca}: give a URL with https://, or {LOCAL_CA}")
+    if {"{", "}"} & {*options.ca, *options.email}:
+        raise UsageError("--ca and --email cannot contain braces")
+    for text in options.balancers:
+        try:
+            ipaddress.ip_network(text)
+        except ValueError:
+            raise UsageError(f"--behind {text}: write it like 10.0.0.0/24") from None
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    path, wanted = options.ca_root, "a certificate"
+    try:
+        if path:
+            context.load_verify_locations(path)
+        for path in options.certificates:
+            wanted = "a certificate and its key without a password"
+            context.load_cert_chain(path, password="")
+    except OSError as error:
+        reason = f"needs {wanted}, in PEM" if isinstance(error, ssl.SSLError) else error.strerror
+        raise UsageError(f"{path}: {reason}") from None
+
+
+@entry.command("status")
+@list_options
+@pass_client
+def status(client: EngineClient, *, listing: Listing) -> int:
+    """Show names and certificates, and try each name from this machine.
+
+    The exit code is 1 if something is wrong.
+    """
+    found = client.entry()
+    problems = problems_of(client, found)
+    rows = [
+        {
+            **route,
+            "Address": f"https://{route['Name']}{route['Path']}",
+            "Target": f"redirect to {route['Redirect']}"
+            if route["Redirect"]
+            else f"{route['Service']}:{route['Port']}",
+            "Issuer": one["Issuer"] if (one := route["Certificate"]) else "",
+            "Expires": time.strftime("%Y-%m-%d %H:%M", time.gmtime(one["Expires"])) if one else "",
+            "Problems": texts,
+        }
+        for route, texts in zip(found["Routes"], problems, strict=True)
+    ]
+    if found["Nodes"] and listing.form == "table" and not listing.quiet:
+        say(f"The entry runs on {', '.join(found['Nodes'])}.")
+    listing.show(rows, _COLUMNS, "Address")
+    print_warnings(dict.fromkeys(text for texts in problems for text in texts))
+    if not found["Nodes"]:
+        way = f"see why with 'stack ps {STACK}'" if found["IsDeployed"] else "run 'stack entry up'"
+        raise StackError(f"no entry runs: {way}")
+    return int(any(problems))
+
+
+@entry.command("down")
+@yes_option
+@pass_client
+def down(client: EngineClient, *, yes: bool) -> None:
+    """Remove the entry; the managers keep its certificates."""
+    confirm("Remove the entry, so that no name answers any more?", yes=yes)
+    remove_stacks(client, (STACK,), timeout_s=60.0, yes=True, wait_s=0.0)

@@ -1,0 +1,130 @@
+"""``stack image``: images that the cluster keeps, so that it needs no registry."""
+
+from __future__ import annotations
+
+import os
+
+import click
+
+from stack.console.command_context import pass_client, print_warnings
+from stack.console.confirmation import confirm, yes_option
+from stack.console.output.tables import Listing, age, list_options
+from stack.console.terminal import say, show_progress
+from stack.engine.client import EngineClient
+from stack.engine.payloads import Json
+
+_COLUMNS = {
+    "Name": "IMAGE",
+    "Digest": "DIGEST",
+    "Size": "SIZE",
+    "Pushed": "PUSHED",
+    "Author": "BY",
+    "Stacks": "FOR STACKS",
+}
+_NODE_COLUMNS = {"Node": "NODE", "Images": "IMAGES", "Unused": "UNUSED", "Free": "FREE DISK"}
+
+
+@click.group()
+def image() -> None:
+    """Manage the images that the cluster keeps.
+
+    Every manager has them, and every node can run them, without a registry.
+    """
+
+
+@image.command("push")
+@click.argument("images", nargs=-1, required=True, metavar="IMAGE...")
+@pass_client
+def push(client: EngineClient, *, images: tuple[str, ...]) -> None:
+    """Push images of the Docker Engine on this machine to the cluster.
+
+    Only layers that the cluster lacks are sent. Prints each image with its digest.
+    """
+    # these import what listings do not need
+    from stack.engine.local_engine import LocalEngine, find_local_engine
+    from stack.features.registry.push import check_server, push_images
+    from stack.translate.object_names import pinned_image
+
+    check_server(client, images)
+    engine = LocalEngine(find_local_engine(os.environ))
+    for name, pushed in push_images(engine, client, list(images), show_progress).items():
+        say(pinned_image(name, pushed.digest))
+
+
+@image.command("ls")
+@click.option("--nodes", "by_node", is_flag=True, help="Count the images on each node instead.")
+@list_options
+@pass_client
+def ls(client: EngineClient, *, by_node: bool, listing: Listing) -> None:
+    """List the images that were pushed to the cluster.
+
+    With --nodes, UNUSED counts the images that 'stack image prune' would remove from the node,
+    if registries still have those of earlier revisions.
+    """
+    if by_node:
+        found = client.node_images()
+        rows = found if listing.form == "json" else [_node_row(one) for one in found]
+        listing.show(rows, _NODE_COLUMNS, "Node")
+        if listing.form != "json":
+            print_warnings(_problems(found))
+        return
+    images = client.pushed_images()
+    now_s = client.now_s()
+    rows = images if listing.form == "json" else [_row(one, now_s) for one in images]
+    listing.show(rows, _COLUMNS, "Name")
+
+
+@image.command("prune")
+@yes_option
+@pass_client
+def prune(client: EngineClient, *, yes: bool) -> None:
+    """Remove unused images from the managers and from the engines of all nodes.
+
+    Images stay if a service or a container uses them, and if they were built or loaded on the node
+    itself. Those of earlier revisions stay on a node only if it could not pull them again for a
+    rollback. Containers of tasks that have ended go with their images, and so do their logs.
+    """
+    confirm("Remove unused images from all nodes?", yes=yes)
+    found = client.prune_images()
+    for one in found["Removed"]:
+        say(f"pushed image {one['Name']} ({one['Digest'][7:19]})")
+    for node in found["Nodes"]:
+        for name in node["Removed"]:
+            say(f"{node['Node']}: {name}")
+        for name in node.get("Spare") or ():
+            say(f"{node['Node']}: kept for a rollback, as its registry does not offer it: {name}")
+    freed = found["FreedBytes"] + sum(node["FreedBytes"] for node in found["Nodes"])
+    say(f"{_size(freed)} freed")
+    print_warnings(_problems(found["Nodes"]))
+
+
+def _row(pushed: Json, now_s: float) -> Json:
+    return {
+        "Name": pushed["Name"],
+        "Digest": pushed["Digest"][7:19],
+        "Size": _size(pushed["Size"]),
+        "Pushed": age(pushed["PushedAt"], now_s),
+        "Author": pushed["Author"],
+        "Stacks": ", ".join(pushed.get("Stacks") or "*"),
+    }
+
+
+def _node_row(node: Json) -> Json:
+    is_known = not node["Error"]
+    return {
+        "Node": node["Node"],
+        "Images": node["Images"] if is_known else "-",
+        "Unused": node["Unused"] if is_known else "-",
+        "Free": _size(node["FreeBytes"]) if node["FreeBytes"] else "-",
+    }
+
+
+def _problems(nodes: list[Json]) -> list[str]:
+    return [f"{node['Node']}: {node['Error']}" for node in nodes if node["Error"]]
+
+
+def _size(size_bytes: int) -> str:
+    """Unlike `format_size`, always in MB or GB: scripts read this text in the JSON output."""
+    if size_bytes >= 1_000_000_000:
+        return f"{size_bytes / 1_000_000_000:.1f} GB"
+    return f"{size_bytes / 1_000_000:.1f} MB"

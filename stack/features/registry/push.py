@@ -1,0 +1,241 @@
+"""Pushes images of the local engine to the managers of a cluster, without a registry.
+
+The engine pushes to a registry in this process (`push_registry`), which sends what the cluster
+lacks. Blobs go in chunks: after a lost connection, or when the command is run again, the rest is
+sent. A dry run has the engine push in the same way, which alone gives the digests, and sends
+nothing.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import re
+import time
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing, contextmanager
+from queue import LifoQueue
+from threading import Lock
+from typing import BinaryIO, Final
+
+from stack.deploy.image_digests import Distribution
+from stack.engine.client import EngineClient
+from stack.engine.local_engine import LocalEngine
+from stack.engine.payloads import Json
+from stack.engine_api.wording import format_size
+from stack.errors import EngineError, EngineUnreachable, StackError, Unavailable, UsageError
+from stack.features.registry.relay import PushRegistry
+
+CHUNK_BYTES: Final = 4 * 1024 * 1024
+CONNECTIONS: Final = 3
+"""Large layers that are sent at a time; each connection over SSH is a process."""
+
+RETRY_FOR_S: Final = 60.0
+COPY_FOR_S: Final = 600.0
+_PAUSE_S: Final = 1.0
+_NOT_IN_PATHS: Final = re.compile(r"[^a-z0-9._/-]+")
+_OUT_OF_REACH: Final = (
+    "the engine cannot reach this machine's loopback interface, as with rootless Docker before "
+    "29.5, Docker Desktop and engines on other hosts: name another engine in STACK_BUILD_HOST, or "
+    "push the image to a registry"
+)
+
+
+class BlobSender:
+    """Sends blobs to the cluster; may be used from several threads.
+
+    Short requests share the connection of the command, which is slow to open over SSH.
+    """
+
+    def __init__(self, client: EngineClient, notify: Callable[[str], None]) -> None:
+        self._notify = notify
+        self._id = os.urandom(8).hex()  # the server tells pushes apart by it
+        self._shared = client
+        self._sharing = Lock()
+        self._clients: LifoQueue[EngineClient] = LifoQueue()
+        for _ in range(CONNECTIONS):
+            self._clients.put(client.another())
+        self._refusal: EngineError | None = None  # the server has then removed what was sent
+        self.sent_bytes = 0
+
+    def close(self) -> None:
+        """Close the connections but the shared one."""
+        while not self._clients.empty():
+            self._clients.get().close()
+
+    def size_of(self, digest: str) -> int | None:
+        """Return the size of a blob that the cluster has, None if it has not all of it."""
+        with self._sharing:
+            found = _patiently(lambda: self._shared.pushed_blob(digest, push=self._id))
+        return found["Received"] if found["Complete"] else None
+
+    def send(self, digest: str, size: int, content: BinaryIO) -> None:
+        """Send what the cluster lacks of a blob.
+
+        Raises:
+            StackError: the server refuses it, or cannot be reached for a minute.
+        """
+        try:
+            self._send(digest, size, content)
+        except EngineError as error:
+            if not isinstance(error, Unavailable):
+                self._refusal = self._refusal or error
+            raise
+
+    def _send(self, digest: str, size: int, content: BinaryIO) -> None:
+        with self._client_for(size) as client:
+            state = _patiently(lambda: client.pushed_blob(digest, push=self._id))
+            if state["Received"] and not state["Complete"]:
+                self._notify(f"{digest[7:19]}: continuing at {format_size(state['Received'])}")
+            while not state["Complete"]:
+                if self._refusal is not None:
+                    raise self._refusal
+                offset = state["Received"]
+                content.seek(offset)
+                chunk = content.read(CHUNK_BYTES)
+                state = _patiently(lambda: client.push_blob(digest, offset, size, chunk, self._id))  # noqa: B023 (called at once)
+                self.sent_bytes += max(0, state["Received"] - offset)
+
+    @contextmanager
+    def _client_for(self, size: int) -> Iterator[EngineClient]:
+        if size <= CHUNK_BYTES:
+            with self._sharing:
+                yield self._shared
+            return
+        client = self._clients.get()
+        try:
+            yield client
+        finally:
+            self._clients.put(client)
+
+
+class _NoSender:
+    """Drops blobs. It says which ones the cluster has, as a manifest may depend on that."""
+
+    def __init__(self, client: EngineClient) -> None:
+        self._client = client
+        self._sharing = Lock()
+        self._sizes: dict[str, int] = {}
+
+    def size_of(self, digest: str) -> int | None:
+        if digest in self._sizes:
+            return self._sizes[digest]
+        with self._sharing:
+            found = _patiently(lambda: self._client.pushed_blob(digest))
+        return found["Received"] if found["Complete"] else None
+
+    def send(self, digest: str, size: int, content: BinaryIO) -> None:  # noqa: ARG002 (of `Target`)
+        self._sizes[digest] = size
+
+
+def check_server(client: EngineClient, images: Iterable[str]) -> None:
+    """Check that the server takes images of these names, before a long build or push.
+
+    Raises:
+        StackError: it cannot be reached, is not a manager of such a cluster, or refuses a name.
+    """
+    for image in images:
+        client.pushed_blob(f"sha256:{'0' * 64}", image)
+
+
+def push_images(
+    engine: LocalEngine, client: EngineClient, images: list[str], notify: Callable[[str], None]
+) -> dict[str, Distribution]:
+    """Push images of a local engine to the cluster; returns them by the given name.
+
+    Raises:
+        UsageError: the engine does not have an image.
+        StackError: the cluster refuses one.
+    """
+    for image in images:
+        if "@" in image or not engine.has(image):
+            raise UsageError(
+                f"{image}: no such image on the Docker Engine at {engine.endpoint.url}"
+            )
+    sender = BlobSender(client, notify)
+    pushed = {}
+    with closing(sender), PushRegistry(sender) as registry:
+        for image in images:
+            before = sender.sent_bytes
+            digest = _digest(_push(engine, registry, image))
+            found = _copied(client, image, digest, notify)
+            notify(f"{image}: pushed, {format_size(sender.sent_bytes - before)} sent")
+            pushed[image] = Distribution(digest, tuple(found.get("Platforms") or ()))
+    return pushed
+
+
+def as_if_pushed(
+    engine: LocalEngine, client: EngineClient, images: list[str]
+) -> dict[str, Distribution]:
+    """Return what `push_images` would, and change nothing in the cluster."""
+    found = {}
+    with PushRegistry(_NoSender(client)) as registry:
+        for image in images:
+            manifest = _push(engine, registry, image)
+            parts = [one.get("platform") or {} for one in json.loads(manifest).get("manifests", ())]
+            named = [(one.get("architecture"), one.get("os")) for one in parts]
+            platforms = tuple(
+                {"Architecture": architecture, "OS": system}
+                for architecture, system in dict.fromkeys(named or [engine.platform(image)])
+                if architecture and architecture != "unknown"  # as attestations have
+            )
+            found[image] = Distribution(_digest(manifest), platforms)
+    return found
+
+
+def _digest(manifest: bytes) -> str:
+    return f"sha256:{hashlib.sha256(manifest).hexdigest()}"
+
+
+def _push(engine: LocalEngine, registry: PushRegistry, image: str) -> bytes:
+    """Have the engine push an image; returns its manifest."""
+    directory, slash, last = image.rpartition("/")
+    name, _, tag = last.partition(":")
+    tag = tag or "latest"
+    path = _NOT_IN_PATHS.sub("-", f"{directory}{slash}{name}".lower()).strip("-")
+    repository = f"{registry.address}/{path}"
+    engine.tag(image, repository, tag)
+    try:
+        for progress in engine.push(repository, tag, registry.login):
+            if "errorDetail" in progress or "error" in progress:  # deprecated since API 1.48
+                reason = (progress.get("errorDetail") or {}).get("message") or progress.get("error")
+                problem = f"cannot push {image}: {reason or 'the engine gives no reason'}"
+                raise registry.error or StackError(
+                    problem if registry.was_reached else f"{problem}: {_OUT_OF_REACH}"
+                )
+    finally:
+        engine.untag(f"{repository}:{tag}")
+    manifest = registry.manifests.get(f"{path}:{tag}")
+    if manifest is None:
+        raise StackError(f"cannot push {image}: the engine sent no manifest")
+    return manifest
+
+
+def _copied(client: EngineClient, image: str, digest: str, notify: Callable[[str], None]) -> Json:
+    """Name the image, and wait until a majority of the managers has it."""
+    deadline_s = time.monotonic() + COPY_FOR_S
+    while True:
+        found = _patiently(lambda: client.push_image(image, digest))
+        if found["Copies"] * 2 > found["Managers"]:
+            for warning in found.get("Warnings") or ():
+                notify(f"warning: {image}: {warning}")
+            return found
+        if not found["Pending"] or time.monotonic() > deadline_s:
+            notify(
+                f"warning: {image}: only {found['Copies']} of {found['Managers']} managers have it"
+                " yet; the others copy it once they are reachable"
+            )
+            return found
+
+
+def _patiently(request: Callable[[], Json]) -> Json:
+    """Send a request, again if the server cannot be reached for a while."""
+    deadline_s = time.monotonic() + RETRY_FOR_S
+    while True:
+        try:
+            return request()
+        except (EngineUnreachable, Unavailable):
+            if time.monotonic() > deadline_s:
+                raise
+            time.sleep(_PAUSE_S)

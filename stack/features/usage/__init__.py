@@ -1,0 +1,1 @@
+"""``stack top``: the CPU, memory and network usage of nodes and tasks."""

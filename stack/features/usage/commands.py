@@ -1,0 +1,208 @@
+"""``stack top``: shows what nodes, stacks, services and tasks use; `top_rows` lays it out."""
+
+from __future__ import annotations
+
+import os
+import select
+import sys
+import time
+from collections.abc import Iterator, Sized
+from contextlib import contextmanager
+from typing import TYPE_CHECKING
+
+import click
+
+from stack.console.command_context import pass_client, print_warnings
+from stack.console.output.tables import Listing, format_options
+from stack.console.terminal import BOLD, DIM, YELLOW, is_capable, one_line, paint, size
+from stack.engine.payloads import Json
+from stack.errors import EngineUnreachable, Unavailable
+from stack.features.usage.output import (
+    GROUPS,
+    SORTS,
+    columns_of,
+    memory_text,
+    screen,
+    usage_rows,
+    with_texts,
+)
+
+if TYPE_CHECKING:
+    from stack.engine.client import EngineClient
+
+_INTERVAL_S = 2.0
+_KEYS = "c CPU  m memory  n network  a name  b by node, stack, service, task  q quit"
+_SORT_KEYS = {"c": "cpu", "m": "memory", "n": "network", "a": "name"}
+
+_OPEN = "\x1b[?1049h\x1b[?25l"
+"""Switches to the terminal's other screen and hides the cursor."""
+
+_CLOSE = "\x1b[?25h\x1b[?1049l"
+_HOME, _CLEAR_LINE, _CLEAR_BELOW = "\x1b[H", "\x1b[K", "\x1b[J"
+
+
+@click.command()
+@click.argument("stack", required=False, default="", metavar="[STACK]")
+@click.option(
+    "--by",
+    type=click.Choice(GROUPS),
+    default=None,
+    help="What to add up. Default: service, and task for one stack.",
+)
+@click.option("--sort", type=click.Choice(SORTS), default="cpu", show_default=True, help="Order.")
+@click.option("--once", is_flag=True, help="Print once, as without a terminal.")
+@format_options
+@pass_client
+def top(
+    client: EngineClient, stack: str, *, by: str | None, sort: str, once: bool, listing: Listing
+) -> None:
+    """Show what nodes, stacks, services and tasks use of CPU, memory, network and disk.
+
+    On a terminal the figures follow the cluster, and keys change the order. 100 % of CPU is one
+    core, and memory is without inactive file cache, both as 'docker stats' shows them.
+    """
+    view = _View(client, stack, by or ("task" if stack else "service"), sort)
+    usage = view.read()
+    if once or listing.form != "table" or not is_capable(sys.stdout.isatty(), os.environ):
+        _print(usage, view, listing)
+    else:
+        _follow(usage, view)
+
+
+class _View:
+    """What is shown, and in which order."""
+
+    def __init__(self, client: EngineClient, stack: str, by: str, sort: str) -> None:
+        self._client = client
+        self.stack, self.by, self.sort = stack, by, sort
+
+    def read(self) -> Json:
+        """Request the newest figures."""
+        return self._client.usage(self.stack)
+
+    def rows(self, usage: Json) -> list[Json]:
+        """Return the rows in order."""
+        return usage_rows(usage, self.by, self.sort, is_whole=not self.stack)
+
+    def press(self, key: str) -> None:
+        """Change the view by a key."""
+        if key == "b":
+            self.by = GROUPS[(GROUPS.index(self.by) + 1) % len(GROUPS)]
+        self.sort = _SORT_KEYS.get(key, self.sort)
+
+
+def _print(usage: Json, view: _View, listing: Listing) -> None:
+    rows = view.rows(usage)
+    columns = columns_of(view.by, rows)
+    shown = rows if listing.form == "json" else [with_texts(row) for row in rows]
+    listing.show(shown, columns)
+    print_warnings(_missing(usage))
+
+
+def _missing(usage: Json) -> list[str]:
+    return [f"no usage of node {one['Hostname']}: {one['Reason']}" for one in usage["Missing"]]
+
+
+def _follow(usage: Json, view: _View) -> None:
+    """Redraw until the user quits; what cannot be read for a while is shown as it was."""
+    problem, read_s = "", time.monotonic()
+    with _full_screen(), _single_keys() as has_keys:
+        while True:
+            _draw(usage, view, problem, has_keys=has_keys)
+            key = _next_key(read_s + _INTERVAL_S - time.monotonic(), has_keys=has_keys)
+            if key in {"q", "\x1b", "\x04"}:
+                return
+            if key:
+                view.press(key)
+                continue
+            try:
+                usage, problem = view.read(), ""
+            except (EngineUnreachable, Unavailable) as error:
+                problem = f"retrying: {error}"
+            read_s = time.monotonic()
+
+
+def _draw(usage: Json, view: _View, problem: str, *, has_keys: bool) -> None:
+    width, height = size()
+    notes = [*([problem] if problem else []), *_missing(usage)][: max(0, height - 6)]
+    rows = view.rows(usage)
+    lines = [paint(_summary(usage, view)[:width], BOLD)]
+    if has_keys:
+        lines.append(paint(_KEYS[:width], DIM))
+    lines += [paint(one_line(note)[:width], YELLOW) for note in notes]
+    room = height - len(lines)
+    for number, (line, is_note) in enumerate(
+        screen(rows, columns_of(view.by, rows), view.sort, width, room)
+    ):
+        lines.append(paint(line, BOLD if number == 0 else DIM) if is_note or not number else line)
+    text = "\n".join(f"{line}{_CLEAR_LINE}" for line in lines)
+    sys.stdout.write(f"{_HOME}{text}{_CLEAR_BELOW}")
+    sys.stdout.flush()
+
+
+def _summary(usage: Json, view: _View) -> str:
+    """The first line: the hosts together, or the tasks of one stack."""
+    tasks, nodes = usage["Tasks"], usage["Nodes"]
+    clock = time.strftime("%H:%M:%S")
+    if view.stack or not all("Cores" in node for node in nodes):
+        cpu = sum(task["CpuCores"] for task in tasks)
+        memory = memory_text(sum(task["MemoryBytes"] for task in tasks))
+        name = f"{view.stack}: " if view.stack else ""
+        return f"{clock}  {name}{_count(tasks, 'task')}  CPU {cpu * 100:.1f} %  memory {memory}"
+    cpu, cores = (sum(node[key] for node in nodes) for key in ("CpuCores", "Cores"))
+    used, total = (
+        memory_text(sum(node[key] for node in nodes)) for key in ("MemoryBytes", "MemoryTotalBytes")
+    )
+    return (
+        f"{clock}  {_count(nodes, 'node')}, {_count(tasks, 'task')}  "
+        f"CPU {cpu:.1f} of {cores} cores  memory {used} of {total}"
+    )
+
+
+def _count(found: Sized, word: str) -> str:
+    return f"{len(found)} {word}{'' if len(found) == 1 else 's'}"
+
+
+@contextmanager
+def _full_screen() -> Iterator[None]:
+    """Use the terminal's other screen; Ctrl-C ends it as ``q`` does."""
+    sys.stdout.write(_OPEN)
+    try:
+        yield
+    except KeyboardInterrupt:
+        pass
+    finally:
+        sys.stdout.write(_CLOSE)
+        sys.stdout.flush()
+
+
+@contextmanager
+def _single_keys() -> Iterator[bool]:
+    """Read keys without Enter and do not show them; False if standard input is no terminal."""
+    if not sys.stdin.isatty():
+        yield False
+        return
+    import termios  # not on every system that has `stack`
+    import tty
+
+    before = termios.tcgetattr(sys.stdin)
+    try:
+        tty.setcbreak(sys.stdin)
+        yield True
+    finally:
+        termios.tcsetattr(sys.stdin, termios.TCSADRAIN, before)
+
+
+def _next_key(seconds: float, *, has_keys: bool) -> str:
+    """Wait for a key; "" if none is pressed in time.
+
+    Arrows, which the mouse wheel sends too, arrive as several characters that begin with Escape.
+    """
+    seconds = max(0.0, seconds)
+    if not has_keys:
+        time.sleep(seconds)
+        return ""
+    if not select.select([sys.stdin], [], [], seconds)[0]:
+        return ""
+    pressed = os.read(sys.stdin.fileno(), 16).decode(errors="replace")
+    return pressed if pressed.startswith("\x1b") else pressed[:1] or "q"

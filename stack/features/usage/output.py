@@ -1,0 +1,186 @@
+"""Makes the rows of ``stack top`` from what the API reports, and lays them out; pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+
+from stack.console.output.listings import natural_order
+from stack.console.output.terminal_table import shortened
+from stack.console.terminal import one_line, text_width
+from stack.engine.payloads import Json
+
+GROUPS = ("node", "stack", "service", "task")
+SORTS = ("cpu", "memory", "network", "name")
+
+_SUMS = (
+    "CpuCores",
+    "MemoryBytes",
+    "ReceivedBytesPerS",
+    "SentBytesPerS",
+    "ReadBytesPerS",
+    "WrittenBytesPerS",
+    "Processes",
+)
+_USED = {
+    "CPU": "CPU %",
+    "Memory": "MEMORY",
+    "Received": "RECEIVED",
+    "Sent": "SENT",
+    "Read": "READ",
+    "Written": "WRITTEN",
+    "Processes": "PROCESSES",
+}
+_TASK_COLUMNS = {"Name": "NAME", "Node": "NODE", **_USED}
+_GROUP_COLUMNS = {"Name": "NAME", "Tasks": "TASKS", **_USED}
+_HOST_COLUMNS = {
+    "Name": "NODE",
+    "Tasks": "TASKS",
+    "CPU": "CPU %",
+    "Cores": "CORES",
+    "Memory": "MEMORY",
+    "MemoryTotal": "OF",
+    "Disk": "DISK",
+    "DiskTotal": "OF",
+    "Received": "RECEIVED",
+    "Sent": "SENT",
+    "Load1": "LOAD",
+}
+_SORTED_COLUMNS = {"cpu": ("CPU",), "memory": ("Memory",), "network": ("Received", "Sent")}
+
+_TEXT_COLUMNS = ("Name", "Node")
+_GAP = 2
+_LEAST_NAME = 12
+
+
+def columns_of(by: str, rows: Sequence[Json]) -> Mapping[str, str]:
+    """Return the columns for a grouping; hosts have others than the tasks on a node."""
+    if by == "task":
+        return _TASK_COLUMNS
+    return _HOST_COLUMNS if rows and "Cores" in rows[0] else _GROUP_COLUMNS
+
+
+def usage_rows(usage: Json, by: str, sort: str, *, is_whole: bool) -> list[Json]:
+    """Return one row for each node, stack, service or task.
+
+    Args:
+        usage: the API's response.
+        by: one of `GROUPS`.
+        sort: one of `SORTS`; the highest first, names from A to Z.
+        is_whole: whether all tasks are there. Then nodes have the figures of the whole host.
+    """
+    hostnames = {node["NodeID"]: node["Hostname"] for node in usage["Nodes"]}
+    tasks = [{**task, "Node": hostnames.get(task["NodeID"], "")} for task in usage["Tasks"]]
+    if by == "task":
+        rows = tasks
+    elif by == "node" and is_whole and all("Cores" in node for node in usage["Nodes"]):
+        rows = [_host(node, tasks) for node in usage["Nodes"]]
+    else:
+        rows = _groups(tasks, {"node": "Node", "stack": "Stack", "service": "Service"}[by])
+    return sorted(rows, key=_sort_key(sort))
+
+
+def with_texts(row: Json) -> Json:
+    """Return a row with its figures as tables show them."""
+    texts: Json = {
+        "CPU": f"{row['CpuCores'] * 100:.1f}",
+        "Memory": memory_text(row["MemoryBytes"]),
+        "Received": rate_text(row["ReceivedBytesPerS"]),
+        "Sent": rate_text(row["SentBytesPerS"]),
+    }
+    if "Cores" in row:
+        texts["MemoryTotal"] = memory_text(row["MemoryTotalBytes"])
+        texts["Disk"] = memory_text(row["DiskBytes"])
+        texts["DiskTotal"] = memory_text(row["DiskTotalBytes"])
+    else:
+        texts["Read"] = rate_text(row["ReadBytesPerS"])
+        texts["Written"] = rate_text(row["WrittenBytesPerS"])
+    return {**row, **texts}
+
+
+def memory_text(size: float) -> str:
+    """Return a size in units of 1024, as ``docker stats`` shows memory: "5.3 MiB"."""
+    return _scaled(size, 1024, ("B", "KiB", "MiB", "GiB", "TiB"))
+
+
+def rate_text(rate: float) -> str:
+    """Return bytes per second in units of 1000: "1.2 kB/s"."""
+    return _scaled(rate, 1000, ("B/s", "kB/s", "MB/s", "GB/s"))
+
+
+def screen(
+    rows: Sequence[Json], columns: Mapping[str, str], sort: str, width: int, height: int
+) -> list[tuple[str, bool]]:
+    """Lay rows out for a terminal: figures to the right, and nothing wider or longer than it.
+
+    Names give way first, then the last columns.
+
+    Returns:
+        The lines, the headings first, and whether each is one that counts rows left out.
+    """
+    shown = [with_texts(row) for row in rows]
+    marked = _SORTED_COLUMNS.get(sort, ("Name",))
+    headings = {key: f"{text}*" if key in marked else text for key, text in columns.items()}
+    cells = [headings, *({key: one_line(str(row[key])) for key in columns} for row in shown)]
+    widths = {key: max(text_width(line[key]) for line in cells) for key in columns}
+    while len(widths) > 1 and _total(widths) > width:
+        if widths["Name"] > _LEAST_NAME:
+            widths["Name"] = max(_LEAST_NAME, widths["Name"] - _total(widths) + width)
+        else:
+            del widths[next(reversed(widths))]
+    room = max(height, 2)
+    is_cut = len(cells) > room
+    lines = [
+        ((" " * _GAP).join(_cell(line[key], key, wide) for key, wide in widths.items()), False)
+        for line in (cells[: room - 1] if is_cut else cells)
+    ]
+    if is_cut:
+        lines.append((f"and {len(cells) - room + 1} more", True))
+    return [(line.rstrip(), is_note) for line, is_note in lines]
+
+
+def _cell(text: str, key: str, wide: int) -> str:
+    shown = shortened(text, wide)
+    blanks = " " * (wide - text_width(shown))
+    return shown + blanks if key in _TEXT_COLUMNS else blanks + shown
+
+
+def _total(widths: Mapping[str, int]) -> int:
+    return sum(widths.values()) + _GAP * (len(widths) - 1)
+
+
+def _host(node: Json, tasks: Iterable[Json]) -> Json:
+    count = sum(task["NodeID"] == node["NodeID"] for task in tasks)
+    return {"Name": node["Hostname"], **node, "Tasks": count}
+
+
+def _groups(tasks: Iterable[Json], key: str) -> list[Json]:
+    """Add the tasks up by a member; tasks without a stack are not in a list of stacks."""
+    groups: dict[str, Json] = {}
+    for task in tasks:
+        name = task[key]
+        if name:
+            group = groups.setdefault(name, {"Name": name, "Tasks": 0, **dict.fromkeys(_SUMS, 0)})
+            group["Tasks"] += 1
+            for member in _SUMS:
+                group[member] += task[member]
+    for group in groups.values():
+        group["CpuCores"] = round(group["CpuCores"], 4)
+    return list(groups.values())
+
+
+def _sort_key(sort: str) -> Callable[[Json], tuple[float, list[tuple[int, str]]]]:
+    figures: dict[str, Callable[[Json], float]] = {
+        "cpu": lambda row: row["CpuCores"],
+        "memory": lambda row: row["MemoryBytes"],
+        "network": lambda row: row["ReceivedBytesPerS"] + row["SentBytesPerS"],
+        "name": lambda _: 0,
+    }
+    return lambda row: (-figures[sort](row), natural_order(row["Name"]))
+
+
+def _scaled(size: float, base: int, units: Sequence[str]) -> str:
+    for unit in units[:-1]:
+        if size < base:
+            return f"{size:.0f} {unit}" if unit == units[0] else f"{size:.1f} {unit}"
+        size /= base
+    return f"{size:.1f} {units[-1]}"

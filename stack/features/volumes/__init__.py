@@ -1,0 +1,1 @@
+"""``stack volume``: lists, moves, saves and loads named volumes."""

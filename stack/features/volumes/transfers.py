@@ -1,0 +1,252 @@
+"""The commands of ``stack volume`` that copy data: move, save and load."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import math
+import os
+import sys
+from collections.abc import Generator, Iterable, Iterator
+from io import BufferedReader
+from pathlib import Path
+from typing import IO, cast
+
+import click
+
+from stack.console.command_context import pass_client
+from stack.console.confirmation import confirm, yes_option
+from stack.console.duration_type import duration
+from stack.console.files import whole_file
+from stack.console.terminal import say
+from stack.console.volume_jobs import follow_job
+from stack.deploy.poller import INTERVAL_S, Poller
+from stack.engine.client import EngineClient
+from stack.engine.payloads import Json
+from stack.errors import EngineUnreachable, NotFound, StackError, Unavailable, UsageError
+
+_ATTEMPTS = 5
+_DAY_S = 24 * 3600
+
+no_mirror_option = click.option(
+    "--no-mirror",
+    is_flag=True,
+    help="Need no room for a mirror of the volumes: the services wait until all is read.",
+)
+
+
+@click.command("move")
+@click.argument("name", metavar="VOLUME")
+@click.argument("node", metavar="NODE")
+@no_mirror_option
+@pass_client
+def move(client: EngineClient, name: str, node: str, *, no_mirror: bool) -> None:
+    """Move a volume with its data to another node, where its services continue.
+
+    The other volumes of these services move with it. Most of the data is copied while they run.
+    Then they stop for the rest, and start on the new node. If anything fails before that, they
+    continue where they were: run the command again. The old copy stays until 'stack volume prune'.
+    """
+    move_volume(client, name, node, no_mirror=no_mirror)
+
+
+def move_volume(
+    client: EngineClient, name: str, node: str = "", *, source: str = "", no_mirror: bool
+) -> None:
+    """Move a volume and print the steps; begin again if the leader changes.
+
+    Without a `node`, the leader takes the one with the fewest tasks among those with room. A
+    volume that has left the node with the ID `source` meanwhile stays where it is.
+    """
+    poller, job_id = Poller(), ""
+    for attempt in range(1, _ATTEMPTS + 1):
+        try:
+            job_id = client.move_volume(name, node, source=source, no_mirror=no_mirror)
+            follow_job(client, name, job_id)
+        except (NotFound, Unavailable) as error:
+            is_lost = "leader has changed" in str(error) or (
+                job_id and isinstance(error, Unavailable)
+            )
+            if attempt == _ATTEMPTS or not is_lost:
+                raise
+            say(f"{name}: the leader changed, beginning again")
+            poller.sleep(INTERVAL_S)
+        else:
+            return
+
+
+@click.command("save")
+@click.argument("names", nargs=-1, required=True, metavar="VOLUME...")
+@click.option(
+    "-o",
+    "--output",
+    type=click.Path(),
+    help="File, or for several volumes a directory; default: standard output.",
+)
+@click.option("--stop", is_flag=True, help="Stop the services instead of pausing them.")
+@click.option("--live", is_flag=True, help="Let the services run: files may not fit together.")
+@no_mirror_option
+@click.option(
+    "--max-pause",
+    "max_pause_s",
+    type=duration,
+    default=0.0,
+    metavar="SECONDS",
+    help="Give up if the pause takes longer; default: 30, with --no-mirror an hour.",
+)
+@pass_client
+def save(
+    client: EngineClient,
+    names: tuple[str, ...],
+    *,
+    output: str | None,
+    stop: bool,
+    live: bool,
+    no_mirror: bool,
+    max_pause_s: float,
+) -> None:
+    """Write the data of volumes as tar archives with a checksum, all of one moment.
+
+    The containers that use them are paused while the node brings a mirror up to date, from which
+    the archives are read. What they have not written yet is missing, as after a power failure,
+    which databases cope with. With --stop they end properly.
+
+    On a Docker Engine without stackd, in a Docker Swarm or not, the containers must be stopped
+    first, or run on with --live.
+    """
+    from stack.engine_api.volume_archive import DamagedArchive, split_archives
+
+    if stop and live:
+        raise UsageError("--stop and --live exclude each other")
+    if max_pause_s > _DAY_S:
+        raise UsageError(f"--max-pause {max_pause_s:g} is more than a day: allow less")
+    names, job_id = tuple(dict.fromkeys(names)), os.urandom(16).hex()
+    shown = ", ".join(names)
+    query = {
+        "while": "stopped" if stop else "running" if live else "paused",
+        "no-mirror": "1" if no_mirror else None,
+        "max-pause-ms": math.ceil(max_pause_s * 1000) or None,
+        "job": job_id,
+    }
+    with contextlib.ExitStack() as opened:
+        files = [opened.enter_context(_written(place)) for place in _places(names, output)]
+        archives = opened.enter_context(contextlib.closing(_archives(client, names, query)))
+        try:
+            for number, data in split_archives(archives, len(names)):
+                files[number].write(data)
+        except (DamagedArchive, EngineUnreachable) as error:
+            reason = _job(client, job_id).get("Error")
+            if isinstance(error, EngineUnreachable) and not reason:
+                raise
+            raise StackError(f"volume {shown} was not saved: {reason or error}") from None
+    for step in _job(client, job_id).get("Steps", ()):
+        say(f"{shown}: {step}", err=True)
+
+
+def _archives(client: EngineClient, names: tuple[str, ...], query: Json) -> Generator[bytes]:
+    """Iterate over the archives of a cluster, or else over those of a plain Docker Engine."""
+    try:
+        yield from client.volume_archives(names, query)
+    except NotFound:
+        if client.is_stackd():
+            raise
+        from stack.engine.engine_volumes import engine_archives
+
+        yield from engine_archives(client, names, is_live=query["while"] == "running")
+
+
+def _places(names: tuple[str, ...], output: str | None) -> list[str | None]:
+    """Return where the archives go; None is standard output."""
+    is_directory = output is not None and Path(output).is_dir()
+    if len(names) > 1 and not is_directory:
+        raise UsageError("several volumes need a directory that exists: name one with -o")
+    if output is None and sys.stdout.isatty():
+        raise UsageError("the archive is not for a terminal: name a file with -o, or use a pipe")
+    return [f"{output}/{Path(name).name}.tar" if is_directory else output for name in names]
+
+
+def _job(client: EngineClient, job_id: str) -> Json:
+    """Return what the leader knows of a backup; nothing if it is another one by now."""
+    try:
+        return client.volume_job(job_id)
+    except StackError:
+        return {}
+
+
+@contextlib.contextmanager
+def _written(output: str | None) -> Iterator[IO[bytes]]:
+    """Open a file, or standard output."""
+    if output is None:
+        yield sys.stdout.buffer
+        sys.stdout.buffer.flush()
+        return
+    try:
+        with whole_file(output) as file:
+            yield file
+    except OSError as error:
+        raise StackError(f"{output}: {error.strerror or error}") from None
+
+
+@click.command("load")
+@click.argument("name", metavar="VOLUME")
+@click.option(
+    "-i",
+    "--input",
+    "source",
+    type=click.Path(exists=True, dir_okay=False),
+    help="File; default: standard input.",
+)
+@click.option("--node", default="", metavar="NODE", help="Where to create a new volume.")
+@click.option(
+    "--plain",
+    is_flag=True,
+    help="Take a tar archive without a checksum, also with gzip, as from 'tar -C DIRECTORY -c .'.",
+)
+@yes_option
+@pass_client
+def load(
+    client: EngineClient, name: str, *, source: str | None, node: str, plain: bool, yes: bool
+) -> None:
+    """Replace the data of a volume by an archive of 'stack volume save', or by a plain one.
+
+    Nothing changes until all data has arrived and its checksum is right. Then the services that use
+    the volume stop for a moment.
+    """
+    from stack.engine_api.volume_archive import DamagedArchive
+    from stack.features.volumes.archives import plain_chunks, saved_chunks
+
+    if source is None and sys.stdin.isatty():
+        raise UsageError("no archive: name a file with -i, or use a pipe")
+    with open(source, "rb") if source is not None else _standard_input() as file:  # noqa: PTH123
+        chunks = plain_chunks(file) if plain else saved_chunks(file)
+        try:
+            first = next(chunks, b"")
+            if source is not None:
+                confirm(f"Replace all data in volume {name}?", yes=yes)
+            job_id = client.load_volume(name, node)
+            _send(client, job_id, itertools.chain([first], chunks))
+        except DamagedArchive as error:
+            raise StackError(f"volume {name} was not loaded: {error}") from None
+    follow_job(client, name, job_id)
+
+
+def _send(client: EngineClient, job_id: str, chunks: Iterable[bytes]) -> None:
+    """Send an archive; if reading it fails, the job ends too, and drops what it has got."""
+    offset = 0
+    try:
+        try:
+            for data in chunks:
+                client.send_volume_data(job_id, offset, data, is_end=False)
+                offset += len(data)
+        except (ValueError, OSError, KeyboardInterrupt):
+            with contextlib.suppress(StackError):
+                client.send_volume_data(job_id, offset + 1, b"", is_end=True)  # a gap fails it
+            raise
+        client.send_volume_data(job_id, offset, b"", is_end=True)
+    except Unavailable:  # the job knows why
+        if not client.volume_job(job_id)["Error"]:
+            raise
+
+
+def _standard_input() -> contextlib.nullcontext[BufferedReader]:
+    return contextlib.nullcontext(cast("BufferedReader", sys.stdin.buffer))
