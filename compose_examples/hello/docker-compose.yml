@@ -1,4 +1,4 @@
-# Three copies of a small web server, one on each of three hosts: a host port can be taken only once.
+# Three replicas of a small web server, one on each of three hosts: a host port can be taken only once.
 # There is no `name:`, so that the stock `docker stack deploy` takes this file too; the directory names it.
 
 services:

@@ -177,7 +177,7 @@ def routes_block() -> str:
             f"| `{route.method} {path}` | {action} | {TOKENS[route.tokens]} | {PAGE[route.page]} |"
         )
     rows = [re.sub(r"\|  (?=\|)", "| ", row) for row in rows]
-    head = "| route | in the audit log | deploy tokens | the page |"
+    head = "| route | in the audit log | deploy tokens | dashboard |"
     return "\n".join([head, "|---|---|---|---|", *rows])
 
 

@@ -72,12 +72,12 @@ AUTHORITY = (
     Typed(CERTIFICATES, 1, "stack cluster ca --rotate"),
     Typed(CERTIFICATES, 1, "stack cluster ca --rotate --ca-cert root.pem --ca-key root.key"),
 )
-COPY = (Typed(BACKUP, 1, "stack cluster backup /backup/cluster-$(date +%F).backup"),)
+COPY = (Typed(BACKUP, 1, "stack backup cluster create /backup/cluster-$(date +%F).backup"),)
 RESTORE = (
     Typed(
         BACKUP,
         3,
-        "stack cluster restore /backup/cluster-2026-11-25.backup --advertise-addr ADDRESS",
+        "stack backup cluster restore /backup/cluster-2026-11-25.backup --advertise-addr ADDRESS",
     ),
 )
 OVER_TCP = (

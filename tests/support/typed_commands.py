@@ -59,12 +59,12 @@ NOT_TYPED: Final = {
     ),
     **dict.fromkeys(
         (
-            "stack cluster elsewhere set s3:https://s3.example.com/BUCKET/shop --keep daily=7,weekly=4",
-            "stack cluster elsewhere ls",
-            "stack cluster elsewhere generations shop_data",
-            "stack volume restore shop_data --generation ID",
-            "stack cluster restore --from s3:https://s3.example.com/BUCKET/shop --advertise-addr ADDRESS",
-            "stack cluster elsewhere resume",
+            "stack backup offsite set s3:https://s3.example.com/BUCKET/shop --keep daily=7,weekly=4",
+            "stack backup offsite ls",
+            "stack backup offsite snapshots shop_data",
+            "stack backup restore --offsite --snapshot ID shop_data",
+            "stack backup cluster restore --from s3:https://s3.example.com/BUCKET/shop --advertise-addr ADDRESS",
+            "stack backup offsite resume",
         ),
         "tests/e2e/test_offsite_backups.py does, with a bucket in the lab",
     ),

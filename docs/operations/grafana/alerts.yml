@@ -17,7 +17,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.node_name }} is not ready: its tasks run elsewhere or wait for it"
+          summary: "{{ $labels.node_name }} is not ready: its tasks run on other nodes or wait for it"
           description: "`stack node ls` says why."
 
       - alert: NodeNotScraped
@@ -78,21 +78,21 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Volume {{ $labels.volume }} has no recent copy: see stack cluster doctor"
+          summary: "Volume {{ $labels.volume }} has no recent backup: see stack cluster doctor"
 
       - alert: NoCopyElsewhere
         expr: max by (volume) (stackyard_elsewhere_failing and on (instance) stackyard_raft_has_leader == 1) == 1 or time() - max by (volume) (stackyard_elsewhere_timestamp_seconds) > max by (volume) (stackyard_elsewhere_max_age_seconds)
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.volume }} is not saved elsewhere: see stack cluster doctor"
+          summary: "{{ $labels.volume }} has no recent off-site backup: see stack cluster doctor"
 
       - alert: VolumeProofFailed
         expr: max by (volume) (stackyard_volume_proof_failed and on (instance) stackyard_raft_has_leader == 1) == 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The copies of volume {{ $labels.volume }} have failed their proof: see stack cluster doctor"
+          summary: "The backups of volume {{ $labels.volume }} have failed their restore test: see stack cluster doctor"
 
       - alert: ScheduledRunFailed
         expr: max by (service) (stackyard_schedule_failed and on (instance) stackyard_raft_has_leader == 1) == 1
