@@ -1,0 +1,182 @@
+"""Backups, a domain and a cron job keep working while a cluster of 1492e12b is upgraded.
+
+The client of that release sets them up, with the commands and compose keys that it has.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.e2e.test_upgrade import hosts_with, upgrade
+from tests.support.proxy_lab import IMAGE, import_caddy
+from tools.lab.cluster import HOSTS, MANAGER, WORKERS, Cluster, lean, wait_for
+from tools.lab.host import environment, run
+from tools.lab.programs import tool
+
+RELEASE = "1492e12b"
+DOMAIN = "shop.test"
+REQUEST_PAUSE_S = 0.25
+AT_ONCE = ("--resolve-image", "never", "--stable", "0")
+STAY = "trap exit TERM; sleep 100000 & wait"
+
+
+def on(host: int) -> dict[str, Any]:
+    return {"constraints": [f"node.hostname==h{host}"]}
+
+
+class Shop:
+    """A web server, a cron job, and on each worker a volume with backups on both other nodes."""
+
+    def __init__(self, cluster: Cluster, directory: Path) -> None:
+        self.cluster, self.lab = cluster, cluster.lab
+        self._certificate = directory / "site.pem"
+
+    def set_up(self) -> None:
+        cluster = self.cluster
+        self.old_stack("cluster", "init", "--advertise-addr", cluster.address(MANAGER))
+        for host in WORKERS:
+            cluster.join(host)
+        import_caddy(self.lab)
+        made = run(
+            "openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256",
+            "-nodes", "-days", "90", "-subj", "/CN=shop", "-keyout", "-",
+            "-addext", f"subjectAltName=DNS:{DOMAIN},DNS:*.{DOMAIN}",
+        )  # fmt: skip
+        self._certificate.write_text(made.stdout)
+        self.old_stack(
+            *("entry", "up", "--image", IMAGE, "--ca", "local", *AT_ONCE),
+            *("--certificate", str(self._certificate), "--constraint", "node.hostname==h3"),
+        )
+        self.deploy(DOMAIN)
+
+    def deploy(self, *domains: str) -> None:
+        """Deploy with the old client, and wait until the last of the domains is served."""
+        self.old_stack("deploy", "-c", self._compose_file(domains), *AT_ONCE, "shop")
+        wait_for(domains[-1], lambda: self.get(domains[-1]) == "hello")
+
+    def _compose_file(self, domains: Sequence[str]) -> str:
+        job = {key: value for key, value in lean().items() if key != "deploy"}
+        services = {
+            "web": {
+                "image": IMAGE,
+                "command": ["caddy", "respond", "--listen", ":8080", "hello"],
+                "x-stack": {"http": [f"{domain}:8080" for domain in domains]},
+                "deploy": {"placement": on(2)},
+            },
+            "job": {**job, "entrypoint": ["true"], "x-stack": {"schedule": "@every 10s"}},
+        }
+        volumes = {}
+        for host in WORKERS:
+            services[f"db{host}"] = {
+                **lean(placement=on(host)),
+                "command": ["sh", "-c", STAY],
+                "volumes": [f"data{host}:/data"],
+            }
+            volumes[f"data{host}"] = {"x-stack": {"copies": 2, "every": "10s"}}
+        return self.cluster.compose_file({"services": services, "volumes": volumes})
+
+    def old_stack(self, *arguments: str) -> str:
+        program = str(tool(f"stackyard-{RELEASE}") / ".venv/bin/stack")
+        target = f"unix://{self.lab.host(MANAGER).stackd_socket}"
+        return run(program, "-H", target, *arguments, env=environment()).stdout
+
+    def get(self, domain: str) -> str:
+        """The answer of a domain, or curl's error."""
+        done = self.lab.enter(
+            MANAGER, "curl", "-sS", "-m", "30", "--cacert", str(self._certificate),
+            "--connect-to", f"::{self.cluster.address(MANAGER)}:", f"https://{domain}/",
+            check=False,
+        )  # fmt: skip
+        return done.stdout + done.stderr
+
+    @contextmanager
+    def visited(self) -> Iterator[None]:
+        """Request the domain as long as the context lasts; every request must be answered."""
+        is_over = threading.Event()
+
+        def visit() -> set[str]:
+            answers = set()
+            while not is_over.wait(REQUEST_PAUSE_S):
+                answers.add(self.get(DOMAIN))
+            return answers
+
+        with ThreadPoolExecutor(1) as pool:
+            visits = pool.submit(visit)
+            try:
+                yield
+            finally:
+                is_over.set()
+        assert visits.result() == {"hello"}
+
+    def check(self, stage: str) -> None:
+        """What is written now reaches both other nodes, and the job runs again."""
+        earlier = self._runs()
+        for host in WORKERS:
+            (self._docker_dir(host) / f"volumes/shop_data{host}/_data/stage").write_text(stage)
+        missing = {(source, target) for source in WORKERS for target in HOSTS if source != target}
+
+        def have_arrived() -> bool:
+            missing.difference_update([pair for pair in missing if stage in self._backed_up(*pair)])
+            return not missing
+
+        try:
+            wait_for(f"new backups {stage}", have_arrived)
+        except AssertionError as error:
+            error.add_note(f"missing, as (source, target): {sorted(missing)}")
+            error.add_note(self.cluster.stack("volume", "ls", code=None).stdout)
+            raise
+        wait_for(
+            f"a new run of the job {stage}",
+            lambda: any(s == "complete" for id, s in self._runs().items() if id not in earlier),
+        )
+
+    def containers(self) -> set[str]:
+        """The IDs of the containers that shall keep running."""
+        return {one.id for one in self.cluster.containers() if one.service != "shop_job"}
+
+    def _runs(self) -> dict[str, str]:
+        return {task.id: task.state for task in self.cluster.tasks("shop_job")}
+
+    def _backed_up(self, source: int, target: int) -> set[str]:
+        backups = self._docker_dir(target) / f"stackyard-copies/shop_data{source}"
+        return {file.read_text() for file in backups.glob("[!.]*/files/stage")}
+
+    def _docker_dir(self, host: int) -> Path:
+        return self.lab.path_in(host, self.lab.engine(host, "GET", "/info")["DockerRootDir"])
+
+
+@pytest.fixture
+def shop(tmp_path: Path) -> Iterator[Shop]:
+    with hosts_with(RELEASE) as cluster:
+        made = Shop(cluster, tmp_path)
+        made.set_up()
+        yield made
+
+
+def test_backups_a_domain_and_a_cron_job_keep_working_throughout_an_upgrade(shop: Shop) -> None:
+    cluster = shop.cluster
+
+    def is_old(host: int) -> bool:
+        return cluster.node(host)["Description"]["StackdVersion"].endswith(f"+g{RELEASE[:7]}")
+
+    assert all(map(is_old, HOSTS))
+    containers = shop.containers()
+    with shop.visited():
+        shop.check("before the upgrade")
+        for host, stage in (
+            (2, "with a new worker under the old leader"),
+            (MANAGER, "with an old worker under the new leader"),
+            (3, "after the upgrade"),
+        ):
+            upgrade(cluster, host)
+            wait_for(f"h{host} to report its release", lambda host=host: not is_old(host))
+            shop.check(stage)
+            shop.deploy(DOMAIN, f"h{host}.{DOMAIN}")  # the proxy still gets new routes
+    assert shop.containers() == containers
