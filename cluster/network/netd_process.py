@@ -90,7 +90,7 @@ class NetworkProcess:
 
     async def _serve(self, network: NodeNetwork, tasks: TaskGroup, stop: asyncio.Event) -> None:
         dns = DnsServer(tasks, random.SystemRandom())
-        plugin = Plugin(network, self._thread, lambda: dns.retain(network.sandboxes))
+        plugin = Plugin(network, self._thread)
         restored = tasks.create_task(self._restore(network, dns))
 
         async def control(request: Request) -> Response:
@@ -215,7 +215,7 @@ class NetworkProcess:
         self._may_expect_keys.set()
         async with self._names_lock:
             if (view := network.view) is not None:
-                self._name_problems = await dns.update(view, network.sandboxes)
+                self._name_problems = await dns.update(view)
 
     async def _verify(self, network: NodeNetwork, dns: DnsServer) -> None:
         thoroughly = True

@@ -1,6 +1,6 @@
 """Sends requests to the kernel through netlink(7), and reads its responses.
 
-`netlink` speaks rtnetlink with it, `conntrack` and `names.resolver_redirect` nfnetlink.
+`netlink` speaks rtnetlink with it, `conntrack` and `nftables` nfnetlink.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Final
 
 NETLINK_NETFILTER: Final = 12
 REQUEST, ACK, DUMP = 0x1, 0x4, 0x300
-REPLACE, EXCLUSIVE, CREATE, APPEND = 0x100, 0x200, 0x400, 0x800
+REPLACE, EXCLUSIVE, CREATE = 0x100, 0x200, 0x400
 NESTED: Final = 0x8000
 
 _ERROR, _DONE = 2, 3
@@ -84,9 +84,9 @@ def error_code(kind: int, body: bytes) -> int:
     return -int(struct.unpack_from("=i", body)[0]) if kind in {_ERROR, _DONE} else 0
 
 
-def netfilter_header(family: int = socket.AF_INET, resource: int = 0) -> bytes:
+def netfilter_header(family: int = socket.AF_INET) -> bytes:
     """Return what a message of nfnetlink has before its attributes."""
-    return struct.pack("!BBH", family, 0, resource)
+    return struct.pack("!BBH", family, 0, 0)
 
 
 def attribute(kind: int, value: bytes) -> bytes:

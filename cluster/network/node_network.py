@@ -388,17 +388,6 @@ class NodeNetwork:
         """Return the engine's IDs of all endpoints, each with that of its network."""
         return {key: known.engine_network for key, known in self._state.endpoints.items()}
 
-    @property
-    def sandboxes(self) -> dict[str, frozenset[tuple[str, str]]]:
-        """Network ID and address of each endpoint, by container."""
-        found: dict[str, set[tuple[str, str]]] = {}
-        for endpoint in self._state.endpoints.values():
-            if endpoint.is_joined:
-                addresses = filter(None, (endpoint.address, endpoint.address6.partition("/")[0]))
-                places = found.setdefault(endpoint.sandbox, set())
-                places.update((endpoint.network_id, address) for address in addresses)
-        return {sandbox: frozenset(places) for sandbox, places in found.items()}
-
     # ---- diagnosis
 
     def open_probe(self, order: DiagnosisOrder) -> list[ProbeNetwork]:

@@ -41,13 +41,10 @@ PROTOCOL_NAMES: Final = {6: "tcp", 17: "udp", 132: "sctp"}
 class Plugin:
     """Handles the engine's calls."""
 
-    def __init__(
-        self, networks: NodeNetwork, thread: Executor, left: Callable[[], None] = lambda: None
-    ) -> None:
-        """Handle the calls with `networks` in `thread`, and call `left` after containers leave."""
+    def __init__(self, networks: NodeNetwork, thread: Executor) -> None:
+        """Handle the calls with `networks` in `thread`."""
         self._networks = networks
         self._thread = thread
-        self._left = left
         self._methods: dict[str, Callable[[dict[str, Any]], dict[str, Any] | None]] = {
             "Plugin.Activate": lambda _: {"Implements": ["NetworkDriver"]},
             "NetworkDriver.GetCapabilities": lambda _: {
@@ -85,8 +82,6 @@ class Plugin:
         except Exception as error:  # noqa: BLE001 - reported to the engine and its user
             log.warning("network driver call failed", method=request.path, error=str(error))
             return _respond(500, {"Err": f"{DRIVER_NAME}: {error}"})
-        if request.path == "/NetworkDriver.Leave":
-            self._left()
         return _respond(200, result or {})
 
     def _create_network(self, call: dict[str, Any]) -> dict[str, Any]:

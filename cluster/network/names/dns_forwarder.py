@@ -1,7 +1,7 @@
 """Forwards queries for external names to the resolvers of the host, from the host's network.
 
-`dns_server` forwards the names that are not of the cluster. Over UDP they are sent in batches
-(`dns_batch`).
+`dns_server` forwards the names that are not of the cluster, and `dns_cache` keeps the responses.
+Each query has a new random port and a random identifier, so a forged response must guess both.
 """
 
 from __future__ import annotations
@@ -10,27 +10,19 @@ import asyncio
 import contextlib
 import functools
 import ipaddress
-import os
 import random
+import socket
 import time
-from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from cluster.network.names.dns_batch import (
-    PORT,
-    RESPONSE_TIMEOUT_S,
-    Batch,
-    Batches,
-    Query,
-    Respond,
-)
 from cluster.network.names.dns_cache import ResponseCache
+from cluster.network.names.dns_message import HEADER_BYTES, NOERROR
 
-CHECK_INTERVAL_S: Final = 0.01
-"""How long many queries for external names share the answer to whether the file has changed."""
-
+PORT: Final = 53
+RESPONSE_TIMEOUT_S: Final = 2.0
+MAX_DATAGRAM_BYTES: Final = 65535
 BOOT_CLOCK_S: Final = functools.partial(time.clock_gettime, time.CLOCK_BOOTTIME)
 RESOLV_CONF: Final = Path("/etc/resolv.conf")
 MAX_CONCURRENT: Final = 256
@@ -38,9 +30,6 @@ MAX_CONCURRENT: Final = 256
 MAX_PENDING: Final = 1024
 """Queries in progress and in the queue. More are refused at once, since the client would give up
 before they are sent."""
-
-MAX_IDLE_CLIENTS: Final = 64
-"""Containers that have their quota ready although none of their queries is pending."""
 
 SHARES: Final = 4
 """One container gets at most this fraction of both limits, so that it cannot block the others."""
@@ -55,100 +44,39 @@ class Forwarder:
         resolv_conf: Path = RESOLV_CONF,
         clock_s: Callable[[], float] = BOOT_CLOCK_S,
     ) -> None:
+        self._rng = rng
         self._resolv_conf = resolv_conf
         self._clock_s = clock_s
         self._cache = ResponseCache()
-        self._batches = Batches(rng, self._cache, clock_s)
-        self.queries = self._batches.queries
         self._read_at = 0
-        self._check_at = 0.0
         self._servers: list[str] = []
         self._all = _Quota(1)
         self._per_client: dict[str, _Quota] = {}
 
-    def cached(self, queries: Sequence[Query]) -> Sequence[bytes | None]:
-        """Return the first resolver's cached response to each query, without identifiers."""
-        now = self._clock_s()
-        if now >= self._check_at:
-            self.servers()
-            self._check_at = now + CHECK_INTERVAL_S
-        if not self._servers:
-            return [None] * len(queries)
-        server, get = self._servers[0], self._cache.get
-        return [get(server, rest, now) for _, rest, _ in queries]
-
-    def submit(self, client: str, queries: Sequence[Query], respond: Respond) -> None:
-        """Forward queries over UDP, after `cached` has returned None for each.
-
-        `respond` gets each response, or None if no resolver responds or too many queries wait.
-        """
-        own, everybody = self._quota_of(client), self._all
-        count = min(len(queries), own.room, everybody.room)
-        for query in queries[count:]:
-            respond(query, None)
-        if not count:
-            return
-        self._enter(client, own, count)
-
-        def leave(query: Query, response: bytes | None) -> None:
-            self._leave(client, own)
-            respond(query, response)
-
-        at_once = min(count, own.free, everybody.free)
-        if at_once:
-            own.free -= at_once
-            everybody.free -= at_once
-            Batch(self._batches, self._servers, leave).open(queries[:at_once], are_new=True)
-        for query in queries[at_once:count]:
-            self._when_free(own, functools.partial(self._send_late, query, leave))
-
-    def _send_late(self, query: Query, respond: Respond) -> None:
-        Batch(self._batches, self.servers(), respond).open([query])
-
-    async def forward_over_tcp(self, client: str, query: bytes) -> bytes | None:
-        """Return the first response of a resolver to a complete query, None if none responds."""
-        own = self._quota_of(client)
-        if not min(own.room, self._all.room):
+    async def forward(self, client: str, query: bytes, *, over_tcp: bool = False) -> bytes | None:
+        """Return the response to a query, None if no resolver responds or too many queries wait."""
+        servers = self.servers()
+        if servers and not over_tcp and (cached := self._cached(servers[0], query)):
+            return cached
+        own = self._per_client.get(client) or _Quota(SHARES)
+        if own.is_full or self._all.is_full:
             return None
-        self._enter(client, own, 1)
-        may_send: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._when_free(own, functools.partial(may_send.set_result, None))
-        try:
-            await asyncio.shield(may_send)
-            sent = self._batches.new_identifier() + query[2:]
-            for server in self.servers():
-                with contextlib.suppress(OSError, TimeoutError, asyncio.IncompleteReadError):
-                    async with asyncio.timeout(RESPONSE_TIMEOUT_S):
-                        return query[:2] + (await _over_tcp(server, sent))[2:]
-            return None
-        finally:  # a query that is cancelled while it waits gives its turn back when it gets it
-            may_send.add_done_callback(lambda _: self._leave(client, own))
-
-    def close(self) -> None:
-        """Forget all queries, and close the sockets."""
-        self._batches.close()
-
-    def _quota_of(self, client: str) -> _Quota:
-        return self._per_client.get(client) or _Quota(SHARES)
-
-    def _when_free(self, own: _Quota, send: Callable[[], None]) -> None:
-        own.take(functools.partial(self._all.take, send))
-
-    def _enter(self, client: str, own: _Quota, count: int) -> None:
         self._per_client[client] = own
-        own.pending += count
-        self._all.pending += count
-
-    def _leave(self, client: str, own: _Quota) -> None:
-        own.release()
-        self._all.release()
-        if not own.pending and len(self._per_client) > MAX_IDLE_CLIENTS:
-            del self._per_client[client]
+        own.pending += 1
+        self._all.pending += 1
+        try:
+            async with own.sending, self._all.sending:
+                return await self._ask_in_order(query, over_tcp=over_tcp)
+        finally:
+            own.pending -= 1
+            self._all.pending -= 1
+            if not own.pending:
+                del self._per_client[client]
 
     def servers(self) -> list[str]:
         """Return the host's resolvers; a changed file is read again."""
         try:
-            changed_at = os.stat(self._resolv_conf).st_mtime_ns  # noqa: PTH116 - in every query
+            changed_at = self._resolv_conf.stat().st_mtime_ns
             if changed_at != self._read_at:
                 self._servers = parse_resolv_conf(self._resolv_conf.read_text(errors="replace"))
                 self._read_at = changed_at
@@ -156,38 +84,36 @@ class Forwarder:
             self._servers, self._read_at = [], 0
         return self._servers
 
+    async def _ask_in_order(self, query: bytes, *, over_tcp: bool) -> bytes | None:
+        ask = _over_tcp if over_tcp else _over_udp
+        for server in self.servers():
+            if not over_tcp and (cached := self._cached(server, query)):
+                return cached
+            with contextlib.suppress(OSError, asyncio.IncompleteReadError):
+                async with asyncio.timeout(RESPONSE_TIMEOUT_S):
+                    response = await ask(server, self._rng.randbytes(2) + query[2:])
+                if not over_tcp:  # a response over TCP may be too long for a client over UDP
+                    self._cache.put(server, query[2:], response[2:], self._clock_s())
+                return query[:2] + response[2:]
+        return None
+
+    def _cached(self, server: str, query: bytes) -> bytes | None:
+        response = self._cache.get(server, query[2:], self._clock_s())
+        return None if response is None else query[:2] + response
+
 
 class _Quota:
     """The limits for all clients or for one of them: queries that are sent, and those that wait."""
 
-    __slots__ = ("_max_pending", "_waiting", "free", "pending")
-
     def __init__(self, shares: int) -> None:
-        self.free = MAX_CONCURRENT // shares
+        self.sending = asyncio.Semaphore(MAX_CONCURRENT // shares)
         self.pending = 0
         self._max_pending = MAX_PENDING // shares
-        self._waiting: deque[Callable[[], None]] = deque()
 
     @property
-    def room(self) -> int:
-        """How many more queries may wait."""
-        return self._max_pending - self.pending
-
-    def take(self, act: Callable[[], None]) -> None:
-        """Call `act` as soon as a query may be sent."""
-        if self.free:
-            self.free -= 1
-            act()
-        else:
-            self._waiting.append(act)
-
-    def release(self) -> None:
-        """End a query, and let the one be sent that has waited longest."""
-        self.pending -= 1
-        if self._waiting:
-            asyncio.get_running_loop().call_soon(self._waiting.popleft())
-        else:
-            self.free += 1
+    def is_full(self) -> bool:
+        """Whether no more queries may wait."""
+        return self.pending >= self._max_pending
 
 
 def parse_resolv_conf(text: str) -> list[str]:
@@ -200,6 +126,45 @@ def parse_resolv_conf(text: str) -> list[str]:
                 ipaddress.ip_address(words[1].partition("%")[0])
                 found.append(words[1])
     return found
+
+
+def connected_socket(server: str) -> socket.socket:
+    """Return a non-blocking UDP socket that is connected with a resolver.
+
+    Raises:
+        OSError: the resolver cannot be reached, or no descriptor is free.
+    """
+    # `connect` alone would ignore the interface in an address such as fe80::1%eth0.
+    found = socket.getaddrinfo(server, PORT, type=socket.SOCK_DGRAM, flags=socket.AI_NUMERICHOST)
+    family, _, _, _, address = found[0]
+    connected = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
+    try:
+        connected.connect(address)
+    except OSError:
+        connected.close()
+        raise
+    return connected
+
+
+async def _over_udp(server: str, query: bytes) -> bytes:
+    loop = asyncio.get_running_loop()
+    with connected_socket(server) as connected:
+        connected.send(query)
+        while True:
+            response = await loop.sock_recv(connected, MAX_DATAGRAM_BYTES)
+            if _is_response_to(query, response):
+                return response
+            await asyncio.sleep(0)  # `sock_recv` does not yield while datagrams keep coming
+
+
+def _is_response_to(query: bytes, response: bytes) -> bool:
+    """Whether a response has a query's identifier, and its question or an error without any."""
+    if len(response) < HEADER_BYTES or response[:2] != query[:2]:
+        return False
+    end = query.find(0, HEADER_BYTES) + 5  # behind the name, its type and its class
+    if response[HEADER_BYTES:end].lower() == query[HEADER_BYTES:end].lower():
+        return True
+    return response[4:6] == b"\0\0" and response[3] & 15 != NOERROR
 
 
 async def _over_tcp(server: str, query: bytes) -> bytes:

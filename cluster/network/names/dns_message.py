@@ -1,7 +1,7 @@
 """Parses DNS queries and encodes responses, as far as containers need them (RFC 1035, 2308, 6891).
 
-`dns_server` and `container_resolver` use it. It is written by hand because every name that a
-container looks up passes through here, and a general library takes three times as long.
+`dns_server` uses it. It is written by hand because every name that a container looks up passes
+through here, and a general library takes three times as long.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ PLAIN_LIMIT_BYTES: Final = 512
 EDNS_LIMIT_BYTES: Final = 1232  # fits every path, also through a tunnel
 TCP_LIMIT_BYTES: Final = 65535
 TTL_S: Final = 0
-"""Responses must not be cached: tasks come and go, and another query costs 50 microseconds."""
+"""Responses must not be cached: tasks come and go."""
 
 RESPONSE, TRUNCATED, RECURSION_DESIRED, RECURSION_AVAILABLE, CHECKING_DISABLED = (
     0x8000,
@@ -81,12 +81,6 @@ def parse_query(data: bytes) -> Query | None:
         return None
     name = b".".join(labels).lower()
     return Query(identifier, flags, name, kind, data[HEADER_BYTES:end], has_edns, limit)
-
-
-def encode_query(identifier: int, name: bytes, kind: int) -> bytes:
-    """Return a recursive query for an encoded name."""
-    header = struct.pack("!6H", identifier, RECURSION_DESIRED, 1, 0, 0, 0)
-    return header + name + struct.pack("!HH", kind, IN)
 
 
 def asked_for(query: Query, addresses: tuple[bytes, ...] | None) -> tuple[bytes, ...]:

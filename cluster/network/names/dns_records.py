@@ -59,7 +59,6 @@ class Client(msgspec.Struct, frozen=True):
     names: tuple[tuple[Mapping[bytes, tuple[bytes, ...]], bytes], ...]
     suffixes: tuple[bytes, ...]
     may_forward: bool
-    is_task: bool = False
     has_resolvers: bool = False
     is_mixed: bool = False
 
@@ -106,7 +105,6 @@ def build_directory(view: NodeView, before: Directory | None = None) -> Director
             zones,
             (network_id, *sorted({other for other, _ in members} - {network_id})),
             zones[network_id].stacks.get(task.service_id, ""),
-            is_task=bool(task.service_id),
             has_resolvers=task.has_resolvers,
         )
         for members in local.values()
@@ -182,7 +180,6 @@ def _client(
     networks: tuple[str, ...],
     stack: str = "",
     *,
-    is_task: bool = False,
     has_resolvers: bool = False,
 ) -> Client:
     known = tuple(zones[network_id] for network_id in networks if network_id in zones)
@@ -192,7 +189,6 @@ def _client(
         names=(*own, *((zone.names, zone.suffix) for zone in known)),
         suffixes=tuple(zone.suffix for zone in known),
         may_forward=any(not zone.view.is_internal for zone in known),
-        is_task=is_task,
         has_resolvers=has_resolvers,
         is_mixed=len({(zone.view.has_ipv4, zone.view.ipv6 is None) for zone in known}) > 1,
     )

@@ -3,8 +3,7 @@
 `cluster.network.netd_process` gives it each new view, `dns_records` has the names, and
 `dns_forwarder` resolves external ones. Containers use the engine's own resolver, which forwards
 unknown names from the container's namespace. So queries come from the address of the container in
-this network, over UDP, and over TCP for long responses. Tasks get most responses without that way,
-from `container_resolver`.
+this network, over UDP, and over TCP for long responses.
 """
 
 from __future__ import annotations
@@ -15,22 +14,14 @@ import functools
 import random
 import socket
 from collections import Counter
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
 from typing import Final, cast
 
+from cluster.log import log
 from cluster.model.network_counters import NameCounts
 from cluster.model.network_view import NodeView
 from cluster.network import namespaces
 from cluster.network.device_names import namespace_name
-from cluster.network.names.container_resolver import (
-    EXTERNAL,
-    ContainerResolvers,
-    Decision,
-    NameCounter,
-    Place,
-    failure,
-)
-from cluster.network.names.dns_batch import Query as ForwardedQuery
 from cluster.network.names.dns_forwarder import Forwarder
 from cluster.network.names.dns_message import (
     ANY,
@@ -49,7 +40,7 @@ from cluster.network.names.dns_message import (
     parse_query,
     pointer_response,
 )
-from cluster.network.names.dns_records import SEARCH_SUFFIX, Directory, build_directory, look_up
+from cluster.network.names.dns_records import Directory, build_directory, look_up
 from cluster.open_files import is_reserved
 from cluster.task_group import TaskGroup
 
@@ -59,37 +50,38 @@ TCP_IDLE_S: Final = 10.0
 MAX_TCP_PER_CLIENT: Final = 32
 """Each connection takes one of the open files of `stack-netd`, which all containers share."""
 
-MAX_TURNS: Final = 16
-"""Up to this many tasks, the responses for a name are encoded once for all turns."""
-
 Responder = Callable[[str, bytes], Awaitable[bytes | None]]
 """Returns the response to a query of a client's address, None if the query is invalid."""
+
+
+class _NameCounter:
+    """Counts the queries in one network, as `NameCounts`."""
+
+    def __init__(self) -> None:
+        self.questions = self.unknown = self.forwarded = self.failed = 0
 
 
 class DnsServer:
     """The resolver in all networks of the node; lives in the event loop."""
 
     def __init__(self, tasks: TaskGroup, rng: random.Random) -> None:
+        self._tasks = tasks
         self._forwarder = Forwarder(rng)
+        self._forwarding: set[asyncio.Task[None]] = set()
         self._directory = Directory()
-        self._listeners: dict[Place, _Listener] = {}  # by network and gateway
+        self._listeners: dict[tuple[str, str], _Listener] = {}  # by network and gateway
         self._offset = rng.getrandbits(16)
-        self._counters: dict[str, NameCounter] = {}  # by network ID
-        self._containers = ContainerResolvers(self, self._forwarder, tasks, rng)
+        self._counters: dict[str, _NameCounter] = {}  # by network ID
 
-    async def update(
-        self, view: NodeView, sandboxes: Mapping[str, frozenset[Place]] | None = None
-    ) -> dict[str, str]:
+    async def update(self, view: NodeView) -> dict[str, str]:
         """Use a new view, and listen in exactly its networks.
-
-        `sandboxes` are the places of each container, by path of its network namespace.
 
         Returns:
             The reason for each network in which it cannot listen, by network ID.
         """
         self._directory = build_directory(view, self._directory)
         problems: dict[str, str] = {}
-        wanted: set[Place] = {(network.id, network.gateway) for network in view.networks}
+        wanted = {(network.id, network.gateway) for network in view.networks}
         wanted.update((n.id, n.ipv6.gateway) for n in view.networks if n.ipv6 is not None)
         for place, listener in list(self._listeners.items()):
             if place not in wanted or not listener.is_current():
@@ -105,21 +97,7 @@ class DnsServer:
                 listener.close()
             else:
                 self._listeners[network_id, gateway] = listener
-        self._containers.update(
-            {
-                sandbox: frozenset(address for _, address in places)
-                for sandbox, places in (sandboxes or {}).items()
-                if any(
-                    place in self._directory.clients and self._directory.clients[place].is_task
-                    for place in places
-                )
-            }
-        )
         return problems
-
-    def retain(self, sandboxes: Mapping[str, object]) -> None:
-        """Leave the namespaces of containers that are not in `sandboxes` any more."""
-        self._containers.retain(sandboxes)
 
     @property
     def queries(self) -> int:
@@ -133,28 +111,32 @@ class DnsServer:
 
     def close(self) -> None:
         """Stop listening."""
-        self._containers.close()
-        self._forwarder.close()
+        for task in self._forwarding:
+            task.cancel()
         for listener in self._listeners.values():
             listener.close()
         self._listeners.clear()
 
-    def forward(
+    def respond_over_udp(
         self, network_id: str, client: str, data: bytes, send: Callable[[bytes], None]
     ) -> None:
-        """Send the response of an external resolver to a query over UDP."""
+        """Send the response to a query over UDP, now or when an external resolver has responded."""
+        query = parse_query(data)
+        if query is None:
+            return
+        if response := self.respond(network_id, client, query, query.limit):
+            send(response)
+            return
 
-        def respond(_: ForwardedQuery, response: bytes | None) -> None:
-            if response is None:
-                self.counter(network_id).failed += 1
-            send(failure(data) if response is None else data[:2] + response)
+        async def forward() -> None:
+            try:
+                send(await self._forward(network_id, client, data, query, over_tcp=False))
+            except Exception:  # one query must not end the process
+                log.exception("cannot forward a DNS query")
 
-        query = (data[:2], data[2:], None)
-        (known,) = self._forwarder.cached([query])
-        if known is None:
-            self._forwarder.submit(client, [query], respond)
-        else:
-            respond(query, known)
+        task = self._tasks.create_task(forward())
+        self._forwarding.add(task)
+        task.add_done_callback(self._forwarding.discard)
 
     async def respond_over_tcp(self, network_id: str, client: str, data: bytes) -> bytes | None:
         """Return the response to a query over TCP, None if it is invalid."""
@@ -162,18 +144,12 @@ class DnsServer:
         if query is None:
             return None
         response = self.respond(network_id, client, query, TCP_LIMIT_BYTES)
-        if response is None:
-            response = await self._forwarder.forward_over_tcp(client, data)
-            if response is None:
-                self.counter(network_id).failed += 1
-        return response or error_response(query, SERVFAIL)
+        return response or await self._forward(network_id, client, data, query, over_tcp=True)
 
     def respond(self, network_id: str, client: str, query: Query, limit: int) -> bytes | None:
         """Return the response to a query, None if the query must be forwarded."""
         directory = self._directory
-        if self._containers.is_probe(query.name, (network_id, client)):
-            return negative_response(query, NXDOMAIN, directory.serial)
-        counter = self.counter(network_id)
+        counter = self._counter(network_id)
         counter.questions += 1
         if not query.is_plain:
             return error_response(query, NOTIMP if query.flags & 0x7800 else FORMERR)
@@ -192,35 +168,17 @@ class DnsServer:
         counter.unknown += 1
         return negative_response(query, NXDOMAIN, directory.serial)
 
-    def decide(self, place: Place, query: Query) -> Decision | None:
-        """Decide what to do with a query that the engine's resolver has not seen."""
-        directory = self._directory
-        found = look_up(directory, *place, query.name)
-        if not query.is_plain:
-            return None
-        if found.pointer and query.kind in {PTR, ANY}:
-            return Decision((pointer_response(query, found.pointer)[2:],))
-        if addresses := asked_for(query, found.addresses):
-            return self._decide_turns(query, addresses)
-        if found.addresses:
-            return Decision((negative_response(query, NOERROR, directory.serial)[2:],))
-        if found.may_forward and not found.has_own_resolvers and query.kind != PTR:
-            return EXTERNAL
-        if query.name.endswith(SEARCH_SUFFIX) and not found.exists:
-            response = negative_response(query, NXDOMAIN, directory.serial)
-            return Decision((response[2:],), is_unknown=True)
-        return None  # the engine may know the name
+    async def _forward(
+        self, network_id: str, client: str, data: bytes, query: Query, *, over_tcp: bool
+    ) -> bytes:
+        counter = self._counter(network_id)
+        response = await self._forwarder.forward(client, data, over_tcp=over_tcp)
+        if response is None:
+            counter.failed += 1
+        return response or error_response(query, SERVFAIL)
 
-    def counter(self, network_id: str) -> NameCounter:
-        """Return the counter of a network."""
-        return self._counters.setdefault(network_id, NameCounter())
-
-    def _decide_turns(self, query: Query, addresses: tuple[bytes, ...]) -> Decision:
-        if len(addresses) > MAX_TURNS:
-            response = address_response(query, self._rotated(addresses), query.limit)
-            return Decision((response[2:],), is_fixed=False)
-        turns = (addresses[i:] + addresses[:i] for i in range(len(addresses)))
-        return Decision(tuple(address_response(query, t, query.limit)[2:] for t in turns))
+    def _counter(self, network_id: str) -> _NameCounter:
+        return self._counters.setdefault(network_id, _NameCounter())
 
     def _rotated(self, addresses: tuple[bytes, ...]) -> tuple[bytes, ...]:
         count = len(addresses)
@@ -324,14 +282,6 @@ class _Datagrams(asyncio.DatagramProtocol):
         self._transport = cast("asyncio.DatagramTransport", transport)  # no subclass before 3.12
 
     def datagram_received(self, data: bytes, addr: tuple[str, int]) -> None:
-        transport = self._transport
-        query = parse_query(data)
-        if query is None or transport is None:
-            return
-        response = self._dns.respond(self._network_id, addr[0], query, query.limit)
-        if response is not None:
-            transport.sendto(response, addr)
-        else:
-            self._dns.forward(
-                self._network_id, addr[0], data, lambda reply: transport.sendto(reply, addr)
-            )
+        assert self._transport is not None
+        send = functools.partial(self._transport.sendto, addr=addr)
+        self._dns.respond_over_udp(self._network_id, addr[0], data, send)

@@ -8,16 +8,6 @@ from tests.support.data_plane import DataPlane, eventually
 NXDOMAIN, NOERROR, SERVFAIL = "3", "0", "2"
 
 
-def is_direct(plane: DataPlane, place: str) -> bool:
-    """Whether the network process gets the queries before the engine."""
-    return "stackyard" in plane.inside(place, "nft", "list", "tables").stdout
-
-
-def make_direct(plane: DataPlane, place: str) -> None:
-    plane.send()
-    eventually(lambda: is_direct(plane, place), f"{place} has a resolver of its own")
-
-
 @pytest.mark.parametrize(
     ("place", "name", "answer"),
     [
@@ -111,9 +101,7 @@ def test_external_names_are_resolved_by_the_resolvers_of_the_container(
         resolver.stdout.close()
 
 
-def test_tasks_get_responses_without_the_engine(plane: DataPlane) -> None:
-    make_direct(plane, "web.1")
-    assert not is_direct(plane, "cli.1")  # a plain container
+def test_tasks_get_the_same_responses_as_plain_containers(plane: DataPlane) -> None:
     for name, answer in {
         "web": "0 10.50.1.200",
         "WEB.shop_front": "0 10.50.1.200",
@@ -134,7 +122,6 @@ def test_tasks_get_responses_without_the_engine(plane: DataPlane) -> None:
 
 
 def test_names_known_only_to_the_engine_can_be_resolved(plane: DataPlane) -> None:
-    make_direct(plane, "web.1")
     engine, web = plane.lab.engine, plane.containers["web.1"].id
     engine(1, "POST", "/networks/create", {"Name": "of-engine", "Driver": "bridge"})
     endpoint = {"Aliases": ["web", "db.example.org"]}
@@ -146,23 +133,16 @@ def test_names_known_only_to_the_engine_can_be_resolved(plane: DataPlane) -> Non
             lambda: plane.dns("web.1", "db.example.org") == f"0 {address}",
             "the engine responds first",
         )
-        plane.send()
-        assert not is_direct(plane, "web.1")
-        assert plane.dns("web.1", "db.example.org") == f"0 {address}"
     finally:
         engine(1, "POST", "/networks/of-engine/disconnect", {"Container": web})
         engine(1, "DELETE", "/networks/of-engine")
-    make_direct(plane, "web.1")
 
 
 def test_the_engine_resolves_names_while_the_network_process_is_down(plane: DataPlane) -> None:
-    make_direct(plane, "web.1")
     plane.lab.kill_netd(1)
     try:
-        assert not is_direct(plane, "web.1")
         assert plane.dns("web.1", "rr.2") == "0 10.50.1.32"
         assert plane.dns("web.1", "web") in {SERVFAIL, "error TimeoutError"}
     finally:
         plane.lab.start_netd(1)
-    eventually(lambda: is_direct(plane, "web.1"), "the new process responds")
-    assert plane.dns("web.1", "web") == "0 10.50.1.200"
+    eventually(lambda: plane.dns("web.1", "web") == "0 10.50.1.200", "the new process responds")
