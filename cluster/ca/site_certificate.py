@@ -1,4 +1,4 @@
-"""Reads what users want to know of a certificate that the entry serves."""
+"""Reads what users want to know of a certificate that the reverse proxy serves."""
 
 from __future__ import annotations
 

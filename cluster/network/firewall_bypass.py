@@ -1,4 +1,4 @@
-"""Finds published ports that strangers reach although the host's firewall closes them.
+"""Finds published ports that outside clients reach although the host's firewall closes them.
 
 Firewalls such as ufw and firewalld guard what is delivered to the host. A connection to a published
 port is translated and forwarded, and never meets those rules. `cluster.network.netd_process` runs
@@ -43,7 +43,7 @@ def bypassed_firewalls(order: DiagnosisOrder) -> tuple[BypassedFirewall, ...]:
         sources = {family: host.source_address_to(one) for family, one in FAR_AWAY.items()}
     found: list[BypassedFirewall] = []
     for family, source in sources.items():
-        # Strangers come by the default route; without one, by the way of other nodes.
+        # Outside clients come by the default route; without one, by the way of other nodes.
         device = devices.get(source) or devices.get(order.own_address, "")
         own = [one for one, at in devices.items() if at == device and family_of(one) == family]
         own = [one for one in own if not ipaddress.ip_address(one).is_link_local]
@@ -70,7 +70,7 @@ def bypassed(
         "family": (family.lower(),),
         "protocol": (port.protocol,),
         "iif": (device,),
-        "saddr": ("stranger",),
+        "saddr": ("outside",),
         "sport": (50_000,),
         "daddr": (ipaddress.ip_address(address),),
         "dport": (port.port,),

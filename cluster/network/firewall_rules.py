@@ -1,4 +1,4 @@
-"""Tells what the listed rules of a host's firewall do with the first packet of a stranger.
+"""Tells what the listed rules of a host's firewall do with an outside client's first packet.
 
 `cluster.network.firewall_bypass` reads the listings. Rules of iptables and of nftables become the
 same values. A condition that is not understood may hold or not, and both ways are followed: so a
@@ -97,7 +97,7 @@ def _condition(field: str, texts: Sequence[str], *, is_negated: bool = False) ->
 
 
 def _value(field: str, text: str) -> Value:
-    if field == "saddr":  # no network has all strangers but these
+    if field == "saddr":  # no network has all outside clients but these
         return "*" if text in {"0.0.0.0/0", "::/0", "2000::/3"} else "some"
     if field == "daddr":
         return ipaddress.ip_network(text, strict=False)

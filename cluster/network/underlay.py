@@ -2,7 +2,7 @@
 
 `cluster.network.node_network` has one `Underlay`, and `underlay_plan` computes its settings. The
 vxlan devices of encrypted networks have their UDP socket in this namespace, whose only device is
-WireGuard's. So no rule has to keep plain text in or strangers out: there is no other way, also
+WireGuard's. So no rule has to keep plain text in or other hosts out: there is no other way, also
 while the device is missing. The namespace exists only while the node has such a network.
 
 A node's next key is a peer ahead of its use, one with which no handshake succeeds: a peer has an

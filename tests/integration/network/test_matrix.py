@@ -15,13 +15,13 @@ from cluster.model.network_view import ServiceEndpoint
 from tests.support.data_plane import PORT, PROBE, PYTHON, DataPlane, Net, eventually
 
 KINDS = [f"{ip}-{way}" for ip in ("ipv4", "ipv6", "both") for way in ("plain", "encrypted")]
-GATEWAY, NEAR, FAR, CLIENT, STRANGER, VIP = 1, 11, 12, 21, 22, 200  # host numbers
+GATEWAY, NEAR, FAR, CLIENT, ISOLATED, VIP = 1, 11, 12, 21, 22, 200  # host numbers
 SERVICE = ServiceId("idm_web")
 
 
 @dataclass
 class Cell:
-    """A network with the containers near, far and asker, and an internal one: far and stranger."""
+    """A network with the containers near, far and asker, and an internal one: far and isolated."""
 
     net: Net
     internal: Net
@@ -70,7 +70,7 @@ def cells(plane: DataPlane) -> Iterator[dict[str, Cell]]:
         "near": (1, NEAR, nets, SERVICE),
         "far": (2, FAR, nets + internal, SERVICE),
         "asker": (1, CLIENT, nets, ""),
-        "stranger": (1, STRANGER, internal, ""),
+        "isolated": (1, ISOLATED, internal, ""),
     }
     try:
         for name, (host, number, joined, service) in members.items():
@@ -161,12 +161,12 @@ def test_connections_to_a_task_that_ended_are_reset(plane: DataPlane, cell: Cell
 def test_no_route_leads_into_another_network(plane: DataPlane, cell: Cell) -> None:
     for version in cell.versions:
         target, gateway = cell.at(FAR, version), cell.at(GATEWAY, version, cell.internal)
-        assert not plane.inside("stranger", "ip", "route", "add", target, "via", gateway).returncode
+        assert not plane.inside("isolated", "ip", "route", "add", target, "via", gateway).returncode
         try:
-            assert plane.ask("stranger", "tcp", target) == ["error OSError"]  # unreachable
+            assert plane.ask("isolated", "tcp", target) == ["error OSError"]  # unreachable
         finally:
-            plane.inside("stranger", "ip", "route", "del", target)
-    assert plane.dns("stranger", "near", "AAAA" if 6 in cell.versions else "A") == "3"
+            plane.inside("isolated", "ip", "route", "del", target)
+    assert plane.dns("isolated", "near", "AAAA" if 6 in cell.versions else "A") == "3"
 
 
 RECEIVE = """
@@ -205,13 +205,13 @@ def test_packets_with_a_forged_source_are_dropped(plane: DataPlane, cell: Cell) 
 def test_an_internal_network_has_no_way_out(plane: DataPlane, cell: Cell) -> None:
     host = plane.lab.host(2)
     for version in cell.versions:
-        assert plane.answering("stranger", "tcp", cell.at(FAR, version, cell.internal)) == {
+        assert plane.answering("isolated", "tcp", cell.at(FAR, version, cell.internal)) == {
             "far": 1
         }
         outside = host.address if version == 4 else host.address6
-        assert plane.ask("stranger", "tcp", outside) == ["error OSError"]
+        assert plane.ask("isolated", "tcp", outside) == ["error OSError"]
         gateway = cell.at(GATEWAY, version, cell.internal)
-        assert plane.dns("stranger", "www.example.org", "AAAA", server=gateway) == "3"
+        assert plane.dns("isolated", "www.example.org", "AAAA", server=gateway) == "3"
 
 
 def test_messages_of_1_mb_and_fragmented_datagrams_arrive(plane: DataPlane, cell: Cell) -> None:
