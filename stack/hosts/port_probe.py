@@ -121,7 +121,7 @@ class Probe:
         if port == "link":
             place = slice(8, 24) if self._family == socket.AF_INET6 else slice(12, 16)
             self._seen[text] = socket.inet_ntop(self._family, data[place])
-        if port != "link" or self._order["is_node"]:  # a node drops strangers' packets itself
+        if port != "link" or self._order["is_node"]:  # a node itself drops unknown senders
             self._heard.add(text)
 
 

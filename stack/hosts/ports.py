@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 CONTROL: Final = "2377/tcp"
 VOLUMES: Final = "2378/tcp"
-"""Tried only towards newcomers: a node may need it for a copy just then."""
+"""Tried only towards newcomers: a node may need it for a transfer just then."""
 
 _SECONDS: Final = 15
 
@@ -123,7 +123,7 @@ class Trial:
         error, warning = (_listed(closed[is_needed]) for is_needed in (True, False))
         return (
             error and f"closed: {error}: open that, at the provider or on the host",
-            warning and f"closed, and needed by later managers, networks or copies: {warning}",
+            warning and f"closed, and needed by later managers, networks or backups: {warning}",
         )
 
     def _tried(self, source: Peer, to: Peer) -> list[str]:

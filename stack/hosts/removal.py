@@ -47,7 +47,7 @@ class Removal:
         self._staying = [node for node in nodes if node not in self._nodes.values()]
         self._volumes: dict[Host, list[str]] = {}
         self._moved: dict[Host, list[str]] = {}  # their old copies are deleted
-        self._spare: dict[Host, list[str]] = {}  # copies of volumes that are well elsewhere
+        self._spare: dict[Host, list[str]] = {}  # backups of volumes that a ready node has
         self._own_id = client.info()["Swarm"]["NodeID"] if client else ""
         self._successor: Destination | None = None
         self.ends_cluster = bool(nodes) and not self._staying
@@ -72,10 +72,10 @@ class Removal:
             node_id = self._nodes[host]["ID"] if host in self._nodes else None
             here = (one for one in listed["Volumes"] if one["NodeID"] == node_id)
             used = {one["Name"]: one for one in here if one["Use"] != "own" or one["Services"]}
-            self._spare[host] = _spare_copies(listed, node_id)
-            for one in sorted({*step(host, "copies").split()} - {*self._spare[host]}):
+            self._spare[host] = _spare_backups(listed, node_id)
+            for one in sorted({*step(host, "backups").split()} - {*self._spare[host]}):
                 needed.append(one)
-                host.say(f"its copy of volume {one} may be the last: see 'stack volume recover'")
+                host.say(f"its backup of volume {one} may be the last: see 'stack backup restore'")
             lines = re.findall(r"(?m)^(\w[\w.-]*) (\d{1,15}) (\d)$", step(host, "volumes"))
             sizes = {one: int(kb) for one, kb, is_ours in lines if is_ours == "1" or one in used}
             for one, kb in sizes.items():
@@ -118,8 +118,8 @@ class Removal:
         def uninstall(host: Host) -> None:
             if deleted := (self._volumes if volumes == "delete" else self._moved).get(host):
                 host.run('docker volume rm -f "$@"', *deleted)
-            copies = step(host, "copies").split() if volumes == "delete" else self._spare[host]
-            step(host, "remove_copies", *copies)
+            backups = step(host, "backups").split() if volumes == "delete" else self._spare[host]
+            step(host, "remove_backups", *backups)
             kept = apt_step(host, "uninstall", patience_s=self._timeout_s)
             host.say(f"uninstalled{kept and f'; {kept[:400]}'}")
 
@@ -221,8 +221,8 @@ def _require_majority(staying: Sequence[Node]) -> None:
         )
 
 
-def _spare_copies(listed: Json, node_id: str | None) -> list[str]:
-    """Return the volumes whose copies on a node are of data that a ready node has."""
+def _spare_backups(listed: Json, node_id: str | None) -> list[str]:
+    """Return the volumes whose backups on a node are of data that a ready node has."""
     data = (one for one in listed["Volumes"] if one["Use"] == "data")
     well = {one["Name"] for one in data if one.get("NodeState") == "ready"}
     return [

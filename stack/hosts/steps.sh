@@ -1,3 +1,4 @@
+# shellcheck shell=sh
 # The steps of 'stack node add' and 'stack node uninstall' on a host; steps.py calls them.
 # Each can be repeated. What a step adds to the host is recorded first, so that it can be undone.
 
@@ -33,7 +34,7 @@ check() {
     case $(dockerd --version 2>/dev/null) in
         'Docker version 1'*) fail "its Docker Engine is too old: install 20.10 or newer" ;;
     esac
-    [ -z "$(needed)" ] || has apt-get || fail "it has no apt: install there first:" $(needed)
+    [ -z "$(needed)" ] || has apt-get || fail "it has no apt: install there first: $(needed | xargs)"
     room /opt "$1"
     if has dockerd; then room /var/lib $(($1 + 100000)); else room /var/lib $(($1 + 600000)); fi
 }
@@ -121,6 +122,7 @@ rule() {
     esac
 }
 
+# shellcheck disable=SC2086 # ufw takes a rule as several words
 change_rule() {
     text=$(rule "$4" "$2" "$3")
     case $4-$1 in
@@ -161,11 +163,12 @@ missing() {
 quietly() {
     said=$(mktemp)
     "$@" </dev/null >"$said" 2>&1 && code=0 || code=$?
-    [ $code = 0 ] || grep -m 2 -E '^E: |rror|No space' "$said" >&2 || tail -n 1 "$said" >&2
+    [ "$code" = 0 ] || grep -m 2 -E '^E: |rror|No space' "$said" >&2 || tail -n 1 "$said" >&2
     rm -f "$said"
-    return $code
+    return "$code"
 }
 
+# shellcheck disable=SC2086 # $install is a command with its arguments
 install_packages() {
     quietly dpkg --configure -a
     quietly apt-get update || [ -n "$(apt-cache madison docker.io)" ] # one source may be broken
@@ -219,23 +222,23 @@ volumes() {
     done
 }
 
-copies_directory() {
+backups_directory() {
     root=$(docker info --format '{{.DockerRootDir}}' 2>/dev/null) || root=
     echo "${root:-$ENGINE_DATA}/stackyard-copies"
 }
 
-# Prints the volumes of other nodes of which the host has a whole copy.
-copies() {
-    for copy in "$(copies_directory)"/*/*; do [ ! -d "$copy" ] || basename "${copy%/*}"; done
+# Prints the volumes of other nodes of which the host has a complete backup.
+backups() {
+    for backup in "$(backups_directory)"/*/*; do [ ! -d "$backup" ] || basename "${backup%/*}"; done
 }
 
-# Removes the copies of some volumes, and with the last one what is left of unfinished ones.
-remove_copies() {
-    top=$(copies_directory)
+# Removes the backups of some volumes, and with the last one what is left of unfinished ones.
+remove_backups() {
+    top=$(backups_directory)
     for name; do
-        case $name in '' | .* | */*) ;; *) rm -rf --one-file-system "$top/$name" ;; esac
+        case $name in '' | .* | */*) ;; *) rm -rf --one-file-system "${top:?}/$name" ;; esac
     done
-    [ -n "$(copies)" ] || rm -rf --one-file-system "$top"
+    [ -n "$(backups)" ] || rm -rf --one-file-system "$top"
 }
 
 # Takes back what was done for a host that has not joined: $1 is the directory of the package.
@@ -258,16 +261,17 @@ uninstall() {
     if { [ -e $RECORD/engine ] || grep -qsx docker.io $RECORD/packages; } && {
         docker ps -aq || true
         volumes
-        copies
+        backups
         find /var/lib/docker/containers /var/lib/docker/volumes/*/_data -mindepth 1 -maxdepth 1 || true
     } 2>/dev/null | grep -q .; then
-        echo "the Docker Engine stays, as it has containers, volumes or copies"
+        echo "the Docker Engine stays, as it has containers, volumes or backups"
         return
     fi
     remove_packages
     rm -rf $RECORD
 }
 
+# shellcheck disable=SC2013,SC2086 # $ours and $table are lists of words
 remove_packages() {
     ours=$(for name in $(sort -u $RECORD/packages 2>/dev/null); do
         if dpkg-query -W "$name" >/dev/null 2>&1; then echo "$name"; fi

@@ -117,7 +117,7 @@ class Shop:
 
     def check(self, stage: str) -> None:
         """What is written now reaches both other nodes, and the job runs again."""
-        earlier = self._runs()
+        earlier = {task.id for task in self.cluster.tasks("shop_job")}
         for host in WORKERS:
             (self._docker_dir(host) / f"volumes/shop_data{host}/_data/stage").write_text(stage)
         missing = {(source, target) for source in WORKERS for target in HOSTS if source != target}
@@ -132,17 +132,14 @@ class Shop:
             error.add_note(f"missing, as (source, target): {sorted(missing)}")
             error.add_note(self.cluster.stack("volume", "ls", code=None).stdout)
             raise
-        wait_for(
-            f"a new run of the job {stage}",
-            lambda: any(s == "complete" for id, s in self._runs().items() if id not in earlier),
-        )
+        wait_for(f"a new run of the job {stage}", lambda: self._completed_runs() - earlier)
 
     def containers(self) -> set[str]:
         """The IDs of the containers that shall keep running."""
         return {one.id for one in self.cluster.containers() if one.service != "shop_job"}
 
-    def _runs(self) -> dict[str, str]:
-        return {task.id: task.state for task in self.cluster.tasks("shop_job")}
+    def _completed_runs(self) -> set[str]:
+        return {task.id for task in self.cluster.tasks("shop_job") if task.state == "complete"}
 
     def _backed_up(self, source: int, target: int) -> set[str]:
         backups = self._docker_dir(target) / f"stackyard-copies/shop_data{source}"

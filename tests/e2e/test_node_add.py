@@ -256,10 +256,10 @@ def test_a_manager_goes_only_when_its_data_has_a_place(site: Site) -> None:
 def test_the_last_nodes_leave_nothing_but_an_engine_that_was_there(site: Site) -> None:
     command = ("node", "uninstall", "cloud@h2", "h3", "--volumes", "delete")
     assert "pass --yes" in site.stack(*command, code=2)
-    copy = "/var/lib/docker/stackyard-copies/lost_data/round/files"
+    backup = "/var/lib/docker/stackyard-copies/lost_data/run/files"
     for host in (2, 3):
-        site.hosts.run(host, f"mkdir -p {copy}; echo row >{copy}/rows")
-    assert "copy of volume lost_data may be the last" in site.stack(*command, "--yes")
+        site.hosts.run(host, f"mkdir -p {backup}; echo row >{backup}/rows")
+    assert "backup of volume lost_data may be the last" in site.stack(*command, "--yes")
     assert "stackyard" not in site.hosts.run(3, "ls /var/lib/docker")
     assert not (left := site.changes(2)), "\n".join(left)
     assert [line for line in site.changes(3) if "stk" in line or "stack" in line] == []

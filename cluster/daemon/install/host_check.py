@@ -104,10 +104,10 @@ def clock_problems(adjtimex: Callable[[object], int] | None = None) -> list[Prob
 
 def program_problems(programs: Path) -> Iterator[Problem]:
     """Check who may change and run the programs; the directories above count too."""
-    elsewhere = "install the package below /opt or /usr/local"
+    fix = "install the package below /opt or /usr/local"
     directories = (programs, *programs.parents)
     if owned := [path for path in directories if path.stat().st_uid != 0]:
-        text = f"{owned[0]} does not belong to root: its owner can become root here: {elsewhere}"
+        text = f"{owned[0]} does not belong to root: its owner can become root here: {fix}"
         yield Problem(text, is_error=False)
     if any(not path.stat().st_mode & 0o001 for path in directories):
-        yield Problem(f"only root can run 'stack' in {programs}: {elsewhere}", is_error=False)
+        yield Problem(f"only root can run 'stack' in {programs}: {fix}", is_error=False)

@@ -1,4 +1,4 @@
-"""What a removal names, deletes and refuses. The steps on copies run, in a directory of the test."""
+"""What a removal names, deletes and refuses. The steps on backups run, in a directory of the test."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from stack.hosts.host import Host
 
 
 class Cluster:
-    """The client of a manager and the worker h2, which has copies of the volumes a, b and c."""
+    """The client of a manager and the worker h2, which has backups of the volumes a, b and c."""
 
     endpoint = SimpleNamespace(scheme="tcp")
 
@@ -27,7 +27,7 @@ class Cluster:
         self.said: list[str] = []
         self.fleet = Fleet(lambda _, text: self.said.append(text), str, may_ask=False)
         for name in "abc":
-            (top / name / "round").mkdir(parents=True)
+            (top / name / "run").mkdir(parents=True)
 
     def nodes(self) -> list[Any]:
         return [
@@ -52,7 +52,7 @@ class Cluster:
         }
 
     def step(self, _: Host, name: str, *values: str) -> str:
-        if "copies" not in name:
+        if "backups" not in name:
             return ""
         script = f'{steps._STEPS}\ndocker() {{ echo {self.top.parent}; }}\n"$@"'
         return Host(THIS_HOST, self.top, lambda *_: None).run(script, name, *values)
@@ -77,7 +77,7 @@ def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster
 
 
 @pytest.mark.parametrize(("volumes", "left"), [("keep", "bc"), ("move", "bc"), ("delete", "")])
-def test_a_copy_that_may_be_the_last_is_named_and_goes_only_when_asked(
+def test_a_backup_that_may_be_the_last_is_named_and_goes_only_when_asked(
     cluster: Cluster, volumes: str, left: str
 ) -> None:
     run = cluster.removal()
