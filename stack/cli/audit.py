@@ -45,7 +45,7 @@ def audit(client: EngineClient, *, stack: str, since: str, limit: int, listing: 
     """Show who changed what in the cluster, newest first, with any client.
 
     Rejected requests of deploy tokens are included, at most one per minute. The table has the first
-    changes of each entry, --json up to 50. The newest 3000 entries are kept.
+    changes of each record, --json up to 50. The newest 3000 records are kept.
     """
     try:
         found = client.audit(stack=stack, since=parse_since(since, client), limit=limit)

@@ -29,8 +29,7 @@ from stack.engine.endpoint import STACKD_SOCKET, add_context_note
 from stack.engine.payloads import Json
 from stack.engine_api.well_known import DEFAULT_ENCRYPTION_PORT
 from stack.errors import StackError, UsageError
-from stack.features.backups.cluster import backup, restore
-from stack.features.backups.offsite import elsewhere
+from stack.features.backups.cluster import create, restore
 
 _FORCE_QUESTION = (
     "This manager becomes the only one, with the state it has. Other managers become workers if"
@@ -52,8 +51,9 @@ def cluster() -> None:
     """Manage the cluster."""
 
 
-for _command in (ca, encryption, lock, unlock, unlock_key, backup, restore, elsewhere, upgrade):
+for _command in (ca, encryption, lock, unlock, unlock_key, restore, upgrade):
     cluster.add_command(_command)
+cluster.add_command(create, "backup")
 
 
 @cluster.command("init")
@@ -212,7 +212,7 @@ def leave(ctx: click.Context, *, force: bool, yes: bool) -> None:
     if kept:
         _print_restore_steps(kept, is_alone=swarm.get("Managers") == 1)
     elif not (swarm.get("ControlAvailable") and swarm.get("Managers") == 1):
-        say("'stack node ls' still lists it: 'stack node rm NAME' on a manager removes its entry.")
+        say("'stack node ls' still lists it: 'stack node rm NAME' on a manager removes it.")
 
 
 def _print_restore_steps(kept: Json, *, is_alone: bool) -> None:

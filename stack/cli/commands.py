@@ -62,12 +62,13 @@ SECTIONS = {
         "node": ("cli.node:node", "Manage nodes."),
         "service": ("cli.service:service", "Manage services."),
         "network": ("cli.network:network", "Manage networks."),
-        "entry": (
-            "features.proxy.commands:entry",
-            "Manage the entry, which gives services domains and HTTPS.",
-        ),
+        "proxy": ("features.proxy.commands:proxy", "Manage the built-in HTTPS reverse proxy."),
         "image": ("features.registry.commands:image", "Manage images that the cluster keeps."),
         "volume": ("features.volumes.commands:volume", "Manage named volumes."),
+        "backup": (
+            "features.backups.commands:backup",
+            "Back up and restore volumes and the cluster.",
+        ),
         "secret": ("cli.secrets_and_configs:secret", "Manage secrets."),
         "configs": ("cli.secrets_and_configs:configs", "Manage configs of services."),
         "token": ("cli.token:token", "Manage deploy tokens."),
@@ -83,8 +84,23 @@ SECTIONS = {
 }
 """The commands as ``stack --help`` groups them: where each is in `stack`, and its summary."""
 
-_ALIASES = {"secrets": "secret"}
-_OF_CONFIGS = ("ls", "create", "inspect", "rm")
+FORMER_NAMES = {
+    "entry": "proxy",
+    "volume prove": "backup verify",
+    "volume recover": "backup restore",
+    "volume restore": "backup restore --offsite",
+    "volume rate": "backup rate",
+    "cluster elsewhere generations": "backup offsite snapshots",
+    "cluster elsewhere save": "backup offsite run",
+    "cluster elsewhere": "backup offsite",
+}
+"""Commands of earlier releases and what they run, longer ones first. Help does not list them."""
+
+_ALIASES = {
+    **FORMER_NAMES,
+    "secrets": "secret",
+    **{f"config {name}": f"configs {name}" for name in ("ls", "create", "inspect", "rm")},
+}
 _DETACHING = ("deploy", "rollback")
 _VALUES = {
     **dict.fromkeys(("1", "t", "true"), "--detach"),
@@ -104,14 +120,21 @@ def import_command(name: str) -> click.Command | None:
 
 
 def without_alias(words: list[str]) -> list[str]:
-    """Replace other spellings: ``secrets ls``, ``config ls``, and ``deploy --detach=true``."""
-    if words[0] == "config" and words[1:2] and words[1] in _OF_CONFIGS:
-        return ["configs", *words[1:]]
-    if words[0] == "entry" and all(w[:1] == "-" and w not in ("--help", "-h") for w in words[1:2]):
-        return ["entry", "status", *words[1:]]
+    """Replace former names and other spellings, such as ``config ls`` or ``--detach=true``."""
     if words[0] in _DETACHING:
         return [_without_value(word) for word in words]
-    return [_ALIASES.get(words[0], words[0]), *words[1:]]
+    for alias, command in _ALIASES.items():
+        start = alias.split()
+        if words[: len(start)] == start:
+            return [*command.split(), *words[len(start) :]]
+    return words
+
+
+def with_default_command(words: list[str]) -> list[str]:
+    """Make ``proxy status`` of ``proxy`` without a command."""
+    if words[0] == "proxy" and all(w[:1] == "-" and w not in ("--help", "-h") for w in words[1:2]):
+        return ["proxy", "status", *words[1:]]
+    return words
 
 
 def _without_value(word: str) -> str:

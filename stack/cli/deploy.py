@@ -136,8 +136,10 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
 def _show_addresses(client: EngineClient, wanted: StackSpec, output: Output) -> None:
     routes = [(one["Name"], route) for one in wanted.services for route in routes_of(one["Labels"])]
     try:
-        if routes and not client.entry()["Nodes"]:
-            raise StackError("no entry runs; an administrator starts it with 'stack entry up'")
+        if routes and not client.proxy()["Nodes"]:
+            raise StackError(
+                "the reverse proxy is not running; an administrator starts it with 'stack proxy up'"
+            )
     except StackError as error:
         output.show(WarningEvent(message=f"{routes[0][1].name} is not served: {error}"))
         return

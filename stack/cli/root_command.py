@@ -10,7 +10,14 @@ from typing import Any
 import click
 from click.shell_completion import CompletionItem
 
-from stack.cli.commands import EXIT_CODES, HELP, SECTIONS, import_command, without_alias
+from stack.cli.commands import (
+    EXIT_CODES,
+    HELP,
+    SECTIONS,
+    import_command,
+    with_default_command,
+    without_alias,
+)
 from stack.console.command_context import add_server_notes
 from stack.console.terminal import say
 from stack.errors import StackError
@@ -38,7 +45,8 @@ class RootGroup(click.Group):
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Find the command to run. The error for an unknown one says what to use instead."""
-        name, *rest = args = without_alias(args)
+        args = without_alias(args)
+        name, *rest = args if ctx.resilient_parsing else with_default_command(args)
         known = self.list_commands(ctx)
         if name not in known and not name.startswith("-") and not ctx.resilient_parsing:
             from stack.cli.suggestions import suggest

@@ -11,7 +11,7 @@ _STARTS = (
 )
 
 
-ELSEWHERE = {
+INSTEAD = {
     "up": "'stack deploy' creates and updates a stack",
     "create": "'stack deploy' creates a stack, 'stack service create' a service",
     "update": "'stack deploy' updates a stack, 'stack service update' a service",
@@ -49,19 +49,30 @@ ELSEWHERE = {
     "join": "'stack cluster join' adds this node to a cluster",
     "leave": "'stack cluster leave' removes this node from its cluster",
     "doctor": "'stack cluster doctor' diagnoses problems",
+    "restore": "'stack backup restore VOLUME' restores a volume, 'stack backup cluster restore' "
+    "the cluster",
+    "snapshot": "'stack backup run VOLUME' backs up a volume, 'stack backup offsite snapshots' "
+    "lists off-site snapshots",
+    "ingress": "'stack proxy' manages the reverse proxy, 'stack services' lists published ports",
+    "cron": "a cron job is a service with 'x-stack: {schedule: ...}': 'stack service runs SERVICE' "
+    "lists its runs, 'stack service run SERVICE' starts one",
 }
-"""What does the work of commands that people know from Docker and Compose."""
+"""What does the work of commands that people know from Docker, Compose and other tools."""
 
 
 _OF_SERVICES = ("restart", "start", "stop", "pause", "unpause", "kill", "stats", "events")
 IN_GROUPS = {
-    **{("service", name): ELSEWHERE[name] for name in _OF_SERVICES},
+    **{("service", name): INSTEAD[name] for name in _OF_SERVICES},
     ("service", "exec"): "'stack exec SERVICE COMMAND' runs a command in a task",
     ("service", "status"): "'stack service ps SERVICE' lists the tasks of a service",
     ("volume", "create"): "a deployment creates volumes, 'stack volume load' one with data",
-    ("volume", "backup"): "'stack volume save VOLUME -o FILE' writes an archive",
+    (
+        "volume",
+        "backup",
+    ): "'stack backup run VOLUME' backs it up to other nodes, 'stack volume save "
+    "VOLUME -o FILE' to a file",
     ("node", "join"): "'stack node add USER@HOST' adds a node",
-    ("node", "leave"): ELSEWHERE["leave"],
+    ("node", "leave"): INSTEAD["leave"],
     ("cluster", "join-token"): "'stack cluster token worker' prints the command that adds a node",
     ("cluster", "status"): "'stack node ls' lists the nodes, 'stack cluster doctor' problems",
 }
@@ -77,14 +88,14 @@ def suggest(name: str, commands: Sequence[str]) -> str:
     """
     from difflib import get_close_matches
 
-    if name not in ELSEWHERE:
-        similar = get_close_matches(name.lower(), [*commands, *ELSEWHERE], n=1, cutoff=0.7)
+    if name not in INSTEAD:
+        similar = get_close_matches(name.lower(), [*commands, *INSTEAD], n=1, cutoff=0.7)
         if not similar:
             return ""
         if similar[0] in commands:
             return f"Did you mean '{similar[0]}'?"
         name = similar[0]
-    return sentence(ELSEWHERE[name])
+    return sentence(INSTEAD[name])
 
 
 def sentence(hint: str) -> str:

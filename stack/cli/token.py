@@ -75,9 +75,9 @@ def token() -> None:
     metavar="PERMISSION",
     help="Additional permission of its services. privileged, host-binds, devices and capabilities "
     "each give root access to every node, host-namespaces and unconfined nearly so; others are "
-    "volumes, log-drivers, ports, exec, to enter running containers, and http=NAME, for a name at "
-    "the entry or with '*.' for those below it. workers-only is a restriction: no tasks on "
-    "managers. Repeatable.",
+    "volumes, log-drivers, ports, exec, to enter running containers, and http=DOMAIN, for a domain "
+    "of the reverse proxy or with '*.' for its subdomains. workers-only is a restriction: no tasks "
+    "on managers. Repeatable.",
 )
 @click.option(
     "--network",

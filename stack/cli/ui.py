@@ -1,4 +1,4 @@
-"""``stack dashboard``, also ``stack ui``: opens the cluster's web page in a browser."""
+"""``stack dashboard``, also ``stack ui``: opens the dashboard in a browser."""
 
 from __future__ import annotations
 
@@ -33,17 +33,18 @@ def ui(client: EngineClient, *, port: int, no_browser: bool) -> None:
     that it connects with. The printed address works once, in one browser. Root has to open it by
     hand. End with Ctrl-C.
     """
-    from stack.engine.dashboard_relay import PageRelay  # imports an HTTP server
+    from stack.engine.dashboard_relay import DashboardRelay  # imports an HTTP server
 
     try:
         with client:
-            client.page_session()
+            client.dashboard_session()
     except NotFound:
         raise NotFound(
-            404, "the server has no page: upgrade stackd there, or connect to an upgraded manager"
+            404,
+            "the server has no dashboard: upgrade stackd there, or connect to an upgraded manager",
         ) from None
     try:
-        relay = PageRelay(client.endpoint, port)
+        relay = DashboardRelay(client.endpoint, port)
     except OSError as error:
         raise StackError(f"cannot listen on 127.0.0.1:{port}: {error.strerror or error}") from None
     with relay:

@@ -70,7 +70,7 @@ class WarningEvent(Event, frozen=True, kw_only=True, tag="warning"):
 
 
 class AddressEvent(Event, frozen=True, kw_only=True, tag="address"):
-    """The entry serves a service at an address."""
+    """The reverse proxy serves a service at an address."""
 
     service: str
     url: str

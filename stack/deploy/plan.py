@@ -146,7 +146,7 @@ def _exclusive(spec: Json) -> set[str]:
 
 
 def _published(spec: Json, mode: str = "") -> set[tuple[int, str]]:
-    """Return a service's published ports, and its addresses at the entry as those of port 0."""
+    """Return a service's published ports, and its domains as the addresses of port 0."""
     routes = () if mode else routes_of(spec.get("Labels") or {})
     ports = (spec.get("EndpointSpec") or {}).get("Ports") or ()
     return {

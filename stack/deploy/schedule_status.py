@@ -1,4 +1,4 @@
-"""Describes the schedule of a service, as the API has it in the member ``Schedule``."""
+"""Describes the schedule of a cron job, as the API has it in the member ``Schedule``."""
 
 from __future__ import annotations
 

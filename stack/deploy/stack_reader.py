@@ -55,7 +55,7 @@ def read_stack(
     label = stack_label(wanted.name)
     services = client.services({"label": label}, status=True)
     volumes = _volumes(client, wanted)
-    _check_copies(client, wanted)
+    _check_backups(client, wanted)
     moved: tuple[str, ...] = ()
     if wanted.former is not None:
         from stack.deploy.former_stack import other_mounts, refuse_second_stack  # as few have
@@ -125,8 +125,8 @@ def _volumes(client: EngineClient, wanted: StackSpec) -> list[Json]:
     return []
 
 
-def _check_copies(client: EngineClient, wanted: StackSpec) -> None:
-    """Refuse to deploy where the keys for copies would be stored, and no copy made."""
+def _check_backups(client: EngineClient, wanted: StackSpec) -> None:
+    """Refuse to deploy where the keys for backups would be stored, but no backup made."""
     containers = (spec["TaskTemplate"]["ContainerSpec"] for spec in wanted.services)
     for mount in (one for container in containers for one in container.get("Mounts") or ()):
         if BACKUPS_LABEL in (mount.get("VolumeOptions") or {}).get("Labels", ()):
@@ -136,7 +136,7 @@ def _check_copies(client: EngineClient, wanted: StackSpec) -> None:
             old = (n for n in client.nodes() if (n.get("ManagerStatus") or {}).get("Leader"))
             leader = next((n["Description"]["Hostname"] for n in old), "the managers")
             raise StackError(
-                f"volume {mount['Source']} asks for copies, which this cluster does not make:"
+                f"volume {mount['Source']} asks for backups, which this cluster does not make:"
                 f" install this release of stackd on {leader}, or leave the key out"
             )
 

@@ -304,8 +304,8 @@ class EngineClient(Connection):
             "/stackyard/audit", stack=stack or None, since=since or None, limit=limit or None
         )
 
-    def page_session(self) -> Json:
-        """Return who uses the page with this client's rights."""
+    def dashboard_session(self) -> Json:
+        """Return who uses the dashboard with this client's rights."""
         return self.request("GET", "/ui/session", headers={PAGE_HEADER: "1"})
 
     # nodes
@@ -372,12 +372,12 @@ class EngineClient(Connection):
         """Run a diagnosis on all nodes; returns the findings."""
         return self.request("POST", "/stackyard/diagnosis")
 
-    def entry(self) -> Json:
-        """Return the state of the entry, with its routes and their certificates."""
+    def proxy(self) -> Json:
+        """Return the state of the reverse proxy, with its routes and their certificates."""
         try:
             return self.request("GET", "/stackyard/entry")
         except NotFound:
-            text = f"{self.endpoint} has no entry: it is Docker, or a stackd that needs an upgrade"
+            text = f"{self.endpoint} has no reverse proxy: it is Docker, or stackd needs an upgrade"
             raise NotFound(404, text) from None
 
     def network_counters(self, network_id: str) -> Json:
@@ -403,10 +403,10 @@ class EngineClient(Connection):
         """Remove a volume from a node."""
         self.request("DELETE", f"/stackyard/volumes/{quote(name, safe='')}", {"node": node_id})
 
-    def remove_copies(self, name: str, *, only_old: bool) -> list[str]:
-        """Remove the copies of a volume, or those that are not renewed; returns their nodes."""
+    def remove_backups(self, name: str, *, only_stale: bool) -> list[str]:
+        """Remove the backups of a volume, or only the stale ones; returns their nodes."""
         path = f"/stackyard/volumes/{quote(name, safe='')}/copies"
-        return self.request("DELETE", path, {"old": "1" if only_old else None})["Nodes"]
+        return self.request("DELETE", path, {"old": "1" if only_stale else None})["Nodes"]
 
     def use_volume(self, name: str, node: str) -> None:
         """Let tasks use a volume on another node, as it is there."""
@@ -425,18 +425,13 @@ class EngineClient(Connection):
         return self.request("POST", path, query)["ID"]
 
     def volume_recovery(self, name: str, node: str = "") -> Json:
-        """Return which copies would take the place of a lost volume, and what that means."""
+        """Return which backups would replace a lost volume, and what that means."""
         path = f"/stackyard/volumes/{quote(name, safe='')}/recovery"
         return self.request("GET", path, {"node": node or None})
 
-    def recover_volume(self, name: str, node: str) -> str:
-        """Begin to take a node's copies for a lost volume; returns the job's ID."""
-        path = f"/stackyard/volumes/{quote(name, safe='')}/recover"
-        return self.request("POST", path, {"node": node})["ID"]
-
-    def load_volume(self, name: str, node: str = "") -> str:
-        """Begin to replace the data of a volume; returns the job's ID."""
-        path = f"/stackyard/volumes/{quote(name, safe='')}/load"
+    def start_volume_job(self, name: str, action: str, node: str = "") -> str:
+        """Start the job at ``/stackyard/volumes/NAME/ACTION``, such as "load"; returns its ID."""
+        path = f"/stackyard/volumes/{quote(name, safe='')}/{action}"
         return self.request("POST", path, {"node": node or None})["ID"]
 
     def send_volume_data(self, job_id: str, offset: int, data: bytes, *, is_end: bool) -> None:

@@ -1,6 +1,6 @@
-"""Serves the cluster's web page to a browser of this user, and relays its requests to the API.
+"""Serves the dashboard to a browser of this user, and relays its requests to the API.
 
-A browser reaches neither a unix socket nor a host behind SSH. So `PageRelay` listens on this
+A browser reaches neither a unix socket nor a host behind SSH. So `DashboardRelay` listens on this
 machine's loopback address and sends each request on, with this user's rights. Other users of the
 machine, and other pages in the same browser, reach that address too. Therefore
 
@@ -8,8 +8,9 @@ machine, and other pages in the same browser, reach that address too. Therefore
 - a connection must come from this user, whom the kernel names: a browser also shows its cookies to
   other ports of this machine;
 - the ``Host`` of a request must be this machine, against names that are made to lead here;
-- a request must come from the page itself, as browsers report (``Sec-Fetch-Site``, ``Origin``);
-- a change must carry a token that only the page can read.
+- a request must come from the dashboard itself, as browsers report (``Sec-Fetch-Site``,
+  ``Origin``);
+- a change must carry a token that only the dashboard can read.
 
 Responses pass as they arrive, so events and logs can be followed.
 """
@@ -55,13 +56,13 @@ _KEPT_BACK: Final = (
 _JSON: Final = {"Content-Type": "application/json", "Cache-Control": "no-store"}
 _ENTRANCE: Final = """<!doctype html>
 <meta charset="utf-8"><meta http-equiv="refresh" content="0;url=/ui/">
-<title>Stackyard</title><p><a href="/ui/">Open the page</a></p>
+<title>Stackyard</title><p><a href="/ui/">Open the dashboard</a></p>
 """
-"""Leads to the page. A redirect would not do: browsers send no strict cookie after one if the link
+"""Leads to the dashboard. A redirect would not do: browsers send no strict cookie after one if the link
 was on another page, as in a terminal that is a web page itself."""
 
 
-class PageRelay(ThreadingHTTPServer):
+class DashboardRelay(ThreadingHTTPServer):
     """A server for one browser user on 127.0.0.1; `serve_forever` answers requests."""
 
     daemon_threads = True
@@ -252,7 +253,7 @@ class _Handler(BaseHTTPRequestHandler):
     """Answers the requests of one connection."""
 
     protocol_version = "HTTP/1.1"
-    server: PageRelay
+    server: DashboardRelay
 
     def log_message(self, *_: object) -> None:
         """Print nothing: the terminal belongs to the command."""
@@ -287,7 +288,8 @@ class _Handler(BaseHTTPRequestHandler):
             return self._refuse(HTTPStatus.BAD_REQUEST, "invalid path")
         if urlsplit(f"//{self.headers.get('Host', '')}").hostname not in _HERE:
             return self._refuse(
-                HTTPStatus.FORBIDDEN, "open the page at 127.0.0.1 or localhost, not by another name"
+                HTTPStatus.FORBIDDEN,
+                "open the dashboard at 127.0.0.1 or localhost, not by another name",
             )
         word = parse_qs(address.query).get("key", [""])[0] if address.path == "/ui/" else ""
         if word and self.command == "GET" and self.server.admits(word):
@@ -299,7 +301,8 @@ class _Handler(BaseHTTPRequestHandler):
             return self._send(HTTPStatus.FOUND, {"Location": "/ui/"}, b"")
         if address.path == _SESSION and self.command != "GET":
             return self._refuse(
-                HTTPStatus.BAD_REQUEST, "the page was opened by 'stack ui': end that to sign out"
+                HTTPStatus.BAD_REQUEST,
+                "the dashboard was opened by 'stack dashboard': end that to sign out",
             )
         return self._relay(body)
 
@@ -319,7 +322,7 @@ class _Handler(BaseHTTPRequestHandler):
         return self.rfile.read(int(text))
 
     def _problem(self) -> tuple[HTTPStatus, str] | None:
-        """Return why a request is refused, None if it comes from the page."""
+        """Return why a request is refused, None if it comes from the dashboard."""
         if not self._has_cookie():
             return HTTPStatus.UNAUTHORIZED, (
                 "this browser has no access: open the address that 'stack ui' printed, which works "
@@ -373,7 +376,7 @@ class _Handler(BaseHTTPRequestHandler):
             upstream.take_back(response, opened)
 
     def _send_session(self, response: Response) -> None:
-        """Send what the API says of the page's session, which is that of this relay."""
+        """Send what the API says of the dashboard's session, which is that of this relay."""
         content = response.read()
         if response.status == HTTPStatus.OK:
             user = json.loads(content)

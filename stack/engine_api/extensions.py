@@ -194,7 +194,7 @@ class PreStartStep(ExtensionStruct, frozen=True, kw_only=True, gc=False):
 
 
 class HttpRoute(ExtensionStruct, frozen=True, kw_only=True, gc=False):
-    """A name at the entry, or a path of it, which leads to a port or redirects to another name."""
+    """A domain of the reverse proxy, or a path of it, which leads to a port or redirects."""
 
     name: str
     path: str = ""
@@ -369,7 +369,7 @@ def schedule_in(labels: Mapping[str, str]) -> str:
 
 
 def routes_of(labels: Mapping[str, str]) -> tuple[HttpRoute, ...]:
-    """Return a service's routes at the entry; see `dependencies_of`."""
+    """Return a service's routes at the reverse proxy; see `dependencies_of`."""
     text = labels.get(EXTENSION_LABEL)
     return _for_others(text).http if text else ()
 

@@ -3,7 +3,7 @@
 A secret is recognized by what precedes it: an option, variable or label with a revealing name, the
 user name in a URL or of a CIFS mount, or a short option of a program that health checks often call.
 The client uses it for the differences that it shows before a deployment, the server for what the
-web page and read-only tokens get.
+dashboard and read-only tokens get.
 """
 
 from __future__ import annotations

@@ -59,11 +59,11 @@ RESTORE_HEADER: Final = "X-Stackyard-Restore"
 """How a cluster is to be restored from the backup in the request's body."""
 
 PAGE_HEADER: Final = "X-Stackyard-Page"
-"""On requests that `stack ui` relays for the page: the response has no values of settings, and the
-server refuses what the page has no use for."""
+"""On requests that `stack dashboard` relays: the response has no values of settings, and the
+server refuses what the dashboard has no use for."""
 
 CSRF_HEADER: Final = "X-Csrf-Token"
-"""On changes by the page: what another page in the same browser cannot know."""
+"""On changes by the dashboard: what another page in the same browser cannot know."""
 
 PREDEFINED_NETWORKS: Final[Mapping[str, str]] = {"bridge": "bridge", "host": "host", "none": "null"}
 """The networks that every engine has by itself, with their drivers.  Services may name them."""

@@ -14,7 +14,7 @@ import aiohttp
 import pytest
 
 from cluster.api.tcp_endpoint import TcpEndpoint
-from stack.engine.dashboard_relay import PageRelay
+from stack.engine.dashboard_relay import DashboardRelay
 from stack.engine.endpoint import Endpoint
 from tests.support.browser import chromium
 from tests.support.remote_engine import remote_engine
@@ -99,9 +99,9 @@ def test_a_pasted_token_opens_the_page_until_it_is_removed(manager: Manager) -> 
 
 
 @pytest.fixture
-def relay(manager: Manager, tmp_path: Path) -> Iterator[PageRelay]:
+def relay(manager: Manager, tmp_path: Path) -> Iterator[DashboardRelay]:
     """What ``stack ui`` serves."""
-    made = PageRelay(Endpoint("unix", str(tmp_path / "stackd.sock")))
+    made = DashboardRelay(Endpoint("unix", str(tmp_path / "stackd.sock")))
     thread = threading.Thread(target=made.serve_forever)
     thread.start()
     yield made
@@ -121,7 +121,9 @@ def other_port() -> Iterator[str]:
         thread.join()
 
 
-def test_requests_of_a_page_at_another_port_are_refused(relay: PageRelay, other_port: str) -> None:
+def test_requests_of_a_page_at_another_port_are_refused(
+    relay: DashboardRelay, other_port: str
+) -> None:
     root = f"http://127.0.0.1:{relay.server_port}"
     with chromium() as browser:
         page = browser.new_page()

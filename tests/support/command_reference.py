@@ -13,11 +13,17 @@ import click
 
 from cluster.daemon.netd_command import netd
 from cluster.daemon.stackd_command import stackd
+from stack.cli.commands import FORMER_NAMES
 from stack.cli.root_command import cli as stack
 
 WIDTH = 100
 MANY = 10
 """So many commands must share an option before it is described at the top."""
+FORMER_OPTIONS = {
+    "stack volume rm --copies": "stack backup rm",
+    "stack volume rm --old-copies": "stack backup rm --stale",
+    "--generation": "--snapshot",
+}
 
 
 def command_reference() -> str:
@@ -27,7 +33,14 @@ def command_reference() -> str:
     uses = Counter(record for context in found for record in _options(context))
     shared = [record for record, count in uses.items() if count >= MANY]
     head = f"## Options of many commands\n\n{_fenced(_table(shared))}"
-    return "\n\n".join([head, *(_section(context, shared) for context in found)])
+    return "\n\n".join([head, *(_section(context, shared) for context in found), _former_names()])
+
+
+def _former_names() -> str:
+    names = {f"stack {old}": f"stack {new}" for old, new in FORMER_NAMES.items()} | FORMER_OPTIONS
+    rows = "\n".join(f"| `{old}` | `{new}` |" for old, new in names.items())
+    text = "These names of earlier releases still work. Help and completion do not list them."
+    return f"## Former names\n\n{text}\n\n| former name | name |\n|---|---|\n{rows}"
 
 
 def _commands(name: str, command: click.Command) -> Iterator[click.Context]:

@@ -1,4 +1,4 @@
-"""``stack cluster backup`` and ``restore``: save the cluster's state to a file, and restore it."""
+"""``stack backup cluster``: backs up the cluster's state to a file, and restores it."""
 
 from __future__ import annotations
 
@@ -17,21 +17,30 @@ from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.errors import StackError, UsageError
 from stack.features.backups.offsite import (
+    FORMER_OPTIONS,
     PASSPHRASE_VARIABLE,
     credential_options,
     destination_of,
-    generation_option,
     passphrase_option,
+    snapshot_option,
     wait_for_volumes,
 )
 
 
-@click.command("backup")
+@click.group()
+def cluster() -> None:
+    """Back up and restore the state of the cluster.
+
+    These are the same commands as 'stack cluster backup' and 'stack cluster restore'.
+    """
+
+
+@cluster.command("create")
 @click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
 @passphrase_option
 @click.option("--force", is_flag=True, help="Overwrite an existing file.")
 @pass_client
-def backup(client: EngineClient, file: Path, *, passphrase_file: Path | None, force: bool) -> None:
+def create(client: EngineClient, file: Path, *, passphrase_file: Path | None, force: bool) -> None:
     """Back up the running cluster to FILE.
 
     The backup has all services, secrets and keys, encrypted with a passphrase of at least 8
@@ -58,7 +67,7 @@ def write_backup(
     say(f"{file}: {len(content)} bytes. It cannot be restored without the passphrase.")
 
 
-@click.command("restore")
+@cluster.command("restore", context_settings=FORMER_OPTIONS)
 @click.argument(
     "file", required=False, type=click.Path(exists=True, dir_okay=False, path_type=Path)
 )
@@ -67,11 +76,11 @@ def write_backup(
     "source",
     default="",
     metavar="DESTINATION",
-    help="Instead of FILE: bring all back from there, with images and volumes.",
+    help="Restore from this off-site destination instead of FILE, with images and volumes.",
 )
 @passphrase_option
 @credential_options
-@generation_option
+@snapshot_option
 @click.option(
     "--keep-root",
     is_flag=True,
@@ -86,17 +95,17 @@ def restore(
     source: str,
     passphrase_file: Path | None,
     credentials: Json,
-    generation: str,
+    snapshot: str,
     keep_root: bool,
     node: Json,
 ) -> None:
-    """Restore a cluster from the backup FILE, or from elsewhere.
+    """Restore a cluster from FILE or from an off-site backup.
 
     This node must not be in a cluster. It becomes the only manager, and the services start on it at
     once. Stop the former managers first, as they cannot rejoin. Workers reconnect if they find a
     manager at an address they know; otherwise they must join again.
     """
-    if (file is None) != bool(source) or (file and (generation or any(credentials.values()))):
+    if (file is None) != bool(source) or (file and (snapshot or any(credentials.values()))):
         raise UsageError("name either a FILE, or a destination with --from and its options")
     passphrase = read_secret(passphrase_file, PASSPHRASE_VARIABLE, "Passphrase")
     request: Json = {"Passphrase": passphrase, **node}
@@ -106,7 +115,7 @@ def restore(
         request["KeepRoot"] = True
     if source:
         request["Source"] = destination_of(source, passphrase, credentials)
-        request["Generation"] = generation
+        request["Generation"] = snapshot
         node_id = client.request("POST", "/stackyard/elsewhere/restore-cluster", body=request)
     else:
         with open_file(str(file)) as backup:

@@ -1,32 +1,188 @@
-"""``stack volume recover``: lets a copy take the place of a volume that is lost."""
+"""``stack backup``: lists, runs, verifies, restores and removes the backups of volumes.
+
+`stack.features.backups.offsite` and `stack.features.backups.cluster` have its two subgroups.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 import click
 
-from stack.console.command_context import pass_client
+from stack.console.command_context import pass_client, print_warnings
 from stack.console.confirmation import confirm, yes_option
+from stack.console.output.tables import Listing, list_options
 from stack.console.terminal import say
 from stack.console.volume_jobs import follow_job
 from stack.engine.client import EngineClient
+from stack.engine_api.backup_policy import RATE_LABEL, rate_of
+from stack.errors import NotFound, StackError, UsageError
+from stack.features.backups.cluster import cluster
+from stack.features.backups.offsite import FORMER_OPTIONS, offsite, restore_volumes, snapshot_option
+from stack.features.backups.output import backup_warnings, backups_text, show_backups
+
+_volumes_argument = click.argument("names", nargs=-1, required=True, metavar="VOLUME...")
 
 
-@click.command("recover")
+@click.group(commands=[offsite, cluster])
+def backup() -> None:
+    """Back up and restore volumes and the cluster.
+
+    A volume with 'x-stack: {backups: 1}' in its compose file is backed up to another node at
+    regular intervals, and its backups are verified every night. With 'offsite: true' it is also
+    backed up to a destination outside the cluster.
+    """
+
+
+@backup.command("ls")
+@list_options
+@pass_client
+def ls(client: EngineClient, *, listing: Listing) -> None:
+    """List the backups of volumes, on nodes and off-site.
+
+    A backup is stale if backup runs no longer update it. VERIFIED is the last restore test of the
+    volume. Of the off-site snapshots, only the newest is listed.
+    """
+    answer = client.volumes()
+    show_backups(listing, answer, client.now_s())
+    if not listing.quiet:
+        print_warnings(backup_warnings(answer.get("Copies", ())))
+
+
+@backup.command("run")
+@_volumes_argument
+@pass_client
+def run(client: EngineClient, names: tuple[str, ...]) -> None:
+    """Back up volumes to other nodes now, and wait for the end.
+
+    The volumes need 'x-stack: {backups: N}'. 'stack backup offsite run' makes an off-site backup.
+    """
+    for name in dict.fromkeys(names):
+        try:
+            job_id = client.start_volume_job(name, "backup")
+        except NotFound as error:
+            if "page not found" not in str(error):
+                raise
+            raise StackError(
+                "this cluster cannot start a backup run by hand: upgrade stackd on the managers"
+            ) from None
+        follow_job(client, name, job_id)
+
+
+@backup.command("verify")
 @click.argument("name", metavar="VOLUME")
-@click.option("--from", "node", default="", metavar="NODE", help="Take this node's copy, if older.")
-@click.option("--dry-run", is_flag=True, help="Only say which copy it would take.")
+@pass_client
+def verify(client: EngineClient, name: str) -> None:
+    """Run a restore test of the backups of a volume now.
+
+    The cluster does the same every night. It reads all files of the backups. Then it starts the
+    service on a clone of the newest backup, without a network, and waits until it is healthy. The
+    exit code is 1 if the test fails.
+    """
+    follow_job(client, name, client.start_volume_job(name, "prove"))
+
+
+@backup.command("restore", context_settings=FORMER_OPTIONS)
+@_volumes_argument
+@click.option("--from", "source", default="", metavar="NODE", help="Use the backup on this node.")
+@click.option("--dry-run", is_flag=True, help="Only show which backup would be used.")
+@click.option("--offsite", "is_offsite", is_flag=True, help="Restore from an off-site snapshot.")
+@snapshot_option
+@click.option(
+    "--node",
+    default="",
+    metavar="NODE",
+    help="With --offsite: the node to restore to, if the volume's own node is lost.",
+)
 @yes_option
 @pass_client
-def recover(client: EngineClient, name: str, *, node: str, dry_run: bool, yes: bool) -> None:
-    """Let the newest copy take the place of a volume whose node is lost.
+def restore(
+    client: EngineClient,
+    names: tuple[str, ...],
+    *,
+    source: str,
+    dry_run: bool,
+    is_offsite: bool,
+    snapshot: str,
+    node: str,
+    yes: bool,
+) -> None:
+    """Restore volumes from a backup on a node, or off-site.
 
-    Its services continue on the node with the copy, and their other volumes are recovered with it.
-    What was written after the copy is missing. If the old node comes back, its containers are
-    stopped and its volume is set aside under another name.
+    Without --offsite, the newest backup replaces one VOLUME whose node is lost. Its services
+    continue on the node with the backup, and their other volumes are restored with it. Data that
+    was written after the backup is lost. If the old node comes back, its containers are stopped
+    and its volume is set aside under another name.
+
+    With --offsite, a snapshot replaces the data of the volumes. 'stack backup offsite snapshots'
+    lists those of the first VOLUME. Nothing changes until all data has arrived. Then the services
+    that use the volumes stop for a moment.
     """
-    plan = client.volume_recovery(name, node)
+    if is_offsite:
+        if source or dry_run:
+            raise UsageError("--from and --dry-run are for backups on nodes, not for --offsite")
+        restore_volumes(client, names, snapshot=snapshot, node=node, yes=yes)
+        return
+    if snapshot or node:
+        raise UsageError("--snapshot and --node require --offsite")
+    name, *others = names
+    if others:
+        raise UsageError("name one volume: the other volumes of its services are restored with it")
+    plan = client.volume_recovery(name, source)
     for sentence in plan["Consequences"]:
         say(sentence)
     if not dry_run:
-        confirm(f"Recover {', '.join(plan['Volumes'])} on {plan['Node']}?", yes=yes)
-        follow_job(client, name, client.recover_volume(name, plan["NodeID"]))
+        confirm(f"Restore {', '.join(plan['Volumes'])} on {plan['Node']}?", yes=yes)
+        follow_job(client, name, client.start_volume_job(name, "recover", plan["NodeID"]))
+
+
+@backup.command("rm")
+@_volumes_argument
+@click.option("--stale", is_flag=True, help="Remove only the backups that are no longer updated.")
+@yes_option
+@pass_client
+def rm(client: EngineClient, names: tuple[str, ...], *, stale: bool, yes: bool) -> None:
+    """Remove the backups of volumes from all nodes.
+
+    The volumes themselves and their off-site snapshots stay.
+    """
+    remove_backups(client, names, only_stale=stale, yes=yes)
+
+
+def remove_backups(
+    client: EngineClient, names: Sequence[str], *, only_stale: bool, yes: bool
+) -> None:
+    """Remove as many backups of volumes as possible, and fail if some are left."""
+    listed = {one["Name"]: one["Kept"] for one in client.volumes().get("Copies", ())}
+    shown = {}
+    for name in names:
+        kept = [one for one in listed.get(name, ()) if not (only_stale and one["IsRenewed"])]
+        if not kept:
+            raise NotFound(404, f"volume {name} has no {'stale ' * only_stale}backups")
+        shown[name] = f"{name} ({backups_text({'Kept': kept}, client.now_s())})"
+    confirm(f"Remove the backups of {' and '.join(shown.values())}?", yes=yes)
+    left = []
+    for name in shown:
+        try:
+            nodes = client.remove_backups(name, only_stale=only_stale)
+            say(f"backups of {name} on {', '.join(nodes)}")
+        except StackError as error:
+            left.append(str(error))
+    if left:
+        raise StackError("; ".join(left))
+
+
+@backup.command("rate")
+@click.argument("megabytes", type=click.IntRange(1, 100_000), required=False, metavar="[MEGABYTES]")
+@pass_client
+def rate(client: EngineClient, megabytes: int | None) -> None:
+    """Show or set the bandwidth limit of backups.
+
+    It is in megabytes per second, for all backup runs of the cluster together.
+    """
+    found = client.cluster()
+    labels = found["Spec"].get("Labels") or {}
+    if megabytes:
+        labels = {**labels, RATE_LABEL: str(megabytes)}
+        client.update_cluster(found["Version"]["Index"], {**found["Spec"], "Labels": labels})
+    say(f"{rate_of(labels) // 1_000_000} MB/s")

@@ -1,4 +1,4 @@
-"""``stack cluster elsewhere``, and the commands that bring back what is there."""
+"""``stack backup offsite``: manages the off-site destination, and restores volumes from it."""
 
 from __future__ import annotations
 
@@ -39,9 +39,11 @@ credential_options = option_group(
     ),
     click.option("--ca-cert", "CA_CERT", type=_FILE, help="For S3: a root certificate."),
 )
-generation_option = click.option(
-    "--generation", default="", metavar="ID", help="Take this generation. Default: the newest."
+snapshot_option = click.option(
+    "--snapshot", default="", metavar="ID", help="Off-site snapshot to use. Default: the newest."
 )
+FORMER_OPTIONS = {"token_normalize_func": lambda name: {"generation": "snapshot"}.get(name, name)}
+"""Settings for a command with `snapshot_option`, so that it accepts the former name too."""
 
 
 def destination_of(url: str, password: str, files: Json) -> Json:
@@ -55,15 +57,16 @@ def destination_of(url: str, password: str, files: Json) -> Json:
 
 
 @click.group()
-def elsewhere() -> None:
-    """Keep encrypted copies outside the cluster.
+def offsite() -> None:
+    """Manage encrypted backups outside the cluster.
 
-    The cluster's backup, the pushed images, and volumes with 'x-stack: {elsewhere: true}' go to an
-    S3 bucket, a directory or another host. 'stack cluster restore --from' brings all back.
+    The cluster's state, the pushed images, and volumes with 'x-stack: {offsite: true}' are backed
+    up to an S3 bucket, a directory or another host. After a disaster, 'stack backup cluster restore
+    --from' restores all of them.
     """
 
 
-@elsewhere.command("set")
+@offsite.command("set")
 @click.argument("destination")
 @passphrase_option
 @credential_options
@@ -71,7 +74,7 @@ def elsewhere() -> None:
     "--keep",
     default="",
     metavar="RULE=N,...",
-    help="Generations to keep. At first: last=3,hourly=24,daily=7,weekly=4,monthly=6.",
+    help="Snapshots to keep. Initially: last=3,hourly=24,daily=7,weekly=4,monthly=6.",
 )
 @pass_client
 def set_destination(
@@ -82,11 +85,11 @@ def set_destination(
     credentials: Json,
     keep: str,
 ) -> None:
-    """Set the DESTINATION, its credentials, and the generations to keep.
+    """Set the destination, its credentials and the retention.
 
-    It is s3:https://HOST/BUCKET with keys in $AWS_ACCESS_KEY_ID and $AWS_SECRET_ACCESS_KEY,
-    sftp:USER@HOST:/DIRECTORY, or a /DIRECTORY that all nodes share. Keep the passphrase, of at
-    least 16 characters, outside the cluster: nothing comes back without it.
+    DESTINATION is s3:https://HOST/BUCKET with keys in $AWS_ACCESS_KEY_ID and
+    $AWS_SECRET_ACCESS_KEY, sftp:USER@HOST:/DIRECTORY, or a /DIRECTORY that all nodes share. Keep
+    the passphrase, of at least 16 characters, outside the cluster: you cannot restore without it.
     """
     try:
         rules = {k: int(n) for k, n in (one.split("=") for one in keep.split(",") if one)}
@@ -95,14 +98,14 @@ def set_destination(
     password = read_secret(passphrase_file, PASSPHRASE_VARIABLE, "Passphrase", twice=True)
     body = {"Destination": destination_of(destination, password, credentials), "Keep": rules}
     print_warnings(client.request("POST", _PATH, body=body)["Warnings"])
-    say(f"Copies go to {destination}: see 'stack cluster elsewhere ls'.")
+    say(f"Off-site backups go to {destination}: see 'stack backup offsite ls'.")
 
 
-@elsewhere.command("ls")
+@offsite.command("ls")
 @list_options
 @pass_client
 def ls(client: EngineClient, *, listing: Listing) -> None:
-    """List what goes to the destination, and when it last did."""
+    """List what is backed up off-site, and when it last was."""
     answer = client.request("GET", _PATH)
     if listing.form == "table" and not listing.quiet:
         keep = ",".join(f"{rule}={count}" for rule, count in answer["Keep"].items())
@@ -115,73 +118,66 @@ def ls(client: EngineClient, *, listing: Listing) -> None:
     listing.show(rows, _COLUMNS, "Volume")
 
 
-@elsewhere.command("save")
+@offsite.command("run")
 @click.argument("names", nargs=-1, metavar="[VOLUME]...")
 @pass_client
-def save(client: EngineClient, names: tuple[str, ...]) -> None:
-    """Save some volumes now, or all with the cluster's backup."""
+def run(client: EngineClient, names: tuple[str, ...]) -> None:
+    """Make an off-site backup now.
+
+    Without a VOLUME, it backs up the cluster's state and all volumes with 'offsite: true'.
+    """
     client.request("POST", f"{_PATH}/save", {"volumes": ",".join(names)})
     say("saved")
 
 
-@elsewhere.command("generations")
+@offsite.command("snapshots")
 @click.argument("name", default="", metavar="[VOLUME]")
 @list_options
 @pass_client
-def generations(client: EngineClient, name: str, *, listing: Listing) -> None:
-    """List the generations of a volume, or of the cluster's backup."""
+def snapshots(client: EngineClient, name: str, *, listing: Listing) -> None:
+    """List the snapshots of a volume, or of the cluster's state."""
     found = client.request("GET", f"{_PATH}/generations", {"volumes": name})
     listing.show([{**one, "ID": one["ID"][:8]} for one in found], {"ID": "ID", "Time": "TIME"})
 
 
-@elsewhere.command("pause")
+@offsite.command("pause")
 @pass_client
 def pause(client: EngineClient) -> None:
-    """Write nothing more to the destination; what has begun is finished."""
+    """Pause off-site backups; those that have begun are finished."""
     client.request("POST", f"{_PATH}/pause")
 
 
-@elsewhere.command("resume")
+@offsite.command("resume")
 @pass_client
 def resume(client: EngineClient) -> None:
-    """Write to the destination again, after a pause or a restore of the cluster."""
+    """Resume off-site backups after a pause or a cluster restore."""
     client.request("POST", f"{_PATH}/resume")
 
 
-@elsewhere.command("rm")
+@offsite.command("rm")
 @yes_option
 @pass_client
 def rm(client: EngineClient, *, yes: bool) -> None:
-    """Forget the destination and its credentials; what is there stays."""
-    confirm("Make no more copies elsewhere?", yes=yes)
+    """Forget the destination and its credentials; snapshots stay."""
+    confirm("Stop making off-site backups?", yes=yes)
     client.request("DELETE", _PATH)
 
 
-@click.command("restore")
-@click.argument("names", nargs=-1, required=True, metavar="VOLUME...")
-@generation_option
-@click.option("--node", default="", metavar="NODE", help="Where, if the volume's node is lost.")
-@yes_option
-@pass_client
 def restore_volumes(
-    client: EngineClient, names: tuple[str, ...], *, generation: str, node: str, yes: bool
+    client: EngineClient, names: tuple[str, ...], *, snapshot: str, node: str, yes: bool
 ) -> None:
-    """Replace the data of volumes by a generation from elsewhere.
-
-    'stack cluster elsewhere generations' lists those of the first VOLUME. Nothing changes until all
-    data has arrived. Then the services that use the volumes stop for a moment.
-    """
+    """Replace the data of volumes with an off-site snapshot, and print the steps."""
     shown = ", ".join(names)
     confirm(f"Replace all data in volume {shown}?", yes=yes)
-    query = {"volumes": ",".join(names), "generation": generation, "node": node}
+    query = {"volumes": ",".join(names), "generation": snapshot, "node": node}
     follow_job(client, shown, client.request("POST", f"{_PATH}/restore", query)["ID"])
 
 
 def wait_for_volumes(client: EngineClient) -> None:
-    """Print the volumes of a restored cluster as they come back.
+    """Print the volumes of a restored cluster as they are restored.
 
     Raises:
-        StackError: some cannot, for now.
+        StackError: some cannot be restored for now.
     """
     poller, shown = Poller(), {""}
     while True:
@@ -194,7 +190,7 @@ def wait_for_volumes(client: EngineClient) -> None:
         if all(one["Error"] for one in awaited):
             break
         poller.sleep(0.5)
-    say("This cluster writes nothing to the destination until 'stack cluster elsewhere resume'.")
+    say("This cluster writes nothing to the destination until 'stack backup offsite resume'.")
     if awaited:
         reasons = "".join(f"\n  {one['Volume']}: {one['Error']}" for one in awaited)
         raise StackError(f"services wait for these volumes, which are tried again:{reasons}")

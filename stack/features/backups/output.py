@@ -1,59 +1,92 @@
-"""Shows and removes the copies that nodes keep of volumes, and sets their rate."""
+"""Formats backups and restore tests for ``stack backup ls`` and ``stack volume ls``.
+
+They are the members ``Copies`` and ``Proof`` in the response of ``GET /stackyard/volumes``.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-import click
-
-from stack.console.command_context import pass_client
-from stack.console.confirmation import confirm
-from stack.console.output.tables import age
-from stack.console.terminal import say
-from stack.engine.client import EngineClient
+from stack.console.output.tables import Listing, age
 from stack.engine.payloads import Json
-from stack.engine_api.backup_policy import RATE_LABEL, rate_of
 from stack.engine_api.wording import format_size
-from stack.errors import NotFound, StackError
+
+_COLUMNS = {
+    "Volume": "VOLUME",
+    "Location": "LOCATION",
+    "TakenAt": "TAKEN",
+    "Size": "SIZE",
+    "State": "STATE",
+    "Verified": "VERIFIED",
+}
+_LIMITS = {"healthy": "", "started": " (no health check)", "checksums": " (files only)"}
+_WORDS = {word: word for word in ("backups", "off-site", "stale")}
+_WORDS_IN_DATA = {"backups": "copies", "off-site": "elsewhere", "stale": "old"}
+"""Programs read the JSON and the templates of ``stack volume ls``, so these keep their words."""
 
 
-@click.command("rate")
-@click.argument("megabytes", type=click.IntRange(1, 100_000), required=False, metavar="[MEGABYTES]")
-@pass_client
-def rate(client: EngineClient, megabytes: int | None) -> None:
-    """Show or set the megabytes per second that copies may send, in the whole cluster."""
-    found = client.cluster()
-    labels = found["Spec"].get("Labels") or {}
-    if megabytes:
-        labels = {**labels, RATE_LABEL: str(megabytes)}
-        client.update_cluster(found["Version"]["Index"], {**found["Spec"], "Labels": labels})
-    say(f"{rate_of(labels) // 1_000_000} MB/s")
+def show_backups(listing: Listing, answer: Json, now_s: float) -> None:
+    """Print a row for each backup, and one for each volume that has none yet."""
+    tests = {one["Name"]: one["Proof"] for one in answer["Volumes"] if "Proof" in one}
+    rows = []
+    for one in answer.get("Copies", ()):
+        verified = verified_text(tests.get(one["Name"]), now_s)
+        found = [
+            (kept["Node"], kept, ", ".join(_notes(kept, _WORDS)) or "ok", verified)
+            for kept in one["Kept"]
+        ]
+        if one["Wanted"] and not found:
+            found.append(("", {}, "none yet", ""))
+        if there := one.get("Elsewhere"):
+            state = "failing" if there["Error"] else "ok" if there["TakenAt"] else "none yet"
+            found.append(("off-site", there, state, ""))
+        for location, backup, state, test in found[:1] if listing.quiet else found:
+            taken_at, size = backup.get("TakenAt", ""), backup.get("Size")
+            if listing.form != "json":
+                taken_at, size = taken_at and age(taken_at, now_s), size_text(size)
+            cells = (one["Name"], location, taken_at, size, state, test)
+            rows.append(dict(zip(_COLUMNS, cells, strict=True)))
+    listing.show(rows, _COLUMNS, "Volume")
 
 
 def add_backups(
-    rows: list[Json], listed: Sequence[Json], members: Sequence[str], node: str, now_s: float
+    rows: list[Json], listed: Sequence[Json], blank: Json, node: str, listing: Listing, now_s: float
 ) -> None:
-    """Give the first row of each volume its copies; one that is gone gets a row of `members`."""
+    """Give the first row of each volume its backups; a volume that is gone gets a `blank` row."""
+    words = _WORDS if listing.form in ("table", "markdown") else _WORDS_IN_DATA
     unshown = {one["Name"]: one for one in listed}
     for row in rows:
         found = unshown.pop(row["Name"], None)
-        row["Copies"] = copies_text(found, now_s) if found else ""
+        row["Copies"] = backups_text(found, now_s, words) if found else ""
     for name, one in unshown.items():
-        if any(node in ("", copy["Node"], copy["NodeID"]) for copy in one["Kept"]):
-            row = {**dict.fromkeys(members, ""), "ID": name, "Name": name, "State": "only copies"}
-            rows.append({**row, "Copies": copies_text(one, now_s)})
+        if any(node in ("", kept["Node"], kept["NodeID"]) for kept in one["Kept"]):
+            row = {**blank, "ID": name, "Name": name, "State": f"only {words['backups']}"}
+            rows.append({**row, "Copies": backups_text(one, now_s, words)})
 
 
-def copies_text(copies: Json, now_s: float) -> str:
-    """Return place, age and size of each copy of a volume."""
-    shown = [_shown(one, now_s) for one in copies["Kept"]]
-    if (there := copies.get("Elsewhere")) and there["TakenAt"]:
-        shown.append(f"elsewhere: {age(there['TakenAt'], now_s)}")
+def backups_text(backups: Json, now_s: float, words: Json = _WORDS) -> str:
+    """Return the location, age and size of each backup of a volume."""
+    shown = []
+    for one in backups["Kept"]:
+        facts = (age(one["TakenAt"], now_s), size_text(one["Size"]), *_notes(one, words))
+        shown.append(f"{one['Node']}: {', '.join(filter(None, facts))}")
+    if (there := backups.get("Elsewhere")) and there["TakenAt"]:
+        shown.append(f"{words['off-site']}: {age(there['TakenAt'], now_s)}")
     return "; ".join(shown) or "none yet"
 
 
-def copy_warnings(listed: Sequence[Json]) -> Iterator[str]:
-    """Yield a sentence for each volume whose copies are not as it asks."""
+def verified_text(test: Json | None, now_s: float) -> str:
+    """Return when a restore test last passed, and whether one has failed since."""
+    if test is None:
+        return ""
+    worked = "WorkedAt" in test and age(test["WorkedAt"], now_s) + _LIMITS[test["Reached"]]
+    if test["Error"]:
+        return f"FAILED {age(test['At'], now_s)}; worked {worked or 'never'}"
+    return str(worked)
+
+
+def backup_warnings(listed: Sequence[Json]) -> Iterator[str]:
+    """Yield a sentence for each volume whose backups are missing, too old or failing."""
     for one in listed:
         what = "the cluster" if one["Name"] == "(cluster)" else f"volume {one['Name']}"
         for part in (one, one.get("Elsewhere", {})):
@@ -61,38 +94,16 @@ def copy_warnings(listed: Sequence[Json]) -> Iterator[str]:
                 yield f"{what} {part['Trouble']}: {part['Error']}".rstrip(": ")
 
 
-def remove_copies(client: EngineClient, names: Sequence[str], *, only_old: bool, yes: bool) -> None:
-    """Remove the copies of volumes, or those that are not renewed."""
-    listed = {one["Name"]: one["Kept"] for one in client.volumes().get("Copies", ())}
-    found = {n: [c for c in listed.get(n, ()) if not (only_old and c["IsRenewed"])] for n in names}
-    for name, copies in found.items():
-        if not copies:
-            raise NotFound(404, f"volume {name} has no {'old ' * only_old}copies")
-    shown = {name: copies_text({"Kept": kept}, client.now_s()) for name, kept in found.items()}
-    which = " and ".join(f"{name} ({text})" for name, text in shown.items())
-    confirm(f"Remove the copies of {which}?", yes=yes)
-    left = []
-    for name in found:
-        try:
-            say(f"copies of {name} on {', '.join(client.remove_copies(name, only_old=only_old))}")
-        except StackError as error:
-            left.append(str(error))
-    if left:
-        raise StackError("; ".join(left))
-
-
 def size_text(number: int | None) -> str:
     """Return a number of bytes for people; "" if it is unknown."""
     return "" if number is None else format_size(number)
 
 
-def _shown(copy: Json, now_s: float) -> str:
+def _notes(backup: Json, words: Json) -> list[str]:
     notes = (
-        f"{copy['Node']}: {age(copy['TakenAt'], now_s)}",
-        size_text(copy["Size"]),
-        "dump" * copy["IsDump"],
-        "damaged" * copy["IsDamaged"],
-        "old" * (not copy["IsRenewed"]),
-        f"node is {copy['NodeState']}" * (copy["NodeState"] != "ready"),
+        "dump" * backup["IsDump"],
+        "damaged" * backup["IsDamaged"],
+        words["stale"] * (not backup["IsRenewed"]),
+        f"node is {backup['NodeState']}" * (backup["NodeState"] != "ready"),
     )
-    return ", ".join(filter(None, notes))
+    return [note for note in notes if note]

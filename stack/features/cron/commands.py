@@ -1,4 +1,4 @@
-"""``stack service run`` and ``runs``: start a scheduled service now, and list its runs."""
+"""``stack service run`` and ``runs``: start a cron job now, and list its runs."""
 
 from __future__ import annotations
 
@@ -29,9 +29,10 @@ _COLUMNS = {
 @click.option("-d", "--detach", is_flag=True, help="Do not wait for the end of the run.")
 @pass_client
 def run(client: EngineClient, name: str, *, detach: bool) -> None:
-    """Start a scheduled service now, and wait for its end.
+    """Run a cron job now, and wait for it to end.
 
-    The exit code is 1 if the run fails. The next time of the schedule stays as it is.
+    A cron job is a service with 'x-stack: {schedule: ...}'. The exit code is 1 if the run fails.
+    The next scheduled run is not affected.
     """
     service = find_service(client, name)
     name = service["Spec"]["Name"]
@@ -39,7 +40,9 @@ def run(client: EngineClient, name: str, *, detach: bool) -> None:
         number = client.request("POST", f"/stackyard/services/{service['ID']}/run")["Number"]
     except NotFound:
         find_service(client, name)
-        raise StackError("the leader knows no schedules: upgrade stackd on the managers") from None
+        raise StackError(
+            "the leader does not support cron jobs: upgrade stackd on the managers"
+        ) from None
     say(f"Started run {number} of {name}")
     said = {""}
     while not detach:
@@ -65,7 +68,7 @@ def run(client: EngineClient, name: str, *, detach: bool) -> None:
 @format_options
 @pass_client
 def runs(client: EngineClient, name: str, *, listing: Listing) -> None:
-    """List the last runs of a scheduled service, the newest first."""
+    """List the last runs of a cron job, the newest first."""
     service = find_service(client, name)
     if not is_scheduled(service):
         why = schedule_line(service) or "it has no schedule"

@@ -1,6 +1,6 @@
-"""``stack entry``: deploys, shows and removes the proxy that gives services their names.
+"""``stack proxy``: deploys, shows and removes the reverse proxy that serves domains over HTTPS.
 
-`stack.features.proxy.rules` makes its stack, and `stack.features.proxy.probe` tries its names.
+`stack.features.proxy.rules` makes its stack, and `stack.features.proxy.probe` tests its domains.
 """
 
 from __future__ import annotations
@@ -33,27 +33,28 @@ from stack.errors import StackError, UsageError
 from stack.features.proxy.probe import problems_of
 from stack.features.proxy.rules import IMAGE, LETS_ENCRYPT, LOCAL_CA, ProxyOptions, proxy_project
 
-_COLUMNS = {"Address": "ADDRESS", "Target": "LEADS TO", "Issuer": "ISSUER", "Expires": "EXPIRES"}
+_COLUMNS = {"Address": "ADDRESS", "Target": "TARGET", "Issuer": "ISSUER", "Expires": "EXPIRES"}
 
 
 @click.group()
-def entry() -> None:
-    """Manage the entry, which serves the names in 'x-stack: {http: NAME}' over HTTPS.
+def proxy() -> None:
+    """Manage the built-in HTTPS reverse proxy.
 
-    'stack entry' alone is 'stack entry status'.
+    It gets a TLS certificate for each domain in 'x-stack: {http: DOMAIN}', and forwards its
+    requests to the service. 'stack proxy' alone is 'stack proxy status'.
     """
 
 
-@entry.command("up")
+@proxy.command("up")
 @option_group(
     "options",
     ProxyOptions,
-    click.option("--email", default="", metavar="ADDRESS", help="Contact for the authority."),
+    click.option("--email", default="", metavar="ADDRESS", help="Contact address for the CA."),
     click.option(
         "--ca",
         default=LETS_ENCRYPT,
         metavar="URL",
-        help=f"ACME directory of the certificate authority, or '{LOCAL_CA}' for one in the entry, "
+        help=f"ACME directory of the certificate authority, or '{LOCAL_CA}' for one in the proxy, "
         "which browsers do not trust. Default: Let's Encrypt.",
     ),
     click.option("--ca-root", default="", metavar="FILE", help="Root certificate of that URL."),
@@ -69,7 +70,7 @@ def entry() -> None:
         "balancers",
         multiple=True,
         metavar="CIDR",
-        help="Addresses of a load balancer, which may name the client. Repeatable.",
+        help="Addresses of a load balancer, whose client addresses are trusted. Repeatable.",
     ),
     click.option(
         "--constraint",
@@ -78,7 +79,9 @@ def entry() -> None:
         metavar="EXPRESSION",
         help="Placement constraint, such as node.role==manager. Repeatable.",
     ),
-    click.option("--image", default=IMAGE, metavar="IMAGE", help=f"Caddy. Default: {IMAGE}."),
+    click.option(
+        "--image", default=IMAGE, metavar="IMAGE", help=f"Image of Caddy. Default: {IMAGE}."
+    ),
 )
 @waiting_options
 @image_options
@@ -92,14 +95,15 @@ def up(
     images: ImageOptions,
     output: Output,
 ) -> None:
-    """Deploy or update the entry: Caddy on ports 80 and 443, as the stack stackyard-entry.
+    """Deploy or update the reverse proxy.
 
-    Give all options each time: those that are left out return to their defaults.
+    It is Caddy on ports 80 and 443, and runs as the stack stackyard-entry. Give all options each
+    time: those that are left out return to their defaults.
     """
     with output.showing_errors():
         _check(options)
-        content = json.dumps(proxy_project(options, client.entry()["ClusterID"])).encode()
-        source = Source((SourceFile("stack entry up", content),), str(Path.cwd()), {})
+        content = json.dumps(proxy_project(options, client.proxy()["ClusterID"])).encode()
+        source = Source((SourceFile("stack proxy up", content),), str(Path.cwd()), {})
         wanted = translated(load(source, STACK, ()))
         choices = DeployOptions(images=images, waiting=waiting)
         Deployment(client, wanted, output.show, choices, output.poller()).run()
@@ -130,15 +134,15 @@ def _check(options: ProxyOptions) -> None:
         raise UsageError(f"{path}: {reason}") from None
 
 
-@entry.command("status")
+@proxy.command("status")
 @list_options
 @pass_client
 def status(client: EngineClient, *, listing: Listing) -> int:
-    """Show names and certificates, and try each name from this machine.
+    """Show the domains and their certificates.
 
-    The exit code is 1 if something is wrong.
+    Each domain is tested from this machine. The exit code is 1 if something is wrong.
     """
-    found = client.entry()
+    found = client.proxy()
     problems = problems_of(client, found)
     rows = [
         {
@@ -154,19 +158,19 @@ def status(client: EngineClient, *, listing: Listing) -> int:
         for route, texts in zip(found["Routes"], problems, strict=True)
     ]
     if found["Nodes"] and listing.form == "table" and not listing.quiet:
-        say(f"The entry runs on {', '.join(found['Nodes'])}.")
+        say(f"The reverse proxy runs on {', '.join(found['Nodes'])}.")
     listing.show(rows, _COLUMNS, "Address")
     print_warnings(dict.fromkeys(text for texts in problems for text in texts))
     if not found["Nodes"]:
-        way = f"see why with 'stack ps {STACK}'" if found["IsDeployed"] else "run 'stack entry up'"
-        raise StackError(f"no entry runs: {way}")
+        way = f"see why with 'stack ps {STACK}'" if found["IsDeployed"] else "run 'stack proxy up'"
+        raise StackError(f"the reverse proxy is not running: {way}")
     return int(any(problems))
 
 
-@entry.command("down")
+@proxy.command("down")
 @yes_option
 @pass_client
 def down(client: EngineClient, *, yes: bool) -> None:
-    """Remove the entry; the managers keep its certificates."""
-    confirm("Remove the entry, so that no name answers any more?", yes=yes)
+    """Remove the reverse proxy; managers keep its certificates."""
+    confirm("Remove the reverse proxy, so that no domain is served any more?", yes=yes)
     remove_stacks(client, (STACK,), timeout_s=60.0, yes=True, wait_s=0.0)

@@ -1,4 +1,4 @@
-"""Tries the entry's names from this machine, as a visitor would, and says what is wrong."""
+"""Tests the domains of the reverse proxy from this machine: DNS, ports and certificates."""
 
 from __future__ import annotations
 
@@ -21,31 +21,31 @@ _RESPONSE_S: Final = 10.0
 _RENEW_OWN_S: Final = 14 * 86_400
 
 
-def problems_of(client: EngineClient, entry: Json) -> list[list[str]]:
+def problems_of(client: EngineClient, proxy: Json) -> list[list[str]]:
     """Return the problems of each route in a response of ``GET /stackyard/entry``."""
-    if not entry["Nodes"]:
-        return [[] for _ in entry["Routes"]]
+    if not proxy["Nodes"]:
+        return [[] for _ in proxy["Routes"]]
     nodes = {node["Status"].get("Addr", "") for node in client.nodes()}
     errors, now_s = _logged_errors(client), client.now_s()
 
     def of_route(route: Json) -> list[str]:
         name, certificate = route["Name"], route["Certificate"]
-        found = list(_of_way(route, entry["ClusterID"], nodes))
+        found = list(_connection_problems(route, proxy["ClusterID"], nodes))
         if route["IsShadowed"]:
             found.append(f"is claimed by {route['Service']} too: remove it from one service")
         if certificate is None:
             found.append(f"has no certificate yet{errors.get(name, '')}")
         elif certificate["IsOwn"] and certificate["Expires"] < now_s + _RENEW_OWN_S:
-            found.append("needs a newer certificate: give it with 'stack entry up --certificate'")
+            found.append("needs a newer certificate: give it with 'stack proxy up --certificate'")
         elif certificate["Expires"] < now_s:
             found.append(f"has an expired certificate{errors.get(name, '')}")
         return [f"{name} {text}" for text in found]
 
     with ThreadPoolExecutor(32) as pool:
-        return list(pool.map(of_route, entry["Routes"]))
+        return list(pool.map(of_route, proxy["Routes"]))
 
 
-def _of_way(route: Json, cluster_id: str, nodes: set[str]) -> Iterator[str]:
+def _connection_problems(route: Json, cluster_id: str, nodes: set[str]) -> Iterator[str]:
     name, service = route["Name"], route["Service"]
     try:
         addresses = {
@@ -90,7 +90,7 @@ def _ask(address: str, name: str, method: str, path: str, *, port: int) -> tuple
 
 
 def _logged_errors(client: EngineClient) -> dict[str, str]:
-    """Return the last error of the authority for each name; none for a deploy token."""
+    """Return the last error of the CA for each domain; none for a deploy token."""
     found, query = {}, {"stderr": 1, "tail": 1000, "details": 1}
     with suppress(EngineError):
         place = f"services/{SERVICE}"

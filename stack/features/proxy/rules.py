@@ -1,8 +1,8 @@
-"""Makes the compose project of the entry: Caddy, with a configuration that never changes.
+"""Makes the compose project of the reverse proxy: Caddy, with a fixed configuration.
 
-Caddy closes kept connections whenever it loads a configuration. So this one has no names: each
+Caddy closes kept connections whenever it loads a configuration. So this one has no domains: each
 request looks its route up among files (`stack.engine_api.proxy`), and certificates are obtained on
-demand for the names that have a directory there.
+demand for the domains that have a directory there.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _START: Final = (
 
 
 class ProxyOptions(NamedTuple):
-    """The options of ``stack entry up``; `ca_root` and `certificates` are paths."""
+    """The options of ``stack proxy up``; `ca_root` and `certificates` are paths."""
 
     image: str
     ca: str
@@ -49,7 +49,7 @@ class ProxyOptions(NamedTuple):
 
 
 def proxy_project(options: ProxyOptions, cluster_id: str) -> Json:
-    """Return the content of the entry's compose file."""
+    """Return the content of the reverse proxy's compose file."""
     files = {f"own-{number}": path for number, path in enumerate(options.certificates)}
     config = json.dumps(_config(options, cluster_id, [f"/run/secrets/{name}" for name in files]))
     files |= {"ca-root": options.ca_root} if options.ca_root else {}

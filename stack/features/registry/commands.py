@@ -1,4 +1,4 @@
-"""``stack image``: images that the cluster keeps, so that it needs no registry."""
+"""``stack image``: pushes, lists and prunes the images in the cluster's built-in registry."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``stack top``: shows what nodes, stacks, services and tasks use; `top_rows` lays it out."""
+"""``stack top``: shows the CPU, memory and network usage of nodes, stacks, services and tasks."""
 
 from __future__ import annotations
 

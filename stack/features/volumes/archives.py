@@ -1,4 +1,4 @@
-"""Reads the archive for ``stack volume load``, and makes one with a checksum of a plain tar.
+"""Reads the archive for ``stack volume load``, and adds a checksum to a plain tar archive.
 
 So nodes know one kind of archive only, and unpack each with the same guards.
 """

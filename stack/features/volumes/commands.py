@@ -19,10 +19,7 @@ from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.errors import NotFound, StackError, UsageError
-from stack.features.backups.commands import recover
-from stack.features.backups.offsite import restore_volumes
-from stack.features.backups.output import add_backups, copy_warnings, rate, remove_copies, size_text
-from stack.features.backups.proofs import prove, proven
+from stack.features.backups.output import add_backups, backup_warnings, size_text, verified_text
 from stack.features.volumes.transfers import load, move, save
 
 _COLUMNS = {
@@ -36,17 +33,17 @@ _COLUMNS = {
 node_option = click.option("--node", default="", metavar="NODE", help="Only on this node.")
 
 
-@click.group()
+@click.group(commands=[move, save, load])
 def volume() -> None:
     """Manage named volumes.
 
     A volume with the local driver exists on each node separately. A service with one task runs on
-    the node that has its data.
+    the node that has its data. 'stack backup' manages the backups of volumes.
     """
 
 
 @volume.command("ls")
-@click.option("-s", "--size", is_flag=True, help="Add up the files; takes a while.")
+@click.option("-s", "--size", is_flag=True, help="Show sizes, which takes a while.")
 @node_option
 @list_options
 @pass_client
@@ -55,23 +52,24 @@ def ls(client: EngineClient, *, size: bool, node: str, listing: Listing) -> None
 
     STATE is 'data' where a service has its data, 'begins empty' where its next task makes the
     volume, 'old copy' where a volume was before it was moved, and empty for other volumes.
-    COPIES are those that other nodes keep, with the age of their data.
+    BACKUPS shows where its backups are and their age, and VERIFIED its last restore test.
     """
     answer = client.volumes(sizes=size)
     found = [one for one in answer["Volumes"] if node in ("", one["Node"], one["NodeID"])]
     columns = {**_COLUMNS, "Size": "SIZE"} if size else _COLUMNS
     rows = [{"ID": one["Name"], **_row(one)} for one in found]
     if any("Proof" in one for one in found):
-        columns = {**columns, "Proven": "PROVEN"}
+        columns = {**columns, "Proven": "VERIFIED"}
         for row, one in zip(rows, found, strict=True):
-            row["Proven"] = proven(one.get("Proof"), client.now_s())
-    copies = [] if listing.quiet else answer.get("Copies", [])
-    if copies:
-        columns = {**columns, "Copies": "COPIES"}
-        add_backups(rows, copies, (*columns, "Size", "Labels"), node, client.now_s())
+            row["Proven"] = verified_text(one.get("Proof"), client.now_s())
+    backups = [] if listing.quiet else answer.get("Copies", [])
+    if backups:
+        columns = {**columns, "Copies": "BACKUPS"}
+        blank = dict.fromkeys((*columns, "Size", "Labels"), "")
+        add_backups(rows, backups, blank, node, listing, client.now_s())
     listing.show(rows, columns)
     if not listing.quiet:
-        print_warnings(copy_warnings(copies))
+        print_warnings(backup_warnings(backups))
         print_warnings(f"node {name} does not report volumes" for name in answer["Unreported"])
 
 
@@ -114,8 +112,8 @@ def inspect(client: EngineClient, names: tuple[str, ...], *, form: str) -> None:
 @volume.command("rm")
 @click.argument("names", nargs=-1, required=True, metavar="VOLUME...")
 @node_option
-@click.option("--copies", is_flag=True, help="Remove the copies on other nodes, not the volume.")
-@click.option("--old-copies", is_flag=True, help="Remove only the copies that are not renewed.")
+@click.option("--copies", "backups", is_flag=True, hidden=True)
+@click.option("--old-copies", "stale_backups", is_flag=True, hidden=True)
 @yes_option
 @pass_client
 def rm(
@@ -123,18 +121,20 @@ def rm(
     names: tuple[str, ...],
     *,
     node: str,
-    copies: bool,
-    old_copies: bool,
+    backups: bool,
+    stale_backups: bool,
     yes: bool,
 ) -> None:
     """Remove volumes with their data, from all nodes or from one.
 
-    Fails if a container has the volume, except those of tasks that have ended. Its copies stay.
+    Fails if a container has the volume, except those of tasks that have ended. Its backups stay.
     """
-    if copies or old_copies:
+    if backups or stale_backups:  # the former way to write `stack backup rm`
+        from stack.features.backups.commands import remove_backups
+
         if node:
-            raise UsageError("copies are removed from all nodes: leave out --node")
-        remove_copies(client, names, only_old=old_copies, yes=yes)
+            raise UsageError("backups are removed from all nodes: leave out --node")
+        remove_backups(client, names, only_stale=stale_backups, yes=yes)
         return
     found = [one for name in names for one in _find(client, name, node=node)]
     confirm(f"Remove {_listed(found)} with all data?", yes=yes)
@@ -142,14 +142,14 @@ def rm(
 
 
 @volume.command("prune")
-@click.option("-a", "--all", "everything", is_flag=True, help="All volumes without a service, too.")
+@click.option("-a", "--all", "everything", is_flag=True, help="Also remove unused volumes.")
 @yes_option
 @pass_client
 def prune(client: EngineClient, *, everything: bool, yes: bool) -> None:
     """Remove the old copies of volumes that were moved.
 
-    A copy stays while the data itself is missing, is being moved, or its node is away, and with
-    --all a volume that 'stack rollback' could need again.
+    An old copy stays while the data itself is missing, is being moved, or its node is away, and
+    with --all a volume that 'stack rollback' could need again.
     """
     volumes = client.volumes()["Volumes"]
     there = {
@@ -186,7 +186,7 @@ def use(client: EngineClient, name: str, node: str, *, yes: bool) -> None:
     """Let services use a volume on another node, as it is there.
 
     Nothing is copied: without a volume of that name on NODE, services begin with an empty one. Use
-    it when the node with the data is lost; otherwise take 'stack volume move'.
+    it when the node with the data is lost; otherwise use 'stack volume move'.
     """
     there = [one for one in client.volumes()["Volumes"] if one["Name"] == name]
     if not any(node in (one["Node"], one["NodeID"]) for one in there):
@@ -222,12 +222,3 @@ def _remove(client: EngineClient, found: Iterable[Json]) -> None:
             say(f"{one['Name']} on {one['Node']}")
     if left:
         raise StackError("; ".join(left))
-
-
-volume.add_command(move)
-volume.add_command(prove)
-volume.add_command(recover)
-volume.add_command(save)
-volume.add_command(load)
-volume.add_command(restore_volumes)
-volume.add_command(rate)

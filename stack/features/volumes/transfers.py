@@ -1,4 +1,4 @@
-"""The commands of ``stack volume`` that copy data: move, save and load."""
+"""``stack volume move``, ``save`` and ``load``: transfer data between nodes and archives."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ _DAY_S = 24 * 3600
 no_mirror_option = click.option(
     "--no-mirror",
     is_flag=True,
-    help="Need no room for a mirror of the volumes: the services wait until all is read.",
+    help="Make no local mirror first. This saves disk space, but services wait for the transfer.",
 )
 
 
@@ -84,7 +84,7 @@ def move_volume(
     help="File, or for several volumes a directory; default: standard output.",
 )
 @click.option("--stop", is_flag=True, help="Stop the services instead of pausing them.")
-@click.option("--live", is_flag=True, help="Let the services run: files may not fit together.")
+@click.option("--live", is_flag=True, help="Keep services running; files may be inconsistent.")
 @no_mirror_option
 @click.option(
     "--max-pause",
@@ -105,11 +105,11 @@ def save(
     no_mirror: bool,
     max_pause_s: float,
 ) -> None:
-    """Write the data of volumes as tar archives with a checksum, all of one moment.
+    """Save volumes as tar archives with a checksum, all at one point in time.
 
     The containers that use them are paused while the node brings a mirror up to date, from which
-    the archives are read. What they have not written yet is missing, as after a power failure,
-    which databases cope with. With --stop they end properly.
+    the archives are read. The archives are crash-consistent. With --stop, the containers are
+    shut down cleanly instead.
 
     On a Docker Engine without stackd, in a Docker Swarm or not, the containers must be stopped
     first, or run on with --live.
@@ -166,7 +166,7 @@ def _places(names: tuple[str, ...], output: str | None) -> list[str | None]:
 
 
 def _job(client: EngineClient, job_id: str) -> Json:
-    """Return what the leader knows of a backup; nothing if it is another one by now."""
+    """Return what the leader knows of a job; nothing if the leader has changed."""
     try:
         return client.volume_job(job_id)
     except StackError:
@@ -207,7 +207,7 @@ def _written(output: str | None) -> Iterator[IO[bytes]]:
 def load(
     client: EngineClient, name: str, *, source: str | None, node: str, plain: bool, yes: bool
 ) -> None:
-    """Replace the data of a volume by an archive of 'stack volume save', or by a plain one.
+    """Replace the data of a volume with an archive of 'stack volume save', or a plain one.
 
     Nothing changes until all data has arrived and its checksum is right. Then the services that use
     the volume stop for a moment.
@@ -223,7 +223,7 @@ def load(
             first = next(chunks, b"")
             if source is not None:
                 confirm(f"Replace all data in volume {name}?", yes=yes)
-            job_id = client.load_volume(name, node)
+            job_id = client.start_volume_job(name, "load", node)
             _send(client, job_id, itertools.chain([first], chunks))
         except DamagedArchive as error:
             raise StackError(f"volume {name} was not loaded: {error}") from None

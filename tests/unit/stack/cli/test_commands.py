@@ -426,7 +426,7 @@ def test_usage_errors_have_one_line_and_exit_code_2(cli: Cli) -> None:
 
 def test_a_group_without_a_command_lists_its_commands_with_whole_summaries(cli: Cli) -> None:
     groups = ("cluster", "node", "secret", "configs", "token", "network", "service", "system")
-    for group in groups:
+    for group in (*groups, "backup"):
         cli(group, code=2)
         usage, _, summaries = cli.err.partition("Commands:\n")
         assert usage.startswith(f"Usage: stack {group} ")

@@ -8,7 +8,7 @@ import click
 import pytest
 
 from stack.cli.root_command import cli as root
-from stack.cli.suggestions import ELSEWHERE, IN_GROUPS, suggest
+from stack.cli.suggestions import IN_GROUPS, INSTEAD, suggest
 from tests.unit.stack.cli.command_line import Cli
 
 
@@ -29,6 +29,11 @@ from tests.unit.stack.cli.command_line import Cli
         ("stop", "'stack service scale SERVICE=0' stops"),
         ("pull", "Nodes pull images themselves"),
         ("push", "'stack image push' pushes images"),
+        ("restore", "'stack backup restore VOLUME'"),
+        ("snapshots", "'stack backup offsite snapshots'"),
+        ("ingress", "'stack proxy' manages"),
+        ("cron", "'stack service runs SERVICE'"),
+        ("backups", "Did you mean 'backup'?"),
     ],
 )
 def test_an_unknown_command_gets_a_suggestion(cli: Cli, typed: str, suggested: str) -> None:
@@ -45,8 +50,10 @@ def test_nothing_similar_is_suggested_for_nonsense() -> None:
 
 def test_suggested_commands_and_options_exist() -> None:
     context = click.Context(root)
-    assert not set(ELSEWHERE) & set(root.list_commands(context))
-    for hint in (*ELSEWHERE.values(), *IN_GROUPS.values()):
+    assert not set(INSTEAD) & set(root.list_commands(context))
+    for group, name in IN_GROUPS:
+        assert name not in root.get_command(context, group).commands, "the hint would hide it"
+    for hint in (*INSTEAD.values(), *IN_GROUPS.values()):
         for line in re.findall(r"'stack ([^']+)'", hint):
             command: click.Command = root
             for word in line.split():

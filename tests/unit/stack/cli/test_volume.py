@@ -84,21 +84,21 @@ def test_volumes_are_listed_by_node(cli: Cli, volumes: Volumes) -> None:
     assert cli.err == "warning: node h9 does not report volumes\n"
 
 
-def test_copies_are_listed_with_their_volume_or_alone(cli: Cli, volumes: Volumes) -> None:
+def test_backups_are_listed_with_their_volume_or_alone(cli: Cli, volumes: Volumes) -> None:
     copy = {"Node": "h3", "NodeID": "id-h3", "NodeState": "ready", "Size": 2_000_000}
     copy |= {"TakenAt": "2020-01-01T00:00:00Z", "IsDump": False, "IsDamaged": False}
-    trouble = {"Trouble": "has only copies that are too old", "Error": "no room"}
+    trouble = {"Trouble": "has only backups that are too old", "Error": "no room"}
     volumes.backups = [
         {"Name": "data", "Kept": [{**copy, "IsRenewed": True}], **trouble},
         {"Name": "gone", "Kept": [{**copy, "IsRenewed": False}]},
     ]
     lines = cli("volume", "ls").splitlines()
     assert re.fullmatch(r"data +local +h2 +data +db +h3: \d+ weeks ago, 2 MB", lines[1])
-    assert re.fullmatch(r"gone +only copies +h3: \d+ weeks ago, 2 MB, old", lines[-1])
-    assert "warning: volume data has only copies that are too old: no room\n" in cli.err
+    assert re.fullmatch(r"gone +only backups +h3: \d+ weeks ago, 2 MB, stale", lines[-1])
+    assert "warning: volume data has only backups that are too old: no room\n" in cli.err
     assert "gone" not in cli("volume", "ls", "-q")
-    cli("volume", "rm", "--old-copies", "data", code=1)
-    assert "volume data has no old copies" in cli.err
+    cli("backup", "rm", "--stale", "data", code=1)
+    assert "volume data has no stale backups" in cli.err
 
 
 def test_only_old_copies_are_pruned_without_all(cli: Cli, volumes: Volumes) -> None:
@@ -113,7 +113,9 @@ def test_data_that_a_rollback_needs_is_not_pruned(cli: Cli, volumes: Volumes) ->
     assert "'stack rollback' of shop would use it again" in cli.err
 
 
-def test_no_copy_is_pruned_while_its_data_is_missing_or_moving(cli: Cli, volumes: Volumes) -> None:
+def test_no_old_copy_is_pruned_while_its_data_is_missing_or_moving(
+    cli: Cli, volumes: Volumes
+) -> None:
     for state in ({"NodeState": "down"}, {"IsMissing": True}, {"Hold": "is being moved to h1"}):
         volumes.listed[0] = volume("data", "h2", "data", "db", **state)
         assert cli("volume", "prune") == "nothing to remove\n"

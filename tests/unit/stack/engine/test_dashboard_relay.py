@@ -15,7 +15,7 @@ import aiohttp
 import pytest
 from aiohttp import web
 
-from stack.engine.dashboard_relay import PageRelay
+from stack.engine.dashboard_relay import DashboardRelay
 from stack.engine.endpoint import Endpoint
 from stack.engine_api.well_known import CSRF_HEADER, PAGE_HEADER
 
@@ -73,8 +73,8 @@ async def api(tmp_path: Path) -> AsyncIterator[Api]:
 
 
 @pytest.fixture
-async def relay(api: Api, tmp_path: Path) -> AsyncIterator[PageRelay]:
-    made = PageRelay(Endpoint("unix", str(tmp_path / "api.sock"), token="stk_a_b"))
+async def relay(api: Api, tmp_path: Path) -> AsyncIterator[DashboardRelay]:
+    made = DashboardRelay(Endpoint("unix", str(tmp_path / "api.sock"), token="stk_a_b"))
     thread = Thread(target=made.serve_forever)
     thread.start()
     yield made
@@ -86,7 +86,7 @@ async def relay(api: Api, tmp_path: Path) -> AsyncIterator[PageRelay]:
 class Browser:
     """Keeps the cookie, and sends it whoever asks for that."""
 
-    def __init__(self, session: aiohttp.ClientSession, relay: PageRelay) -> None:
+    def __init__(self, session: aiohttp.ClientSession, relay: DashboardRelay) -> None:
         self.session = session
         self.root = f"http://127.0.0.1:{relay.server_port}"
 
@@ -101,13 +101,13 @@ class Browser:
 
 
 @pytest.fixture
-async def new_browser(relay: PageRelay) -> AsyncIterator[Browser]:
+async def new_browser(relay: DashboardRelay) -> AsyncIterator[Browser]:
     async with aiohttp.ClientSession(cookie_jar=aiohttp.CookieJar(unsafe=True)) as session:
         yield Browser(session, relay)
 
 
 @pytest.fixture
-async def browser(new_browser: Browser, relay: PageRelay) -> Browser:
+async def browser(new_browser: Browser, relay: DashboardRelay) -> Browser:
     """A browser that has opened the printed address."""
     async with new_browser.session.get(relay.url) as answer:
         assert answer.status == 200
@@ -117,7 +117,7 @@ async def browser(new_browser: Browser, relay: PageRelay) -> Browser:
 
 
 async def test_the_printed_address_works_only_once(
-    new_browser: Browser, relay: PageRelay, api: Api
+    new_browser: Browser, relay: DashboardRelay, api: Api
 ) -> None:
     for path in ("/ui/", "/nodes", "/ui/session", "/ui/?key=guess"):
         assert (await new_browser("GET", path))[0] == 401
@@ -170,7 +170,7 @@ async def test_requests_of_other_pages_are_refused(
 
 
 async def test_invalid_cookies_of_other_programs_are_ignored(
-    new_browser: Browser, relay: PageRelay
+    new_browser: Browser, relay: DashboardRelay
 ) -> None:
     cookies = f'a={{"b": [1]}}; bad name; {relay.cookie_name}={relay.cookie}; c="'
     assert (await new_browser("GET", "/nodes", Cookie=cookies))[0] == 299
@@ -212,14 +212,14 @@ async def test_an_incomplete_response_does_not_look_complete(browser: Browser) -
         await browser("GET", "/broken")
 
 
-async def test_an_unreachable_server_is_named(browser: Browser, relay: PageRelay) -> None:
+async def test_an_unreachable_server_is_named(browser: Browser, relay: DashboardRelay) -> None:
     relay.upstream.endpoint = Endpoint("unix", "/nowhere.sock")
     status, text = await browser("GET", "/nodes")
     assert (status, "cannot reach unix:///nowhere.sock: No such file" in text) == (502, True)
 
 
 @pytest.mark.skipif(os.getuid() != 0, reason="only root can ask as somebody else")
-async def test_other_users_of_the_machine_are_refused(relay: PageRelay) -> None:
+async def test_other_users_of_the_machine_are_refused(relay: DashboardRelay) -> None:
     script = (
         "import os, socket, sys\n"
         "os.setuid(int(sys.argv[2]))\n"
@@ -240,7 +240,9 @@ async def test_other_users_of_the_machine_are_refused(relay: PageRelay) -> None:
 
 
 @pytest.fixture
-async def slow_login(relay: PageRelay, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+async def slow_login(
+    relay: DashboardRelay, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> Path:
     """An `ssh` that takes its time, notes each login, and leads to the server."""
     log = tmp_path / "logins"
     script = (

@@ -1,0 +1,113 @@
+"""``stack backup`` and its former names, against an Engine API on a real socket."""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import Any
+
+import pytest
+
+from tests.unit.stack.cli.command_line import Cli
+from tests.unit.stack.engine_server import Failure
+
+AT = "2020-01-01T00:00:00Z"
+KEPT = {"Node": "h3", "NodeID": "id-h3", "NodeState": "ready", "Size": 2_000_000, "TakenAt": AT}
+KEPT |= {"IsDump": False, "IsDamaged": False, "IsRenewed": True}
+OFFSITE = {"TakenAt": AT, "Size": 1000, "Trouble": "", "Error": ""}
+TEST = {"At": AT, "WorkedAt": AT, "Reached": "healthy", "Error": ""}
+LISTED = {
+    "Volumes": [
+        {"Name": "data", "Node": "h1", "NodeID": "1", "Use": "own", "Services": [], "Proof": TEST}
+    ],
+    "Copies": [
+        {"Name": "data", "Wanted": 1, "Kept": [KEPT], "Elsewhere": OFFSITE},
+        {"Name": "gone", "Wanted": 0, "Kept": [{**KEPT, "IsRenewed": False}]},
+        {"Name": "new", "Wanted": 1, "Kept": [], "Trouble": "has no backup", "Error": "no room"},
+    ],
+    "Unreported": [],
+}
+PLAN = {"Consequences": ["h3 has it"], "Volumes": ["data"], "Node": "h3", "NodeID": "id-h3"}
+
+
+@pytest.fixture
+def requests(cli: Cli) -> list[str]:
+    """The requests that change something."""
+    found: list[str] = []
+
+    def answer(method: str, path: str, query: dict[str, str], _body: Any) -> Any:
+        rest = path.partition("/stackyard/")[2]
+        if rest.startswith("volume-jobs"):
+            return {"Steps": ["done"], "Error": "", "IsDone": True}
+        if method == "GET":
+            return LISTED if rest == "volumes" else PLAN
+        found.append(" ".join((method, rest, *(f"{k}={v}" for k, v in query.items() if v))))
+        return {"ID": "job", "Nodes": ["h3"]}
+
+    cli.engine.answer = answer
+    return found
+
+
+def test_each_backup_has_a_row(cli: Cli, requests: list[str]) -> None:
+    table = re.sub(r"\d+ weeks ago", "AGE", cli("backup", "ls"))
+    assert [re.split(" {2,}", line) for line in table.splitlines()] == [
+        ["VOLUME", "LOCATION", "TAKEN", "SIZE", "STATE", "VERIFIED"],
+        ["data", "h3", "AGE", "2 MB", "ok", "AGE"],
+        ["data", "off-site", "AGE", "1 kB", "ok"],
+        ["gone", "h3", "AGE", "2 MB", "stale"],
+        ["new", "none yet"],
+    ]
+    assert cli.err == "warning: volume new has no backup: no room\n"
+    assert cli("backup", "ls", "-q") == "data\ngone\nnew\n"
+    first = json.loads(cli("backup", "ls", "--json"))[0]
+    assert (first["TakenAt"], first["Size"]) == (AT, 2_000_000)
+
+
+def test_the_json_of_volume_ls_keeps_its_words(cli: Cli, requests: list[str]) -> None:
+    data, gone = json.loads(re.sub(r"\d+ weeks ago", "AGE", cli("volume", "ls", "--json")))
+    assert (data["Copies"], data["Proven"]) == ("h3: AGE, 2 MB; elsewhere: AGE", "AGE")
+    assert (gone["Copies"], gone["State"]) == ("h3: AGE, 2 MB, old", "only copies")
+
+
+@pytest.mark.parametrize(
+    ("line", "former", "sent"),
+    [
+        ("verify data", "volume prove data", "POST volumes/data/prove"),
+        ("restore data -y", "volume recover data -y", "POST volumes/data/recover node=id-h3"),
+        (
+            "restore --offsite a b --snapshot 1f --node h2 -y",
+            "volume restore a b --generation=1f --node h2 -y",
+            "POST elsewhere/restore volumes=a,b generation=1f node=h2",
+        ),
+        ("rm data -y", "volume rm data --copies -y", "DELETE volumes/data/copies"),
+        ("rm gone --stale", "volume rm --old-copies gone", "DELETE volumes/gone/copies old=1"),
+        ("offsite run data", "cluster elsewhere save data", "POST elsewhere/save volumes=data"),
+        ("offsite pause", "cluster elsewhere pause", "POST elsewhere/pause"),
+    ],
+)
+def test_a_command_and_its_former_name_do_the_same(cli, requests, line, former, sent) -> None:
+    assert cli("backup", *line.split()) == cli(*former.split())
+    assert requests == [sent, sent]
+
+
+def test_each_volume_is_backed_up_once(cli: Cli, requests: list[str]) -> None:
+    assert cli("backup", "run", "a", "b", "a") == "a: done\nb: done\n"
+    assert requests == ["POST volumes/a/backup", "POST volumes/b/backup"]
+
+
+def test_a_backup_run_asks_to_upgrade_an_older_leader(cli: Cli) -> None:
+    def answer(*_: Any) -> None:
+        raise Failure(404, "page not found")
+
+    cli.engine.answer = answer
+    cli("backup", "run", "data", code=1)
+    assert "upgrade stackd on the managers" in cli.err
+
+
+@pytest.mark.parametrize(
+    "words",
+    ["a b", "a --snapshot 1f", "a --node h2", "a --offsite --dry-run", "a --offsite --from h2"],
+)
+def test_a_restore_with_options_of_the_other_kind_changes_nothing(cli, requests, words) -> None:
+    cli("backup", "restore", "--yes", *words.split(), code=2)
+    assert requests == []
