@@ -57,6 +57,4 @@ def import_stack(client: EngineClient, stack: str, *, directory: Path) -> None:
     secrets = [one["name"] for one in imported.compose.get("secrets", {}).values()]
     print_warnings(imported.notes)
     if secrets:
-        say(
-            f"secrets to create before deploying it to another cluster: {', '.join(sorted(secrets))}"
-        )
+        say(f"secrets to create before deploying it to a new cluster: {', '.join(sorted(secrets))}")

@@ -58,8 +58,8 @@ _ENTRANCE: Final = """<!doctype html>
 <meta charset="utf-8"><meta http-equiv="refresh" content="0;url=/ui/">
 <title>Stackyard</title><p><a href="/ui/">Open the dashboard</a></p>
 """
-"""Leads to the dashboard. A redirect would not do: browsers send no strict cookie after one if the link
-was on another page, as in a terminal that is a web page itself."""
+"""Leads to the dashboard. A redirect would not do: browsers send no strict cookie after one if the
+link was on another page, as in a terminal that is a web page itself."""
 
 
 class DashboardRelay(ThreadingHTTPServer):

@@ -218,8 +218,9 @@ class ServiceFacts(NamedTuple):
 
     @property
     def recoverable(self) -> list[TaskFacts]:
-        """The tasks that wait for a lost volume with a copy; earlier failures matter less."""
-        return [task for task in self.unplaced if "`stack volume recover " in task.error]
+        """The tasks that wait for a lost volume with a backup; earlier failures matter less."""
+        offers = ("`stack backup restore ", "`stack volume recover ")  # the latter by older leaders
+        return [task for task in self.unplaced if any(offer in task.error for offer in offers)]
 
     @property
     def is_unplaced(self) -> bool:

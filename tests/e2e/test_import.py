@@ -50,7 +50,7 @@ def test_an_imported_stack_is_unchanged_and_runs_in_another_cluster(
     cluster.wait_running("shop_web", 2)
     out = tmp_path / "out"
     said = cluster.stack("import", "shop", "-o", str(out))
-    assert "secrets to create before deploying it elsewhere: shop_pass" in said.stdout
+    assert "secrets to create before deploying it to a new cluster: shop_pass" in said.stdout
     assert (out / "configs" / "shop_conf").read_text() == "level=$3"
     assert "hush" not in (out / "docker-compose.yml").read_text()
     imported = ("-c", str(out / "docker-compose.yml"), "--resolve-image", "never")

@@ -49,7 +49,7 @@ def test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_
         "web": echo("web", ["App.test", {"name": "www.app.test", "redirect": "app.test"}]),
         "api": echo("api", ["app.test/api/v1", "deaf.test:81", "away.test", "a.own.test"]),
     }
-    assert "no entry runs" in cluster.deploy("shop", services).stderr
+    assert "proxy is not running" in cluster.deploy("shop", services).stderr
     Path(cluster.compose_file({"services": services})).rename(tmp_path / "docker-compose.yml")
 
     def make_own(name: str) -> None:
@@ -133,7 +133,7 @@ def test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_
     wait_for("the proxy on another node", lambda: served().startswith("web / "))
     assert served().partition("Subject:")[2] == before
     cluster.stack("entry", "down", "--yes")
-    assert "no entry runs" in cluster.stack("entry", code=1).stderr
+    assert "proxy is not running" in cluster.stack("entry", code=1).stderr
     assert typed(cluster, tmp_path, "stack entry up", *authority.options)[0] == 0
     wait_for("the new proxy", lambda: served().startswith("web / "))
     assert served().partition("Subject:")[2] == before

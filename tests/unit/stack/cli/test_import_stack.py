@@ -14,7 +14,7 @@ def test_an_imported_stack_can_be_deployed_without_a_change(with_files: Cli) -> 
     assert out.splitlines() == [
         "out/docker-compose.yml",
         "out/configs/shop_conf",
-        "secrets to create before deploying it elsewhere: given, shop_pass",
+        "secrets to create before deploying it to a new cluster: given, shop_pass",
     ]
     written = yaml.safe_load(Path("out/docker-compose.yml").read_text())
     assert written["secrets"]["pass"] == {"external": True, "name": "shop_pass"}

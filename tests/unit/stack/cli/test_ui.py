@@ -1,6 +1,6 @@
-"""``stack ui``: errors when it cannot open the page, and how the page can be reached.
+"""``stack ui``: errors when it cannot open the dashboard, and how it can be reached.
 
-`tests/unit/stack/engine/test_page_relay.py` and `tests/e2e/test_page_access.py` use what it opens.
+`tests/unit/stack/engine/test_dashboard_relay.py` and `tests/e2e/test_page_access.py` use what it opens.
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ import pytest
 from tests.unit.stack.cli.command_line import Cli
 
 
-def test_a_server_without_a_page_is_reported(cli: Cli) -> None:
+def test_a_server_without_a_dashboard_is_reported(cli: Cli) -> None:
     cli.engine.has_page = False
     cli("ui", code=1)
-    assert "the server has no page: upgrade stackd there" in cli.err
+    assert "the server has no dashboard: upgrade stackd there" in cli.err
 
 
 def test_a_port_in_use_is_reported(cli: Cli) -> None:

@@ -82,7 +82,9 @@ async def test_a_wrong_route_is_told_at_its_line(shop: Shop, keys: str, words: s
 
 
 async def test_another_stack_gets_neither_a_domain_nor_a_path_of_it(shop: Shop) -> None:
-    assert "no entry runs" in await shop(*DEPLOY, file=project(web="a.test", api="a.test/api"))
+    assert "proxy is not running" in await shop(
+        *DEPLOY, file=project(web="a.test", api="a.test/api")
+    )
     for claim in ("A.TEST.", "a.test/other", {"name": "a.test", "redirect": "b.test"}):
         for command in (DEPLOY, DRY_RUN):
             said = await shop(*command, "other", code=1, file=project(web=claim))
