@@ -1,43 +1,34 @@
-"""Reads ``x-stack`` of a volume: whether it may begin empty, and which copies it gets."""
+"""Reads ``x-stack`` of a volume: whether it may begin empty, and which backups it gets."""
 
 from __future__ import annotations
 
 from typing import Any, Final
 
 from stack.compose.reader import Reader
-from stack.engine_api.backup_policy import BackupPolicy
+from stack.engine_api.backup_policy import FORMER_KEYS, BackupPolicy
 
 _DURATIONS: Final = "_s"
 _MEMBERS: Final = {name.removesuffix(_DURATIONS): name for name in BackupPolicy.__struct_fields__}
-_ALIASES: Final = {
-    old.removesuffix(_DURATIONS): name
-    for name, old in zip(
-        BackupPolicy.__struct_fields__, BackupPolicy.__struct_encode_fields__, strict=True
-    )
-}
-_KEYS: Final = _MEMBERS | _ALIASES
+_KEYS: Final = _MEMBERS | {former: _MEMBERS[key] for key, former in FORMER_KEYS.items()}
 
 
 def volume_keys(volume: Reader) -> tuple[bool, BackupPolicy]:
     """Return ``scratch``, and the policy that all other keys make; `cluster.rules` judges it."""
     reader = volume.below("x-stack")
-    values: dict[str, Any] = {}
+    given: dict[str, str] = {}  # the key of each member, as the user has spelled it
     for key in reader.node.entries if reader.node else ():
         if key != "scratch" and key not in _KEYS:
             raise reader.fail(key, f"unknown; there are scratch, {', '.join(_MEMBERS)}")
-        if key != "scratch" and reader.has(key):
-            values[_KEYS[key]] = _value(reader, key)
-    policy = BackupPolicy(**values)
-    if values and not policy.is_wanted and "backups" not in values:
-        first = next(key for key, member in _KEYS.items() if member in values and reader.has(key))
-        if policy != BackupPolicy():
-            raise reader.fail(
-                first, "has no effect without copies: add copies: 1, or elsewhere: true"
-            )
+        if key in _KEYS and reader.has(key) and (first := given.setdefault(_KEYS[key], key)) != key:
+            raise reader.fail(key, f"means the same as {first}: keep only one of them")
+    policy = BackupPolicy(**{member: _value(reader, key) for member, key in given.items()})
+    if not policy.is_wanted and "backups" not in given and policy != BackupPolicy():
+        first = next(key for member, key in given.items() if member != "offsite")
+        raise reader.fail(first, "has no effect without backups: add backups: 1, or offsite: true")
     return bool(reader.boolean("scratch")), policy
 
 
-def _value(reader: Reader, key: str) -> object:
+def _value(reader: Reader, key: str) -> Any:
     if _KEYS[key].endswith(_DURATIONS):
         return (reader.duration(key) or 0) // 1_000_000_000
     match getattr(BackupPolicy(), _KEYS[key]):

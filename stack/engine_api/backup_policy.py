@@ -1,4 +1,4 @@
-"""Defines which copies a volume gets: its ``x-stack`` keys, as JSON in one label of its mounts.
+"""Defines which backups a volume gets: its ``x-stack`` keys, as JSON in one label of its mounts.
 
 The label is for the managers, who read it from the present spec of each service. It never reaches
 an engine, so a deployment can change it, and no task is replaced for that.
@@ -14,7 +14,7 @@ import msgspec
 BACKUPS_LABEL: Final = "com.stackyard.copies"
 
 RATE_LABEL: Final = "com.stackyard.copy-rate"
-"""On the cluster: the megabytes in a second that all copies together may send."""
+"""On the cluster: the megabytes in a second that all backups together may send."""
 
 DEFAULT_RATE: Final = 50
 MAX_BACKUPS: Final = 5
@@ -22,14 +22,14 @@ SHORTEST_S: Final = 10
 LONGEST_S: Final = 31 * 24 * 3600
 DEFAULT_PAUSE_S: Final = 30
 
-_IN_LABEL: Final = {
+FORMER_KEYS: Final = {
     "backups": "copies",
     "offsite": "elsewhere",
-    "failover_after_s": "recover_after_s",
+    "failover_after": "recover_after",
     "verify": "prove",
     "verify_at": "prove_at",
 }
-"""The members that have another name in the label, which older releases read too."""
+"""The older spellings of compose keys. They stay valid, and the label keeps them."""
 
 
 class BackupPolicy(
@@ -38,7 +38,7 @@ class BackupPolicy(
     kw_only=True,
     omit_defaults=True,
     forbid_unknown_fields=True,
-    rename=_IN_LABEL,
+    rename={**FORMER_KEYS, "failover_after_s": "recover_after_s"},
 ):
     """The members have the names of the compose keys; durations are seconds, and end in `_s`."""
 
@@ -46,29 +46,29 @@ class BackupPolicy(
     offsite: bool = False  # at the destination that an administrator has set
     every_s: int = 3600
     max_pause_s: int = DEFAULT_PAUSE_S
-    dump: tuple[str, ...] = ()  # a command in the service's container; its output is the copy
+    dump: tuple[str, ...] = ()  # a command in the service's container; its output is the backup
     restore: tuple[str, ...] = ()  # a command there that reads a dump
-    failover_after_s: int = 0  # 0 for never by itself
-    verify: bool = True  # a proof starts the service on a clone; else it only checks the files
+    failover_after_s: int = 0  # 0 for no failover
+    verify: bool = True  # a restore test starts the service; else it only checks the files
     verify_at: str = "0 3 * * *"  # a schedule
 
     @property
     def is_wanted(self) -> bool:
-        """Whether the volume is copied anywhere."""
+        """Whether the volume is backed up anywhere."""
         return self.backups > 0 or self.offsite
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Yield what is wrong: the compose key, and a text with the way out."""
         if not 0 <= self.backups <= MAX_BACKUPS:
-            yield "copies", f"{self.backups} is not between 0 and {MAX_BACKUPS}"
+            yield "backups", f"{self.backups} is not between 0 and {MAX_BACKUPS}"
         if not SHORTEST_S <= self.every_s <= LONGEST_S:
             yield "every", f"{self.every_s}s is not between {SHORTEST_S}s and {LONGEST_S // 3600}h"
         if not 1 <= self.max_pause_s <= LONGEST_S:
             yield "max_pause", f"{self.max_pause_s}s is not between 1s and {LONGEST_S // 3600}h"
         if self.failover_after_s and not SHORTEST_S <= self.failover_after_s <= 24 * 3600:
-            yield "recover_after", f"{self.failover_after_s}s is not between {SHORTEST_S}s and 24h"
+            yield "failover_after", f"{self.failover_after_s}s is not between {SHORTEST_S}s and 24h"
         if self.failover_after_s and not self.backups:
-            yield "recover_after", "needs a copy on another node: add copies: 1"
+            yield "failover_after", "needs a backup on another node: add backups: 1"
         if bool(self.dump) != bool(self.restore):
             yield "dump", "one command writes the dump, another reads it: give dump and restore"
 
@@ -92,6 +92,6 @@ def without_policy(labels: Mapping[str, str] | None) -> dict[str, str]:
 
 
 def rate_of(cluster_labels: Mapping[str, str]) -> int:
-    """Return the bytes in a second that all copies together may send."""
+    """Return the bytes in a second that all backups together may send."""
     text = cluster_labels.get(RATE_LABEL, "")[:9]
     return ((int(text) if text.isdecimal() else 0) or DEFAULT_RATE) * 1_000_000

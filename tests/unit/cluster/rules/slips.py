@@ -188,8 +188,8 @@ REFUSED = [
     web("x-stack.http[1]", "is there twice", "x-stack: {http: [a.test, A.test.]} #!"),
     web("x-stack.http", "virtual address", "x-stack: {http: a.test} #!\nnetwork_mode: host"),
     web("x-stack.schedule", "is no schedule: bad hour", 'x-stack: {schedule: "0 25 * * *"} #!'),
-    volume("x-stack", "every: 1s is not between", "x-stack: {copies: 1, every: 1s} #!"),
-    volume("x-stack", "scratch volume has no data", "x-stack: {copies: 1, scratch: true} #!"),
+    volume("x-stack.every", "1s is not between", "x-stack: {backups: 1, every: 1s} #!"),
+    volume("x-stack", "scratch volume has no data", "x-stack: {backups: 1, scratch: true} #!"),
 ]
 """What managers have refused for as long as they know the key."""
 
