@@ -1,8 +1,8 @@
-"""Records on which node the data of each volume is, and which volumes are being copied.
+"""Records on which node the data of each volume is, and which volumes are being transferred.
 
 That node is the volume's home. It is recorded once it reports the volume of a task that needs the
 data (`cluster.model.volume_mounts`). From then on the task waits for that node rather than begin
-with an empty volume. The home changes when the data was copied to another node, or when a user says
+with an empty volume. The home changes when the data was moved to another node, or when a user says
 so, and is forgotten with the volume.
 
 Managers of releases before homes would drop them when they lead, so none is recorded until every
@@ -61,9 +61,9 @@ def report_volumes(
         elif name in reported and _has_come_back(tx.state, home, node):
             homes[name] = replace(_same_data(_home(node, home), home), mark=home.mark)
         elif name in removed and name not in reported and node.id in home.former_nodes:
-            copies = _without(home.former_nodes, node.id)
-            if copies or not home.may_create:
-                homes[name] = replace(home, former_nodes=copies)
+            former_nodes = _without(home.former_nodes, node.id)
+            if former_nodes or not home.may_create:
+                homes[name] = replace(home, former_nodes=former_nodes)
             else:
                 del homes[name]  # the data itself was removed before
     if has_homes(tx.state):  # a removal is reported once, and counts in any case
@@ -87,9 +87,9 @@ def _follow_tasks(
             if name in bound and places.nodes_in_use(name) - {node.id}:
                 homes.pop(name, None)  # of services of earlier releases, each with data of its own
             elif name in bound:  # a service that had more tasks before may have kept another one
-                copies = home.former_nodes if home is not None else ()
+                former_nodes = home.former_nodes if home is not None else ()
                 if home is None or home.node_id != node.id:
-                    homes[name] = replace(_home(node), former_nodes=_without(copies, node.id))
+                    homes[name] = replace(_home(node), former_nodes=_without(former_nodes, node.id))
             elif home is not None and not _has_bound_service(tx.state, name):
                 del homes[name]  # it has more tasks now, each with the data of its node
 
@@ -108,7 +108,7 @@ def use_volume(tx: Transaction, name: str, node: Node) -> None:
         raise FailedPrecondition(
             f"{user.name} uses volume {name}: move it with `stack volume move`"
         )
-    home = replace(_home(node), may_create=True)  # other nodes' data of this name is no copy
+    home = replace(_home(node), may_create=True)  # other nodes' data of this name is no old copy
     _write(tx, {**homes_of(tx.state), name: home})
 
 
@@ -122,10 +122,10 @@ def claim_home(tx: Transaction, name: str) -> None:
 def begin_transfer(
     tx: Transaction, name: str, source: Node, target: Node, hold: VolumeHold
 ) -> None:
-    """Record that a volume's data is on `source` and that `target` gets a copy, and hold it."""
+    """Record that a volume's data is on `source` and that `target` receives it, and hold it."""
     home = homes_of(tx.state).get(name) or _home(source)
-    copies = (*_without(home.former_nodes, target.id), target.id)
-    _write(tx, {**homes_of(tx.state), name: replace(home, former_nodes=copies, hold=hold)})
+    former_nodes = (*_without(home.former_nodes, target.id), target.id)
+    _write(tx, {**homes_of(tx.state), name: replace(home, former_nodes=former_nodes, hold=hold)})
 
 
 def load_target(state: ClusterState, name: str, node: Node | None) -> Node:
@@ -174,7 +174,7 @@ def hold_volume(tx: Transaction, name: str, node: Node, hold: VolumeHold) -> Non
     """Keep tasks on a node from using a volume until `release_volume`; its home stays.
 
     Raises:
-        FailedPrecondition: not all managers support it, or the volume is being copied.
+        FailedPrecondition: not all managers support it, or the volume is being transferred.
     """
     check_homes(tx.state)
     check_free(tx.state, name)
@@ -208,8 +208,8 @@ def release_volume(tx: Transaction, name: str, hold_id: str, node: Node | None =
     if node is None:
         _end_hold(homes, name)
     else:
-        is_loaded_elsewhere = home.hold.node_id == node.id != home.node_id
-        homes[name] = _home(node, None if home.hold.is_new or is_loaded_elsewhere else home)
+        is_loaded_off_home = home.hold.node_id == node.id != home.node_id
+        homes[name] = _home(node, None if home.hold.is_new or is_loaded_off_home else home)
         if home.hold.node_id != node.id:  # moved
             homes[name] = _same_data(homes[name], home)
     _write(tx, homes)
@@ -222,7 +222,7 @@ def set_home(tx: Transaction, name: str, home: VolumeHome) -> None:
 
 
 def release_all(tx: Transaction) -> None:
-    """End all holds: the leader that copied the volumes is gone, and their data is where it was."""
+    """End all holds: the leader that made the transfers is gone, and their data is where it was."""
     homes = dict(homes_of(tx.state))
     for name, home in homes_of(tx.state).items():
         if home.hold is not None:
@@ -259,7 +259,7 @@ def check_homes(state: ClusterState) -> None:
 
 
 def check_free(state: ClusterState, name: str) -> None:
-    """Refuse to touch a volume while its data is copied.
+    """Refuse to touch a volume while its data is transferred.
 
     Raises:
         FailedPrecondition: it is held.
@@ -282,9 +282,9 @@ def _forget(state: ClusterState, homes: dict[str, VolumeHome], name: str) -> Non
     """Forget the home of a volume that was removed there.
 
     While there are old copies on other nodes it is kept, so that none of them takes its place.
-    The next volume of that name has other data, which replaces no copy of this one.
+    The next volume of that name has other data, which replaces no backup of this one.
     """
-    if any(state.node(copy) is not None for copy in homes[name].former_nodes):
+    if any(state.node(one) is not None for one in homes[name].former_nodes):
         homes[name] = replace(
             homes[name], may_create=True, generation=0, origin=None, restore_test=None
         )
@@ -313,12 +313,12 @@ def _has_come_back(state: ClusterState, home: VolumeHome, node: Node) -> bool:
 def _home(node: Node, former: VolumeHome | None = None) -> VolumeHome:
     """Return a home on `node`; the data on the `former` one becomes an old copy."""
     known = (*former.former_nodes, former.node_id) if former is not None else ()
-    copies = _without(tuple(dict.fromkeys(known)), node.id)
-    return VolumeHome(node_id=node.id, node_name=node.shown_name, former_nodes=copies)
+    former_nodes = _without(tuple(dict.fromkeys(known)), node.id)
+    return VolumeHome(node_id=node.id, node_name=node.shown_name, former_nodes=former_nodes)
 
 
 def _same_data(home: VolumeHome, former: VolumeHome) -> VolumeHome:
-    """Return a new home to which the copies of the `former` one belong."""
+    """Return a new home to which the backups of the `former` one belong."""
     return replace(
         home,
         generation=former.generation,

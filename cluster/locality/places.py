@@ -3,7 +3,7 @@
 A task that must not start without a volume's data is bound to it (`cluster.model.volume_mounts`),
 and may run only where the data is:
 
-1. on the node that `volume_homes` records as the volume's home;
+1. on the node that `homes` records as the volume's home;
 2. without a home, where the task's slot ran last, or where a task runs that is bound to the same
    volume;
 3. otherwise on a node whose engine has a volume of that name;
@@ -94,7 +94,7 @@ class VolumePlaces:
         return Place(nodes=allowed, reason="; ".join(reasons))
 
     def hold_on(self, task: Task) -> str:
-        """Return why a task must wait until one of its volumes was copied, "" if it need not."""
+        """Return why a task must wait for a transfer of one of its volumes, "" if it need not."""
         if not self._holds:
             return ""
         steps = range(len(extensions_of(task.spec).pre_start))
@@ -159,7 +159,7 @@ class VolumePlaces:
 
     def _on_home(self, name: str, home: VolumeHome) -> Place:
         if home.is_awaited:
-            return Place(refusal=f"volume {name} is not back yet: see `stack cluster elsewhere ls`")
+            return Place(refusal=f"volume {name} is not back yet: see `stack backup offsite ls`")
         node = self._state.node(home.node_id)
         if node is None:
             return Place(refusal=_removed(name, home.node_name), lost=name)

@@ -1,4 +1,4 @@
-"""Copies outside the cluster: the destination that an administrator has set, and what is there.
+"""Stored values of off-site backups: the destination, and the snapshots that are there.
 
 The destination holds one restic repository for the cluster's backup and its images, and one for
 each volume. `cluster.features.backups.leader.offsite` fills them.
@@ -46,7 +46,7 @@ class Destination(SpecStruct, frozen=True, kw_only=True, gc=False):
 
 
 class Saved(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """The newest generation of a volume, and why the last attempt to save or fetch one failed."""
+    """The newest snapshot of a volume, and why the last attempt to save or fetch one failed."""
 
     at: Timestamp = Timestamp(0)
     size_bytes: int = 0
@@ -56,7 +56,7 @@ class Saved(ObjectStruct, frozen=True, kw_only=True, gc=False):
 class Offsite(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The setting of a cluster; written by `cluster.features.backups.rules.offsite`.
 
-    `line` is the time from which this cluster writes there, 0 after a restore. Generations carry
+    `line` is the time from which this cluster writes there, 0 after a restore. Snapshots carry
     it, or the later time at which a volume got other data, and only those of the present line are
     ever removed. `keep` has restic's rules, such as {"daily": 7}.
     """
@@ -70,7 +70,7 @@ class Offsite(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     def __repr__(self) -> str:
         """Leave the key out."""
-        return f"Elsewhere({self.destination!r})"
+        return f"Offsite({self.destination!r})"
 
     def for_node(self, name: str) -> Destination:
         """Return the repository of a volume with a password that opens no other one."""

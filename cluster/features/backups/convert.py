@@ -1,4 +1,4 @@
-"""Converts the copies of volumes to JSON and to metrics."""
+"""Converts the backups of volumes to JSON and to metrics."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from cluster.store.state import ClusterState
 
 
 def backups_json(state: ClusterState, now: Timestamp) -> list[dict[str, Any]]:
-    """Return an entry for each volume that has copies or asks for them."""
+    """Return an item for each volume that has backups or asks for them."""
     found: defaultdict[str, dict[str, Any]] = defaultdict(lambda: {"Wanted": 0, "Kept": []})
     for one in healths(state):
         found[one.name] |= {
@@ -25,20 +25,20 @@ def backups_json(state: ClusterState, now: Timestamp) -> list[dict[str, Any]]:
             "Trouble": one.trouble(now),
             "Error": one.home.backup_error,
         }
-    left = {(node.id, copy.volume, copy.id) for node, copy in left_backups(state)}
-    kept = ((node, copy) for node in state.nodes for copy in node.backups)
-    for node, copy in sorted(kept, key=lambda one: (-one[1].taken_at, one[0].shown_name)):
-        found[copy.volume]["Kept"].append(
+    left = {(node.id, backup.volume, backup.id) for node, backup in left_backups(state)}
+    kept = ((node, backup) for node in state.nodes for backup in node.backups)
+    for node, backup in sorted(kept, key=lambda one: (-one[1].taken_at, one[0].shown_name)):
+        found[backup.volume]["Kept"].append(
             {
                 "NodeID": node.id,
                 "Node": node.shown_name,
                 "NodeState": node.status.state,
-                "TakenAt": rfc3339(copy.taken_at),
-                "Source": copy.source,
-                "Size": copy.size_bytes,
-                "IsDump": copy.is_dump,
-                "IsDamaged": copy.is_damaged,
-                "IsRenewed": (node.id, copy.volume, copy.id) not in left,
+                "TakenAt": rfc3339(backup.taken_at),
+                "Source": backup.source,
+                "Size": backup.size_bytes,
+                "IsDump": backup.is_dump,
+                "IsDamaged": backup.is_damaged,
+                "IsRenewed": (node.id, backup.volume, backup.id) not in left,
             }
         )
     for there in offsite_statuses(state, now):
@@ -52,7 +52,7 @@ def backups_json(state: ClusterState, now: Timestamp) -> list[dict[str, Any]]:
 
 
 def add_backups(page: MetricsPage, state: ClusterState) -> None:
-    """Add the metrics of the volumes that ask for copies."""
+    """Add the metrics of the volumes that ask for backups."""
     for one in healths(state):
         taken_at = one.sets[0].taken_at if one.sets else 0
         page.add(of_managers.BACKUP_TIME, taken_at // SECOND_NS, one.name)

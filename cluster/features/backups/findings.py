@@ -1,4 +1,4 @@
-"""Finds copies of volumes that are too old, missing or left over, for `diagnosis`."""
+"""Finds backups of volumes that are too old, missing or left over, for `stack cluster doctor`."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from cluster.store.state import ClusterState
 
 
 def backup_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
-    """Yield what is wrong with the copies of all volumes."""
+    """Yield what is wrong with the backups of all volumes."""
     relayed: dict[NodeId, str] = {}
     for one in healths(state):
         where = one.home.node_id, one.home.node_name
@@ -30,7 +30,7 @@ def backup_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
                 text += f": the newest is {age} old, on {newest.node.shown_name}"
             is_safe = bool(one.sets) and now - one.sets[0].taken_at <= one.max_age_ns
             remedy = one.home.backup_error or (
-                "wait until its node is ready and a copy has arrived; for a large volume raise"
+                "wait until its node is ready and a backup has arrived; for a large volume raise"
                 " every, or `stack volume rate`"
             )
             source = state.node(one.home.node_id)
@@ -40,11 +40,11 @@ def backup_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
             yield _finding("error" if is_bad else "warning", *where, text, remedy)
         is_first = one.name == one.group.names[0]
         if is_first and (rest := sorted(set(companions(state, one.name)) - set(one.group.names))):
-            text = f"volume {one.name} gets copies, but not {rest[0]}, which is needed with it"
-            yield _finding("warning", *where, text, "give that copies or scratch in x-stack")
+            text = f"volume {one.name} gets backups, but not {rest[0]}, which is needed with it"
+            yield _finding("warning", *where, text, "give that backups or scratch in x-stack")
         relayed |= {s.node.id: s.node.shown_name for s in one.sets if s.backups[0].is_relayed}
     for where in relayed.items():
-        text = "copies of volumes reach this node through the leader"
+        text = "backups of volumes reach this node through the leader"
         yield _finding("warning", *where, text, f"open TCP port {LINK_PORT} between all nodes")
     for there in offsite_statuses(state, now):
         if there.trouble and (there.reason != PAUSED or not there.name):
@@ -52,17 +52,17 @@ def backup_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
             is_bad = now - there.saved.at > there.max_age_ns and there.reason != PAUSED
             text, remedy = f"{what} {there.trouble}", there.reason or "wait until it has arrived"
             yield _finding("error" if is_bad else "warning", NodeId(""), "", text, remedy)
-    copied = backed_up_names(state)
-    for node, copy in left_backups(state):
-        is_asked = copy.volume in copied
-        why = "the volume has other data since" if is_asked else "no service asks for copies"
+    backed_up = backed_up_names(state)
+    for node, backup in left_backups(state):
+        is_asked = backup.volume in backed_up
+        why = "the volume has other data since" if is_asked else "no service asks for backups"
         yield _finding(
             "warning",
             node.id,
             node.shown_name,
-            f"a copy of volume {copy.volume} is kept, but not renewed, as {why};"
-            f" it is {age_of(copy.taken_at, now).text} old",
-            f"if nobody needs it: stack volume rm --old-copies {copy.volume}",
+            f"a backup of volume {backup.volume} is kept, but not renewed, as {why};"
+            f" it is {age_of(backup.taken_at, now).text} old",
+            f"if nobody needs it: stack volume rm --old-copies {backup.volume}",
         )
 
 

@@ -316,8 +316,8 @@ def test_the_backups_of_a_volume_and_their_restore_test_are_shown(shop: Shop) ->
         lambda: not group.stack("volume", "prove", "kept_rows", code=None).returncode,
     )
     with shop.page_at(MANAGERS[0], PHONE) as view:
-        view.go("volumes", "Kept on", "healthy", "It is not saved elsewhere")
-        view.go("", "kept_rows", "is not saved elsewhere")
+        view.go("volumes", "Kept on", "healthy", "It is not backed up off-site")
+        view.go("", "kept_rows", "is not backed up off-site")
     group.stack("rm", "kept")
     group.stack("volume", "rm", "--copies", "--yes", "kept_rows")
     group.stack("volume", "rm", "--yes", "kept_rows")

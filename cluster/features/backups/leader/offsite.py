@@ -1,12 +1,9 @@
-"""Saves volumes, the cluster's backup and its images elsewhere, and brings them back.
+"""Makes off-site backups of volumes, the cluster's state and its images, and restores them.
 
 The leader alone has the administrator's password. It creates repositories, saves the backup and the
-images, and removes old generations. A node gets, with each step, a password for one volume only.
-`cluster.features.backups.rules.offsite` decides, and `OffsiteBackups` implements the API's
-`OffsiteControl`.
+images, and removes old snapshots. A node gets, with each step, a password for one volume only.
+`rules.offsite` decides.
 """
-
-# ruff: noqa: D102 - described in the port
 
 from __future__ import annotations
 
@@ -14,7 +11,7 @@ import asyncio
 import secrets
 import shutil
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final
@@ -47,28 +44,23 @@ from cluster.store.transaction import ClusterStore, Transaction
 from cluster.task_group import TaskGroup
 
 LOOK_S: Final = 2.0
-RETRY_S: Final = 30.0
-LONGEST_RETRY_S: Final = 600.0
-"""Each failure doubles the wait, as each attempt pauses a service."""
-
+CHECK_TIMEOUT_S: Final = 30.0
 PRUNE_EVERY_S: Final = 24 * 3600.0
 AT_ONCE: Final = 2
 """Groups of volumes that are saved or fetched at a time, in the whole cluster."""
 
 _BACKUP: Final = "cluster.backup"
-_Work = Callable[[], Awaitable[None]]
-_Due = dict[tuple[str, ...], _Work]
 
 
-async def fetch_cluster(source: Destination, generation: str, state_dir: StateDir) -> ClusterState:
-    """Put the images of a generation, "" for the newest, in place; return its state.
+async def fetch_cluster(source: Destination, snapshot: str, state_dir: StateDir) -> ClusterState:
+    """Put the images of a snapshot, "" for the newest, in place; return its state.
 
     Raises:
         ClusterError: the destination does not have it, or cannot be read.
     """
     restic = Restic(source.repository(CLUSTER), state_dir.tasks)
     try:
-        chosen = rules.choose({CLUSTER: await restic.generations()}, generation)[CLUSTER]
+        chosen = rules.choose({CLUSTER: await restic.generations()}, snapshot)[CLUSTER]
         backup = await restic.read(chosen.id, _BACKUP)
         state = await asyncio.to_thread(decrypt_backup, backup, source.password)
         state_dir.images.mkdir(mode=0o700, exist_ok=True)
@@ -80,7 +72,7 @@ async def fetch_cluster(source: Destination, generation: str, state_dir: StateDi
 
 
 class OffsiteBackups:
-    """The leader's part. Methods without a docstring are described in the API's port."""
+    """Carries out off-site backups and restores while this manager leads."""
 
     def __init__(
         self,
@@ -100,7 +92,7 @@ class OffsiteBackups:
         self._clock = clock
         self._turns = asyncio.Semaphore(AT_ONCE)
         self._busy: set[str] = set()  # names whose repositories are in use
-        self._retries_s: dict[str, tuple[float, float]] = {}  # the wait after a failure, its end
+        self._retries: dict[str, rules.Retry] = {}  # by the first name of a job
         self._pruned_s: defaultdict[str, float] = defaultdict(lambda: -PRUNE_EVERY_S)
 
     async def run(self) -> None:
@@ -110,36 +102,30 @@ class OffsiteBackups:
         async with TaskGroup() as tasks:
             while True:
                 state, now = self._store.view(), self._clock.now()
-                setting = rules.offsite_of(state)
-                usable = [
-                    (n.id, n.spec) for n in state.nodes if n.volumes is not None and n.accepts_tasks
-                ]
-                if before != (before := (usable, setting and setting.destination)):
-                    self._retries_s.clear()  # what has failed may work now
-                due: _Due = {
-                    **{g.names: partial(self._save, g) for g in rules.due_groups(state, now)},
-                    **{names: partial(self._bring_back, names) for names in rules.awaited(state)},
-                }
-                if rules.is_backup_due(state, now):
-                    due[CLUSTER,] = self._back_up
-                for names, work in due.items():
-                    is_early = self._clock.monotonic_s() < self._retries_s.get(names[0], (0, 0))[1]
-                    if not is_early and self._busy.isdisjoint(names):
-                        self._busy.update(names)
-                        tasks.create_task(self._attempt(names, work), name="copy elsewhere")
+                if before != (before := rules.circumstances(state)):
+                    self._retries.clear()  # what has failed may work now
+                now_s = self._clock.monotonic_s()
+                for job in rules.due_jobs(state, self._retries, self._busy, now, now_s):
+                    self._busy.update(job.names)
+                    tasks.create_task(self._attempt(job), name="off-site backup")
                 await asyncio.sleep(LOOK_S)
 
-    async def _attempt(self, names: Sequence[str], work: _Work) -> str:
-        """Work on names that are marked as busy; record and return why it has failed."""
-        setting = rules.offsite_of(self._store.view())
-        waited_s, _ = self._retries_s.pop(names[0], (0, 0))
+    async def _attempt(self, job: rules.Job, *, is_ordered: bool = False) -> str:
+        """Do a job whose names are marked as busy; record and return why it has failed."""
+        setting, names = rules.offsite_of(self._store.view()), job.names
+        retry = self._retries.pop(names[0], rules.Retry())
         try:
-            await work()
+            match job:
+                case Group():
+                    await self._save(job, is_ordered=is_ordered)
+                case rules.ClusterBackup():
+                    await self._back_up(is_ordered=is_ordered)
+                case rules.Fetch():
+                    await self._bring_back(names)
         except (ClusterError, OSError) as error:
             text = "".join(filter(str.isprintable, str(error)[:600]))
-            log.warning("a copy elsewhere failed", volumes=",".join(names), error=text)
-            wait_s = min(2 * waited_s or RETRY_S, LONGEST_RETRY_S)
-            self._retries_s[names[0]] = wait_s, self._clock.monotonic_s() + wait_s
+            log.warning("an off-site backup failed", volumes=",".join(names), error=text)
+            self._retries[names[0]] = retry.after_failure(self._clock.monotonic_s())
             with suppress(ClusterError):
                 if setting is not None:
                     await self._note(setting, names, error=text)
@@ -156,15 +142,16 @@ class OffsiteBackups:
     # -- for the API -------------------------------------------------------------------------
 
     async def prepare(self, destination: Destination, keep: Mapping[str, int]) -> Offsite:
-        await self._store.update(lambda tx: use_format(tx, 2, "copies elsewhere"))
+        """Open or create the repository at a destination; return the setting to store."""
+        await self._store.update(lambda tx: use_format(tx, 2, "off-site backups"))
         state, restic = self._store.view(), self._restic(destination, CLUSTER)
         assert state.cluster is not None
         await restic.create()
         found, former = await restic.generations(), rules.offsite_of(state)
         if any(one.cluster_id != state.cluster.id for one in found):
             raise FailedPrecondition(
-                f"{destination.url} has the copies of another cluster: choose another directory, or"
-                " bring that one back with `stack cluster restore --from` on a node in no cluster"
+                f"{destination.url} has the backups of another cluster: choose another directory,"
+                " or restore that one with `stack cluster restore --from` on a node in no cluster"
             )
         keep = keep or (former.keep if former else rules.DEFAULT_KEEP)
         if former is not None and found:
@@ -174,9 +161,11 @@ class OffsiteBackups:
         return Offsite(destination=destination, key=key, line=self._clock.now(), keep=keep)
 
     async def check_nodes(self) -> list[str]:
+        """Return a warning for each node that cannot run restic."""
+
         async def check(node: Node) -> str:
             try:
-                await self._carry_out(node, VolumeStep(action="restic"), RETRY_S)
+                await self._carry_out(node, VolumeStep(action="restic"), CHECK_TIMEOUT_S)
             except ClusterError as error:
                 return str(error)
             return ""
@@ -186,21 +175,19 @@ class OffsiteBackups:
         return sorted(filter(None, (one.result() for one in checks)))
 
     async def save_now(self, names: Sequence[str]) -> None:
+        """Back up the groups of these volumes, or without names all of them and the cluster."""
         rules.the_offsite(self._store.view(), writes=True)
-        groups = rules.groups_with(self._store.view(), names)
-        due: _Due = {one.names: partial(self._save, one, is_ordered=True) for one in groups}
-        if not names:
-            due[CLUSTER,] = partial(self._back_up, is_ordered=True)
         errors = []
-        for some, work in due.items():
-            while not self._busy.isdisjoint(some):  # noqa: ASYNC110
+        for job in rules.ordered_jobs(self._store.view(), names):
+            while not self._busy.isdisjoint(job.names):  # noqa: ASYNC110
                 await asyncio.sleep(LOOK_S / 10)
-            self._busy.update(some)
-            errors.append(await self._attempt(some, work))
+            self._busy.update(job.names)
+            errors.append(await self._attempt(job, is_ordered=True))
         if any(errors):
             raise FailedPrecondition("; ".join(dict.fromkeys(filter(None, errors))))
 
     async def generations(self, name: str) -> list[OffsiteSnapshot]:
+        """Return the snapshots of a volume or of `CLUSTER`, the newest last."""
         destination = rules.the_offsite(self._store.view()).destination
         try:
             return await self._restic(destination, name).generations()
@@ -209,14 +196,16 @@ class OffsiteBackups:
             raise NotFound(f"{destination.url} has no volume {name}") from None
 
     async def choose(self, names: Sequence[str], wanted: str) -> dict[str, OffsiteSnapshot]:
+        """Return the snapshot to restore for each volume, as `rules.choose` does."""
         return rules.choose({name: await self.generations(name) for name in names}, wanted)
 
     def restore(self, chosen: Mapping[str, OffsiteSnapshot], node: Node) -> str:
+        """Begin to restore snapshots on a node, and return the ID of the job."""
         return self._volumes.start(tuple(chosen), partial(self._fetch, chosen, node))
 
     # -- saving ------------------------------------------------------------------------------
 
-    async def _back_up(self, *, is_ordered: bool = False) -> None:
+    async def _back_up(self, *, is_ordered: bool) -> None:
         setting = rules.the_offsite(self._store.view(), writes=True)
         restic = self._restic(setting.destination, CLUSTER)
         await self._check_line(setting)
@@ -232,21 +221,21 @@ class OffsiteBackups:
             raise FailedPrecondition(f"the leader lacks image {lacking[0]}: see `stack image ls`")
         await self._forget(setting, CLUSTER, setting.line, is_ordered=is_ordered)
 
-    async def _save(self, group: Group, *, is_ordered: bool = False) -> None:
+    async def _save(self, group: Group, *, is_ordered: bool) -> None:
         async with self._turns:
             setting = rules.the_offsite(self._store.view(), writes=True)
             for name in group.names:
                 await self._admit_nodes(setting, name)
             lines = {}
-            # copies on nodes must not wait for the destination; they take companions along
+            # backups on nodes must not wait for the destination; they take companions along
             is_shared = backed_up_names(self._store.view()).isdisjoint(group.names)
             async with self._volumes.rounds.frozen(group, is_shared=is_shared) as frozen:
                 for name, record in frozen.records.items():
                     size = 0 if record.is_empty else max(1, record.size_bytes)
                     if not (size or is_ordered) and setting.saved.get(name, Saved()).size_bytes:
                         raise FailedPrecondition(
-                            f"volume {name} is empty, so its generations stay as they are: if that"
-                            f" is right, run `stack cluster elsewhere save {name}`"
+                            f"volume {name} is empty, so its snapshots stay as they are: if that"
+                            f" is right, run `stack backup offsite run {name}`"
                         )
                     lines[name] = Timestamp(max(setting.line, record.generation))
                     new = OffsiteSnapshot(
@@ -317,11 +306,11 @@ class OffsiteBackups:
 
         async def fill(step: Step) -> None:
             name = step(action="").volume
-            report(f"fetching generation {chosen[name].id[:8]} of {name} to {node.shown_name}")
+            report(f"fetching snapshot {chosen[name].id[:8]} of {name} to {node.shown_name}")
             await self._admit_nodes(replace(setting, saved={}), name)
             fetch = step(action="fetch", repository=setting.for_node(name), saved=chosen[name])
-            if wish := desired_backups(state).get(name):
-                fetch = replace(fetch, service=wish.service.spec.name)
+            if desired := desired_backups(state).get(name):
+                fetch = replace(fetch, service=desired.service.spec.name)
             await self._carry_out(node, fetch, TRANSFER_TIMEOUT_S)
             if is_awaited and tuple(chosen) not in rules.awaited(self._store.view()):
                 raise FailedPrecondition(f"volume {name} has got other data meanwhile")
@@ -370,7 +359,7 @@ def _node_for(state: ClusterState, names: Sequence[str]) -> Node:
         for name in {one.name for one in node.volumes or () if node.id not in tried} & set(names):
             raise FailedPrecondition(
                 f"{node.shown_name} has a volume {name}, which may be newer: take it with `stack"
-                f" volume use {name} {node.shown_name}`, or run `stack volume restore`"
+                f" volume use {name} {node.shown_name}`, or run `stack backup restore --offsite`"
             )
     reasons = {n.id: why_not_on(state, n, names) for n in ready if n.volumes is not None}
     fitting = [node for node in ready if reasons.get(node.id) == ""]

@@ -1,15 +1,8 @@
-"""Lets copies take the place of lost volumes, and sets the old ones aside when they are back.
+"""Restores lost volumes from their backups, by hand or as a failover; runs on the leader.
 
-It runs on the leader; `cluster.features.backups.rules.lost_volumes` decides. One log entry changes
-the homes, ends the tasks on the old node, and records what was left there. It checks that the node
-is still away.
-
-A volume with `recover_after` never has two writers. Its containers run on leases
-(`cluster.features.backups.node.fences`), which count from the node's request. A lease is granted in
-a transaction, so by a leader whom a majority confirms after the request, and not to a node that is
-down. Every lease was therefore requested before the entry that marked the node down. A leader that
-has seen this entry waits on its own monotonic clock for longer than a lease lasts, and a new leader
-begins that wait anew. No wall clock counts.
+One log entry changes the homes, ends the tasks on the old node, and records what was left there.
+When that node is back, its volumes are set aside under other names. `rules.lost_volumes` chooses
+the backup, and `rules.failover` the time.
 """
 
 from __future__ import annotations
@@ -27,27 +20,25 @@ from cluster.ca.identity import NodeIdentity
 from cluster.clock import Clock
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import ClusterError, FailedPrecondition, Unavailable
+from cluster.features.backups.rules import failover
 from cluster.features.backups.rules.groups import BackupSet, desired_backups
 from cluster.features.backups.rules.lost_volumes import (
     age_of,
     check_lost,
     choose_backups,
     lost_with,
-    stops_after_s,
     users_of,
 )
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S
 from cluster.features.volumes.leader.transfers import Report, Step, VolumeTransfers
-from cluster.features.volumes.rules import companions, users_on, why_not_on
+from cluster.features.volumes.rules import companions, why_not_on
 from cluster.locality.homes import homes_of, left_volumes, set_home
 from cluster.log import log
 from cluster.model.audit import CLUSTER_ITSELF
-from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import VolumeStep
-from cluster.model.volume_mounts import volumes_of
 from cluster.model.volume_recovery import Lease, LeftVolume
 from cluster.orchestrator.slots import with_desired_state
 from cluster.store.audit_log import record_volume
@@ -59,35 +50,31 @@ from cluster.task_group import run_beside
 LOOK_S: Final = 1.0
 RETRY_S: Final = 15.0
 ASIDE_TIMEOUT_S: Final = 60.0
-DRIFT: Final = 1.05
-MARGIN_S: Final = 5.0
-"""The leader waits for a lease times `DRIFT`, as clocks differ, and this long for the kill."""
-
 KEPT_LEFT: Final = 1000
 _SHOWN: Final = 300  # characters of an error
 
 Start = Callable[[str], object]
-"""Begins a job that recovers a volume by itself."""
+"""Begins the job of a volume's failover."""
 
 
 class VolumeRecovery:
     """Recovers volumes on the leader."""
 
     def __init__(
-        self, store: ClusterStore, requests: NodeRequests, copies: VolumeTransfers, clock: Clock
+        self, store: ClusterStore, requests: NodeRequests, transfers: VolumeTransfers, clock: Clock
     ) -> None:
         """Work on the nodes in `store`."""
         self._store = store
         self._requests = requests
-        self._copies = copies
+        self._transfers = transfers
         self._clock = clock
-        self._down_s: dict[tuple[NodeId, Timestamp], float] = {}  # when it was seen in this term
+        self._down_s: failover.SeenDown = {}
         self._tried_s: dict[object, float] = {}
 
     async def run(self, start: Start) -> None:
         """Recover what is due, and set aside what has come back; run while this manager leads."""
         try:
-            await run_beside(self._recover_due(start), self._set_aside())
+            await run_beside(self._fail_over(start), self._set_aside())
         finally:
             self._down_s, self._tried_s = {}, {}
 
@@ -104,7 +91,7 @@ class VolumeRecovery:
         return await self._store.update(work)
 
     def plan(self, name: str, node: Node | None) -> tuple[BackupSet, list[str]]:
-        """Return the copies that `recover` would take, and what a user must know; raises as it."""
+        """Return the backups that `recover` would take, and what a user must know; raises as it."""
         state, now = self._store.view(), self._clock.now()
         chosen = choose_backups(state, name, node, now)
         check_lost(state, name, chosen.names, chosen.node)
@@ -113,7 +100,7 @@ class VolumeRecovery:
     async def recover(
         self, name: str, node: Node | None, report: Report, *, is_automatic: bool = False
     ) -> None:
-        """Make the newest copies, or those on `node`, the data of a volume and its companions.
+        """Make the newest backups, or those on `node`, the data of a volume and its companions.
 
         Raises:
             ClusterError: their services wait as before.
@@ -121,7 +108,8 @@ class VolumeRecovery:
 
         def check(tx: Transaction, chosen: BackupSet) -> None:
             check_lost(tx.state, name, chosen.names, chosen.node)
-            if is_automatic and not self._is_due(tx.state, name):
+            now_s = self._clock.monotonic_s()
+            if is_automatic and not failover.is_due(tx.state, name, self._down_s, now_s):
                 raise Unavailable(f"the node of volume {name} was back meanwhile")
 
         def begin(tx: Transaction) -> BackupSet:
@@ -129,16 +117,20 @@ class VolumeRecovery:
             check(tx, chosen)
             use_format(tx, 2, "recoveries")
             if is_automatic and (reason := why_not_on(tx.state, chosen.node, chosen.names)):
-                raise FailedPrecondition(f"{chosen.node.shown_name} has the copy, but {reason}")
+                raise FailedPrecondition(f"{chosen.node.shown_name} has the backup, but {reason}")
             _expect_data(tx, chosen)
             return chosen
 
         async def fill(step: Step) -> None:
-            copy = next(one for one in chosen.backups if one.volume == step(action="").volume)
-            report(f"checking and cloning the copy of {copy.volume} on {chosen.node.shown_name}")
-            wish = desired_backups(self._store.view()).get(copy.volume)
+            backup = next(one for one in chosen.backups if one.volume == step(action="").volume)
+            report(
+                f"checking and cloning the backup of {backup.volume} on {chosen.node.shown_name}"
+            )
+            desired = desired_backups(self._store.view()).get(backup.volume)
             take = step(
-                action="recover", record=copy, service=wish.service.spec.name if wish else ""
+                action="recover",
+                record=backup,
+                service=desired.service.spec.name if desired else "",
             )
             await self._requests.carry_out(chosen.node, take, timeout_s=TRANSFER_TIMEOUT_S)
 
@@ -147,46 +139,32 @@ class VolumeRecovery:
             leave_behind(tx, chosen.names, chosen.node)
 
         def end(tx: Transaction) -> None:
-            for copy in chosen.backups:
-                home = homes_of(tx.state)[copy.volume]
-                set_home(tx, copy.volume, replace(home, origin=copy))
+            for backup in chosen.backups:
+                home = homes_of(tx.state)[backup.volume]
+                set_home(tx, backup.volume, replace(home, origin=backup))
                 if is_automatic:
-                    _record(tx, "volume recover", copy.volume, chosen.node)
+                    _record(tx, "volume recover", backup.volume, chosen.node)
 
         try:
             chosen = await self._store.update(begin)
-            labels = {copy.volume: copy.labels for copy in chosen.backups}
-            await self._copies.replace(labels, chosen.node, fill, report, leave, settled=end)
+            labels = {backup.volume: backup.labels for backup in chosen.backups}
+            await self._transfers.replace(labels, chosen.node, fill, report, leave, settled=end)
         except ClusterError as error:
             if is_automatic:  # nobody reads its job
-                await self._store.update(partial(_note_failure, name=name, text=str(error)))
+                await self._store.update(partial(_note_failure, name=name, text=error.text))
             raise
-        log.warning("volume recovered from a copy", volume=name, node=chosen.node.id)
+        log.warning("volume recovered from a backup", volume=name, node=chosen.node.id)
         report(f"recovered on {chosen.node.shown_name}")
 
-    async def _recover_due(self, start: Start) -> None:
+    async def _fail_over(self, start: Start) -> None:
         while True:
             state, now_s = self._store.view(), self._clock.monotonic_s()
-            down = [(n.id, n.status.since) for n in state.nodes if n.status.state == "down"]
-            self._down_s = {one: self._down_s.get(one, now_s) for one in down}
-            for name in _awaited(state) if down else ():
-                if self._is_due(state, name) and self._may_try(lost_with(state, name)):
+            self._down_s = failover.seen_down(state, self._down_s, now_s)
+            for name in failover.due_volumes(state, self._down_s, now_s):
+                if self._may_try(lost_with(state, name)):
                     with contextlib.suppress(FailedPrecondition):  # it is being recovered
                         start(name)
             await asyncio.sleep(LOOK_S)
-
-    def _is_due(self, state: ClusterState, name: str) -> bool:
-        """Whether every lease for a volume has run out, and its containers have ended."""
-        home = homes_of(state).get(name)
-        node = state.node(home.node_id) if home is not None else None
-        if node is None or node.status.state != "down":
-            return False
-        now_s = self._clock.monotonic_s()
-        down_s = now_s - self._down_s.get((node.id, node.status.since), now_s)
-        try:
-            return 0 < stops_after_s(state, name) * DRIFT < down_s - MARGIN_S
-        except FailedPrecondition:  # the task that waits says why
-            return False
 
     def _may_try(self, what: object) -> bool:
         now_s = self._clock.monotonic_s()
@@ -203,18 +181,10 @@ class VolumeRecovery:
             await asyncio.sleep(LOOK_S)
 
     async def _settle_left(self, left: LeftVolume, node: Node) -> None:
-        state = self._store.view()
-        home = homes_of(state).get(left.name)
-        if node.status.state != "ready" or (home is not None and home.hold is not None):
+        fate = failover.fate_of(self._store.view(), left, node)
+        if fate == "wait" or (fate == "set aside" and not self._may_try(left)):
             return
-        is_chosen = home is not None and node.id in (
-            home.node_id,
-            *home.former_nodes,
-        )  # by a user since
-        if not is_chosen:
-            is_there = any(one.name in (left.name, left.aside) for one in node.volumes or ())
-            if not is_there or users_on(state, left.name, node.id) or not self._may_try(left):
-                return
+        if fate == "set aside":
             step = VolumeStep(action="aside", volume=left.name, copy=left.aside)
             await self._requests.carry_out(node, step, timeout_s=ASIDE_TIMEOUT_S)
 
@@ -222,18 +192,18 @@ class VolumeRecovery:
             assert tx.state.cluster is not None
             others = tuple(one for one in tx.state.cluster.left_volumes if one != left)
             tx.update(replace(tx.state.cluster, left_volumes=others))
-            if not is_chosen:
+            if fate == "set aside":
                 _record(tx, "volume set aside", left.aside, node)
 
         await self._store.update(end)
 
 
 def _consequences(state: ClusterState, chosen: BackupSet, now: Timestamp) -> list[str]:
-    """Return what a user must know before copies are taken, a sentence each."""
+    """Return what a user must know before backups are restored, a sentence each."""
     name, there = chosen.names[0], chosen.node.shown_name
     age, home = age_of(chosen.taken_at, now).text, homes_of(state).get(name)
     at = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(chosen.taken_at // SECOND_NS))
-    said = [f"The copy on {there} is of {at}, {age} old. What was written since is not in it."]
+    said = [f"The backup on {there} is of {at}, {age} old. What was written since is not in it."]
     if home is not None and (old := state.node(home.node_id)) and old.status.state == "down":
         said.append(
             f"If {old.shown_name} is only out of reach, the service may still run and write there"
@@ -241,23 +211,17 @@ def _consequences(state: ClusterState, chosen: BackupSet, now: Timestamp) -> lis
         )
     if reason := why_not_on(state, chosen.node, chosen.names):
         said.append(f"The service cannot start on {there}, as {reason}: move the volume on.")
-    wishes = desired_backups(state)
+    members = desired_backups(state)
     return said + [
-        f"Volume {other} has no copies, and the service waits for it: load it, or begin empty with"
+        f"Volume {other} has no backups, and the service waits for it: load it, or begin empty with"
         f" `stack volume use {other} {there}`."
         for other in companions(state, name)[1:]
-        if other not in wishes
+        if other not in members
     ]
 
 
-def _awaited(state: ClusterState) -> list[str]:
-    """Return the volumes of the tasks that wait for a node."""
-    waiting = state.tasks.find("state", TaskState.PENDING.name)
-    return sorted({v.name for task in waiting if task.is_wanted for v in volumes_of(task)})
-
-
 def _expect_data(tx: Transaction, chosen: BackupSet) -> None:
-    """Record that whatever a failure leaves in the volumes of the copies' node is an old copy."""
+    """Record that whatever a failure leaves in the volumes of the chosen node is an old copy."""
     for name, home in homes_of(tx.state).items():
         if name in chosen.names and chosen.node.id not in (home.node_id, *home.former_nodes):
             set_home(tx, name, replace(home, former_nodes=(*home.former_nodes, chosen.node.id)))

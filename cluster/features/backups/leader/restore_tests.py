@@ -1,8 +1,8 @@
-"""Proves the copies of volumes each night, or when a user asks for it; runs on the leader.
+"""Runs restore tests of backups, each night or when a user asks; runs on the leader.
 
-Every node with a copy reads all its files. Then one of them starts the service on a clone
-(`cluster.features.backups.node.restore_tests`). The result is stored last, so a new leader does
-what the last one has not finished. One proof runs at a time in the whole cluster.
+Every node with a backup reads all its files. Then one of them starts the service on a clone
+(`node.restore_tests`). The result is stored last, so a new leader does
+what the last one has not finished. One restore test runs at a time in the whole cluster.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ from msgspec.structs import replace
 from cluster.clock import Clock
 from cluster.dispatcher.node_requests import NodeRequests, time_limit
 from cluster.errors import ClusterError, FailedPrecondition, NotLeader, Unavailable
-from cluster.features.backups.rules.groups import BackupSet, Group, backup_sets, groups_of
-from cluster.features.backups.rules.health import with_data
-from cluster.features.backups.rules.restore_tests import next_restore_test, note_restore_test
+from cluster.features.backups.rules.groups import BackupSet, Group, backup_sets
+from cluster.features.backups.rules.health import backed_up_group
+from cluster.features.backups.rules.restore_tests import due_restore_test, note_restore_test
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S
 from cluster.features.volumes.leader.transfers import Report
 from cluster.log import log
@@ -41,18 +41,17 @@ from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
 
 LOOK_EVERY_S: Final = 5.0
-RETRY_S: Final = 300.0
 _PART_BYTES: Final = 64 * 1024
 _NO_CHECK: Final = "it has no health check: it ran without failing, but may not have read its data"
 
 
 class RestoreTests:
-    """Carries out the proofs while this manager leads."""
+    """Carries out the restore tests while this manager leads."""
 
     def __init__(
         self, store: ClusterStore, requests: NodeRequests, clock: Clock, new_id: NewId
     ) -> None:
-        """Prove on the nodes in `store` by `requests`."""
+        """Work on the nodes in `store` through `requests`."""
         self._store = store
         self._requests = requests
         self._clock = clock
@@ -60,99 +59,87 @@ class RestoreTests:
         self._turn = asyncio.Lock()
 
     async def run(self) -> None:
-        """Prove the copies that are due, until cancelled."""
-        retry_s: dict[tuple[str, ...], float] = {}
+        """Run the restore tests that are due, until cancelled."""
+        tried_s: dict[str, float] = {}
         while True:
             await asyncio.sleep(LOOK_EVERY_S)
-            for group in groups_of(self._store.view()):
-                state, now = self._store.view(), self._clock.now()
-                is_due = any(
-                    0 < next_restore_test(state, *one, now) <= now for one in group.wishes.items()
-                )
-                if is_due and retry_s.get(group.names, 0) <= self._clock.monotonic_s():
-                    retry_s[group.names] = self._clock.monotonic_s() + RETRY_S
-                    try:
-                        await self.prove(group.names[0], lambda _: None)
-                    except NotLeader:
-                        raise
-                    except ClusterError as error:
-                        log.warning(
-                            "copies are not proven", volume=group.names[0], error=str(error)
-                        )
+            while name := due_restore_test(
+                self._store.view(), tried_s, self._clock.now(), self._clock.monotonic_s()
+            ):
+                tried_s[name] = self._clock.monotonic_s()
+                try:
+                    await self.prove(name, lambda _: None)
+                except NotLeader:
+                    raise
+                except ClusterError as error:
+                    log.warning("backups are not verified", volume=name, error=error.text)
 
     async def prove(self, name: str, report: Report) -> None:
-        """Prove the newest copies of a volume and of those that belong to it, and store the result.
+        """Verify the newest backups of a volume and the rest of its group, and store the result.
 
         Raises:
-            FailedPrecondition: the proof has failed, or there is no copy.
+            FailedPrecondition: the restore test has failed, or there is no backup.
             Unavailable: a node went away, and nothing is known.
         """
         if self._turn.locked():
-            report("waiting for another proof to end")
+            report("waiting for another restore test to end")
         async with self._turn:
             state = self._store.view()
-            group = next((one for one in groups_of(state) if name in one.wishes), None)
-            if group is None or not group.backups:
-                raise FailedPrecondition(
-                    f"volume {name} gets no copies on nodes: give it x-stack: {{copies: 1}}"
-                )
-            group = with_data(state, group)
+            group = backed_up_group(state, name)
             sets = [
                 one for one in backup_sets(state, group.names) if one.node.status.state == "ready"
             ]
             if not sets:
-                raise FailedPrecondition(f"no node that is ready has a copy of volume {name} yet")
-            proof = await self._verify(sets, report) or await self._start(group, sets, report)
-            await self._store.update(
-                partial(note_restore_test, backups=sets[0].backups, proof=proof)
-            )
-        if proof.error:
-            raise FailedPrecondition(f"the proof of volume {name} failed: {proof.error}")
-        report(f"proven: {proof.summary}")
+                raise FailedPrecondition(f"no node that is ready has a backup of volume {name} yet")
+            test = await self._verify(sets, report) or await self._start(group, sets, report)
+            await self._store.update(partial(note_restore_test, backups=sets[0].backups, test=test))
+        if test.error:
+            raise FailedPrecondition(f"the restore test of volume {name} failed: {test.error}")
+        report(f"verified: {test.summary}")
 
     async def _verify(self, sets: list[BackupSet], report: Report) -> RestoreTest | None:
-        """Return a failure if a file of any copy is damaged."""
+        """Return a failure if a file of any backup is damaged."""
         errors = []
         for one in sets:
             there = one.node.shown_name
-            report(f"reading all files of the copy on {there}")
-            for copy in one.backups:
-                step = VolumeStep(action="verify", volume=copy.volume, record=copy)
+            report(f"reading all files of the backup on {there}")
+            for backup in one.backups:
+                step = VolumeStep(action="verify", volume=backup.volume, record=backup)
                 if files := await self._requests.ask(
                     one.node, step, str, timeout_s=TRANSFER_TIMEOUT_S
                 ):
-                    errors.append(f"the copy of {copy.volume} on {there} is damaged: {files}")
+                    errors.append(f"the backup of {backup.volume} on {there} is damaged: {files}")
         return RestoreTest(error="; ".join(errors)) if errors else None
 
     async def _start(self, group: Group, sets: list[BackupSet], report: Report) -> RestoreTest:
-        """Start each service of a group; the result is that of the one that proves least."""
-        if not all(wish.policy.verify for wish in group.wishes.values()):
+        """Start each service of a group; the result is that of the one that got least far."""
+        if not all(desired.policy.verify for desired in group.members.values()):
             return RestoreTest(
-                reached="checksums", note="no service was started: it has prove: false"
+                reached="checksums", note="no service was started: it has verify: false"
             )
-        proofs = []
+        tests = []
         for service, slot in _slots(group):
             name, placement = service.spec.name, service.spec.task_template.placement or Placement()
             able = (
                 s for s in sets if s.node.accepts_tasks and node_fits(placement.constraints, s.node)
             )
             if (chosen := next(able, None)) is None:  # others must not get its secrets
-                note = f"{name} was not started: it may run on no node that has a copy"
-                proofs.append(RestoreTest(reached="checksums", note=note))
+                note = f"{name} was not started: it may run on no node that has a backup"
+                tests.append(RestoreTest(reached="checksums", note=note))
                 continue
             there = chosen.node.shown_name
-            report(f"starting {name} on a clone of the copy on {there}")
+            report(f"starting {name} on a clone of the backup on {there}")
             order = _order(self._store.view(), group, chosen, service, slot, self._new_id())
             result = await self._ask(chosen.node, order)
             if result.error or result.reached == "nothing":
                 return RestoreTest(
-                    error=f"{name} on a clone of the copy on {there}: {result.error}"
+                    error=f"{name} on a clone of the backup on {there}: {result.error}"
                 )
             note = f"{name}: {_NO_CHECK}" if result.reached == "started" else ""
-            if all(copy.is_empty for copy in chosen.backups):
-                note = "the copy is empty"
-            proofs.append(RestoreTest(reached=result.reached, note=note))
-        return min(proofs, key=lambda one: ("checksums", "started", "healthy").index(one.reached))
+            if all(backup.is_empty for backup in chosen.backups):
+                note = "the backup is empty"
+            tests.append(RestoreTest(reached=result.reached, note=note))
+        return min(tests, key=lambda one: ("checksums", "started", "healthy").index(one.reached))
 
     async def _ask(self, node: Node, order: RestoreTestOrder) -> RestoreTestResult:
         data, step = msgspec.msgpack.encode(order), VolumeStep(action="prove")
@@ -169,7 +156,7 @@ class RestoreTests:
 def _slots(group: Group) -> Iterator[tuple[Service, int]]:
     """Yield a slot of a service for each volume of a group, none twice."""
     seen = set()
-    for name, (_, service) in group.wishes.items():
+    for name, (_, service) in group.members.items():
         slots = range(1, max(1, service.spec.replicas) + 1)
         slot = next(n for n in slots if any(v.name == name for v in volumes_of_slot(service, n)))
         if (service.id, slot) not in seen:
@@ -200,7 +187,9 @@ def _order(
         task=replace(task, node_id=chosen.node.id),
         generations={one.volume: one.generation for one in chosen.backups if one.volume in mounted},
         restore={
-            name: wish.policy.restore for name, wish in group.wishes.items() if name in mounted
+            name: desired.policy.restore
+            for name, desired in group.members.items()
+            if name in mounted
         },
         secrets={one.id: one.spec for one in secrets if one},
         configs={one.id: one.spec for one in configs if one},

@@ -1,17 +1,16 @@
-"""Keeps copies of volumes on other nodes, in rounds that the leader begins.
+"""Backs up volumes to other nodes, on schedule or at once; runs on the leader.
 
-A round freezes the volumes of a group in their mirrors, and sends them to each target, where they
-grow beside the copies before. When all have arrived and their checksums are those of the source,
-they become whole copies. Only then are older ones removed. So whatever dies, a node that had a copy
-of all volumes at one moment still has one. `copy_plans` decides,
-`cluster.features.backups.node.steps` is the nodes' side.
+A backup run freezes the volumes of a group in their mirrors, and sends them to each target, where
+they grow beside the backups before. When all have arrived and their checksums are those of the
+source, they become whole backups. Only then are older ones removed. So whatever dies, a node that
+had a backup of all volumes at one moment still has one. `rules.plans` decides, and `node.steps` is
+the nodes' side.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import re
 from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -22,11 +21,11 @@ from msgspec.structs import replace
 
 from cluster.clock import Clock
 from cluster.dispatcher.node_requests import NodeRequests
-from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
+from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, NotFound, Unavailable
 from cluster.features.backups.rules import plans
-from cluster.features.backups.rules.groups import Group, groups_of, left_backups
-from cluster.features.backups.rules.health import with_data
+from cluster.features.backups.rules.groups import Group, left_backups
 from cluster.features.volumes.leader.pipes import NODE_TIMEOUT_S, TRANSFER_TIMEOUT_S, pipe
+from cluster.features.volumes.leader.transfers import Report
 from cluster.features.volumes.rules import common_source
 from cluster.locality.homes import check_free, homes_of
 from cluster.log import log
@@ -42,19 +41,13 @@ from stack.engine_api.well_known import NAMESPACE_LABEL
 LOOK_EVERY_S: Final = 1.0
 AT_ONCE: Final = 8
 OF_ONE_STACK: Final = 4
-"""Rounds in the whole cluster, and of one stack: its dumps may take as long as they like."""
-
-SETTLE_S: Final = 5.0
-"""After a round, nodes have so long to report its copies. Each failure doubles the wait."""
+"""Runs in the whole cluster, and of one stack: its dumps may take as long as they like."""
 
 SPARE_TARGETS: Final = 2
-"""So many nodes may fail in a round, and the next ones are tried."""
+"""So many nodes may fail in a run, and the next ones are tried."""
 
 ATTEMPTS: Final = 3
-"""A transfer trusts sizes and times of the copy before; then its contents; then nothing."""
-
-_ERROR_CHARACTERS: Final = 600
-_FOR_COMMANDS: Final = re.compile(", or use --no-mirror|: run the command again")
+"""A transfer trusts sizes and times of the backup before; then its contents; then nothing."""
 
 
 class Frozen(NamedTuple):
@@ -67,62 +60,53 @@ class Frozen(NamedTuple):
 
 
 class BackupRuns:
-    """Carries out the rounds while this manager leads."""
+    """Carries out the runs while this manager leads."""
 
     def __init__(
         self, store: ClusterStore, requests: NodeRequests, clock: Clock, new_id: NewId
     ) -> None:
-        """Copy between the nodes in `store` by `requests`."""
+        """Work on the nodes in `store` through `requests`."""
         self._store = store
         self._requests = requests
         self._clock = clock
         self._new_id = new_id
         self._slots = asyncio.Semaphore(AT_ONCE)
+        self._shares = defaultdict[str, asyncio.Semaphore](lambda: asyncio.Semaphore(OF_ONE_STACK))
+        self._locks = defaultdict[str, asyncio.Lock](asyncio.Lock)  # by volume
+        self._last: dict[tuple[str, ...], plans.LastRun] = {}  # by group
         self._mirrored: dict[str, NodeId] = {}  # where volumes have a lasting mirror
         self._sent_until_s = 0.0
 
     async def run(self) -> None:
-        """Begin the rounds that are due, until cancelled."""
-        busy: set[str] = set()
-        failures: defaultdict[tuple[str, ...], int] = defaultdict(int)
-        waits_s: dict[tuple[str, ...], float] = {}
-        shares = defaultdict[str, asyncio.Semaphore](lambda: asyncio.Semaphore(OF_ONE_STACK))
-
-        async def carry_out(group: Group) -> None:
-            stack = group.wishes[group.names[0]].service.spec.labels.get(NAMESPACE_LABEL, "")
-            async with shares[stack], self._slots:
-                error = await self._round(group)
-            with contextlib.suppress(Unavailable, FailedPrecondition):  # the next round tries again
-                await self._store.update(lambda tx: plans.note_error(tx, group, error))
-            failures[group.names] = min(failures[group.names] + 1, 8) if error else 0
-            wait_s = min(SETTLE_S * 2 ** failures[group.names], group.every_ns / SECOND_NS)
-            if plans.next_moment(self._store.view(), group, now := self._clock.now()) > now:
-                wait_s = group.every_ns / SECOND_NS  # the ages of the copies say nothing
-            waits_s[group.names] = self._clock.monotonic_s() + wait_s
-            busy.difference_update(group.names)
-
-        services, groups = None, list[Group]()
+        """Begin the backup runs that are due, until cancelled."""
+        self._last.clear()  # of an earlier term
         async with TaskGroup() as tasks:
             while True:
-                state = self._store.view()
-                if state.services is not services:
-                    former = {g.names: [w.policy for w in g.wishes.values()] for g in groups}
-                    services, groups = state.services, groups_of(state)
-                    for one in groups:  # a user may have fixed what has failed
-                        if former.get(one.names) != [w.policy for w in one.wishes.values()]:
-                            waits_s.pop(one.names, None)
-                for group in (with_data(state, one) for one in groups):
-                    is_free = bool(group.names and group.backups) and busy.isdisjoint(group.names)
-                    is_time = waits_s.get(group.names, 0) <= self._clock.monotonic_s()
-                    if is_free and is_time and plans.is_due(state, group, self._clock.now()):
-                        busy.update(group.names)
-                        tasks.create_task(carry_out(group), name="round of copies")
-                wanted = {name for group in groups for name in group.names}
-                for name, node_id in list(self._mirrored.items()):
-                    home = homes_of(state).get(name)
-                    if name not in wanted or home is None or home.node_id != node_id:
-                        tasks.create_task(self._unmirror(name, self._mirrored.pop(name)))
+                state, now, now_s = self._store.view(), self._clock.now(), self._clock.monotonic_s()
+                busy = {name for name, lock in self._locks.items() if lock.locked()}
+                for group in plans.due_groups(state, self._last, busy, now, now_s):
+                    tasks.create_task(self._run_due(group), name="backup run")
+                for name in plans.unused_mirrors(state, self._mirrored):
+                    tasks.create_task(self._unmirror(name, self._mirrored.pop(name)))
                 await asyncio.sleep(LOOK_EVERY_S)
+
+    async def run_now(self, name: str, report: Report) -> None:
+        """Back up a volume and the rest of its group, after any run of theirs that is under way.
+
+        Raises:
+            ClusterError: no run can begin, or it has failed.
+        """
+        group = plans.group_to_back_up(self._store.view(), name, self._clock.now())
+        if any(self._locks[one].locked() for one in group.names):
+            report("waiting for another backup run to end")
+        async with self._turn(group):
+            await self._until_reported(group)  # this run builds on the backups of the last one
+            present = plans.group_to_back_up(self._store.view(), name, self._clock.now())
+            if present.names != group.names:
+                raise Unavailable("the volumes of the service have changed meanwhile", RUN_AGAIN)
+            if error := await self._run_and_record(present, report):
+                raise FailedPrecondition(f"the backup of volume {name} failed: {error}")
+            await self._until_reported(present)  # the user's next command must see them
 
     @asynccontextmanager
     async def frozen(self, group: Group, *, is_shared: bool = True) -> AsyncIterator[Frozen]:
@@ -131,23 +115,23 @@ class BackupRuns:
         The lasting mirror `is_shared`: it is quickly brought up to date, but others wait for it.
 
         Raises:
-            ClusterError: the volumes cannot be frozen, or their data must not replace a copy.
+            ClusterError: the volumes cannot be frozen, or their data must not replace a backup.
         """
         state, names = self._store.view(), group.names
         source, homes = common_source(state, names, self._clock.now()), homes_of(state)
         if not source.supports(BACKUPS_FEATURE):
-            raise FailedPrecondition(f"node {source.shown_name} makes no copies: upgrade it")
+            raise FailedPrecondition(f"node {source.shown_name} makes no backups: upgrade it")
         for name in names:
             check_free(state, name)
             if name not in homes:
                 raise Unavailable(f"no task has used volume {name} yet")
-        policies = {name: wish.policy for name, wish in group.wishes.items()}
+        policies = {name: desired.policy for name, desired in group.members.items()}
         dumps = {n: plans.dumping_task(state, group, n, source) for n in names if policies[n].dump}
-        copy_id, ask = (
+        run_id, ask = (
             self._new_id(),
             partial(self._requests.ask, source, timeout_s=TRANSFER_TIMEOUT_S),
         )
-        step = partial(VolumeStep, copy=copy_id, is_mirrored=True)
+        step = partial(VolumeStep, copy=run_id, is_mirrored=True)
         async with AsyncExitStack() as begun:
             for name in names:
                 keep_s = 2 * group.every_ns / SECOND_NS + NODE_TIMEOUT_S
@@ -169,37 +153,66 @@ class BackupRuns:
                 found = await ask(step(action="describe", volume=name), FrozenVolume)
                 record = VolumeBackup(
                     volume=name,
-                    id=copy_id,
+                    id=run_id,
                     taken_at=taken_at,
                     same_since=taken_at,
                     source=source.shown_name,
                     labels=next(v.labels for v in source.volumes or () if v.name == name),
                     is_dump=name in dumps,
                 )
-                accept = partial(plans.accept, before=homes[name], frozen=found, copy=record)
+                accept = partial(plans.accept, before=homes[name], frozen=found, backup=record)
                 records[name] = await self._store.update(accept)
             yield Frozen(source, step, taken_at, records)
 
     async def remove(self, name: str, *, only_left: bool) -> list[Node]:
-        """Remove the copies of a volume, or those that no round renews; return their nodes.
+        """Remove the backups of a volume, or those that no run renews; return their nodes.
 
         Raises:
             ClusterError: there are none, or some remain.
         """
         state = self._store.view()
-        every = ((node, copy) for node in state.nodes for copy in node.backups)
+        every = ((node, backup) for node in state.nodes for backup in node.backups)
         found = [
             one for one in (left_backups(state) if only_left else every) if one[1].volume == name
         ]
         if not found:
-            raise NotFound(f"volume {name} has no {'old ' * only_left}copies")
-        for node, copy in sorted(found, key=lambda one: one[0].status.state != "ready"):
-            await self._order(node, "drop", copy)
+            raise NotFound(f"volume {name} has no {'old ' * only_left}backups")
+        for node, backup in sorted(found, key=lambda one: one[0].status.state != "ready"):
+            await self._order(node, "drop", backup)
         return list({node.id: node for node, _ in found}.values())
 
-    async def _round(self, group: Group) -> str:
-        """Renew the copies of a group; return what has gone wrong."""
-        errors: list[str] = []
+    async def _run_due(self, group: Group) -> None:
+        async with self._turn(group):
+            await self._run_and_record(group, lambda _: None)
+
+    @asynccontextmanager
+    async def _turn(self, group: Group) -> AsyncIterator[None]:
+        """Wait until no other run has a volume of the group, and there is room for one more."""
+        stack = group.members[group.names[0]].service.spec.labels.get(NAMESPACE_LABEL, "")
+        async with AsyncExitStack() as held:
+            for name in group.names:  # sorted, so two runs never wait for each other
+                await held.enter_async_context(self._locks[name])
+            async with self._shares[stack], self._slots:
+                yield
+
+    async def _until_reported(self, group: Group) -> None:
+        last = self._last.get(group.names)
+        while plans.is_settling(self._store.view(), group, last, self._clock.monotonic_s()):  # noqa: ASYNC110
+            await asyncio.sleep(LOOK_EVERY_S / 10)
+
+    async def _run_and_record(self, group: Group, report: Report) -> str:
+        began_at = plans.next_moment(self._store.view(), group, self._clock.now())
+        error = await self._back_up(group, report)
+        with contextlib.suppress(Unavailable, FailedPrecondition):  # the next run tries again
+            await self._store.update(lambda tx: plans.note_error(tx, group, error))
+        self._last[group.names] = plans.ended_run(
+            group, self._last.get(group.names), error, began_at, self._clock.monotonic_s()
+        )
+        return error
+
+    async def _back_up(self, group: Group, report: Report) -> str:
+        """Renew the backups of a group; return what has gone wrong."""
+        errors: list[ClusterError] = []
         kept: dict[NodeId, set[str]] = {}
         try:
             state = self._store.view()
@@ -212,23 +225,23 @@ class BackupRuns:
                     try:
                         if len(kept) < group.backups:
                             kept[node.id] = await self._deliver(group, frozen, node)
+                            report(f"backed up {', '.join(group.names)} on {node.shown_name}")
                     except ClusterError as error:
-                        log.warning("a node got no copy", node=node.shown_name, error=str(error))
-                        errors.append(str(error))
+                        log.warning("a node got no backup", node=node.shown_name, error=str(error))
+                        errors.append(error)
             if len(kept) >= group.backups:
                 errors.clear()
-            for node, copy in plans.surplus(self._store.view(), group, kept):
-                if copy.taken_at < frozen.taken_at:
-                    await self._order(node, "drop", copy)
+            for node, backup in plans.surplus(self._store.view(), group, kept):
+                if backup.taken_at < frozen.taken_at:
+                    await self._order(node, "drop", backup)
         except ClusterError as error:
-            errors.append(str(error))
-        text = "; ".join(dict.fromkeys(errors)).replace("--max-pause", "max_pause in x-stack")
-        if text:
-            log.warning("a round of copies failed", volumes=",".join(group.names), error=text)
-        return _FOR_COMMANDS.sub("", text)[:_ERROR_CHARACTERS]
+            errors.append(error)
+        if text := plans.error_text(errors):
+            log.warning("a backup run failed", volumes=",".join(group.names), error=text)
+        return text
 
     async def _deliver(self, group: Group, frozen: Frozen, node: Node) -> set[str]:
-        """Give a node copies of all volumes; return them as `plans.surplus` takes them."""
+        """Give a node backups of all volumes; return them as `plans.surplus` takes them."""
         await self._store.update(lambda tx: plans.add_keeper(tx, group, node.id))
         state, made = self._store.view(), []
         node = state.node(node.id) or node
@@ -258,14 +271,14 @@ class BackupRuns:
             take = step(action="copy", record=record, replaces=basis * (attempt < ATTEMPTS - 1))
             ends = (frozen.source, step(action="push")), (node, take)
             sent = await pipe(self._requests, *ends, self._pace)
-            log.info("copy sent", volume=record.volume, node=node.shown_name, **sent._asdict())
+            log.info("backup sent", volume=record.volume, node=node.shown_name, **sent._asdict())
             sums = replace(take, action="sums")
             if (
                 await self._requests.ask(node, sums, str, timeout_s=TRANSFER_TIMEOUT_S)
                 == record.digest
             ):
                 return replace(record, is_relayed=sent.is_relayed)
-        raise FailedPrecondition(f"the copy of {record.volume} on {node.shown_name} differs")
+        raise FailedPrecondition(f"the backup of {record.volume} on {node.shown_name} differs")
 
     async def _pace(self, size_bytes: int) -> None:
         cluster, now_s = self._store.view().cluster, self._clock.monotonic_s()
@@ -273,8 +286,8 @@ class BackupRuns:
         self._sent_until_s = max(self._sent_until_s, now_s - 0.1) + size_bytes / rate
         await asyncio.sleep(max(0.0, self._sent_until_s - now_s))
 
-    async def _order(self, node: Node, action: str, copy: VolumeBackup) -> None:
-        step = VolumeStep(action=action, volume=copy.volume, copy=copy.id, record=copy)
+    async def _order(self, node: Node, action: str, backup: VolumeBackup) -> None:
+        step = VolumeStep(action=action, volume=backup.volume, copy=backup.id, record=backup)
         await self._requests.carry_out(node, step, timeout_s=NODE_TIMEOUT_S)
 
     async def _unmirror(self, name: str, node_id: NodeId) -> None:

@@ -1,4 +1,4 @@
-"""Handles requests for copies outside the cluster, an extension of the API for administrators."""
+"""The API's routes for off-site backups, an extension that only administrators may use."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class _Setting(SpecStruct, frozen=True, kw_only=True, gc=False):
 
 @ROUTES.add("GET", "/stackyard/elsewhere")
 async def show(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Show the destination without its secrets, and the newest generations there."""
+    """Show the destination without its secrets, and the newest snapshots there."""
     state = api.state
     setting, homes = rules.the_offsite(state), homes_of(state)
     awaited = {name for name, home in homes.items() if home.is_awaited}
@@ -96,15 +96,15 @@ async def save(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
 
 
 @ROUTES.add("GET", "/stackyard/elsewhere/generations", audit=NOT_AUDITED)
-async def list_generations(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """List the generations of the first of ``volumes``, or of the cluster; the newest is last."""
+async def list_snapshots(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """List the snapshots of the first of ``volumes``, or of the cluster; the newest is last."""
     found = await api.node.offsite().generations((*_volumes(request), CLUSTER)[0])
     return json_response([{"ID": one.id, "Time": rfc3339(one.at)} for one in found])
 
 
 @ROUTES.add("POST", "/stackyard/elsewhere/restore", audit="volume restore")
 async def restore(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Begin to replace the data of ``volumes`` by a ``generation`` of the first, or the newest."""
+    """Begin to replace the data of ``volumes`` by the snapshot ``generation``, or the newest."""
     state, names = api.store.view(), _volumes(request)
     if not names:
         raise InvalidArgument("volumes: name at least one")

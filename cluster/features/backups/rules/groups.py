@@ -1,13 +1,14 @@
-"""Finds the volumes that get copies, and the copies that nodes have reported.
+"""Finds the volumes that get backups, and the backups that nodes have reported.
 
-`cluster.features.backups.leader.runs` makes the copies. They belong to a generation of a volume's
+`leader.runs` makes the backups. They belong to a generation of a volume's
 data, which its home names. A home that is recorded anew has none yet: a load, a recovery or an
-empty beginning ends a generation, and a move does not. Copies of former generations are never
+empty beginning ends a generation, and a move does not. Backups of former generations are never
 replaced.
 """
 
 from __future__ import annotations
 
+import functools
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
@@ -25,6 +26,7 @@ from cluster.model.volume import VolumeBackup, VolumeHome
 from cluster.model.volume_mounts import is_bound, mounted_volumes, volumes_of_slot
 from cluster.store.formats import use_format
 from cluster.store.state import ClusterState
+from cluster.store.table import Table
 from cluster.store.transaction import Transaction
 from stack.engine_api.backup_policy import BACKUPS_LABEL, BackupPolicy, policy_in
 
@@ -41,28 +43,28 @@ class DesiredBackup(NamedTuple):
 
 
 class Group(NamedTuple):
-    """Volumes with a policy that tasks need together; they are copied at one moment."""
+    """Volumes with a policy that tasks need together; they are backed up at one moment."""
 
-    wishes: Mapping[str, DesiredBackup]  # by name, sorted
+    members: Mapping[str, DesiredBackup]  # by name, sorted
 
     @property
     def names(self) -> tuple[str, ...]:
         """Of the volumes."""
-        return tuple(self.wishes)
+        return tuple(self.members)
 
     @property
     def backups(self) -> int:
         """On how many other nodes they are kept."""
-        return max(wish.policy.backups for wish in self.wishes.values())
+        return max(desired.policy.backups for desired in self.members.values())
 
     @property
     def every_ns(self) -> int:
-        """The time from one copy to the next."""
-        return min(wish.policy.every_s for wish in self.wishes.values()) * SECOND_NS
+        """The time from one backup to the next."""
+        return min(desired.policy.every_s for desired in self.members.values()) * SECOND_NS
 
 
 class BackupSet(NamedTuple):
-    """Copies of some volumes on one node, which show them all at the moment `taken_at`."""
+    """Backups of some volumes on one node, which show them all at the moment `taken_at`."""
 
     node: Node
     taken_at: Timestamp
@@ -71,24 +73,24 @@ class BackupSet(NamedTuple):
     @property
     def names(self) -> tuple[str, ...]:
         """Of the volumes."""
-        return tuple(copy.volume for copy in self.backups)
+        return tuple(backup.volume for backup in self.backups)
 
 
 def check_backups(tx: Transaction, spec: ServiceSpec) -> None:
-    """Accept a service that asks for copies only if every manager would make them.
+    """Accept a service that asks for backups only if every manager would make them.
 
     Raises:
         ClusterError: as `use_format`.
     """
     if _has_label(spec):
-        use_format(tx, 2, "copies of volumes")
+        use_format(tx, 2, "backups of volumes")
 
 
 def desired_backups(state: ClusterState) -> dict[str, DesiredBackup]:
     """Return the volumes with a policy by name.
 
     Of several services the first by name counts, but a job only if there is no other: dumps need a
-    task that runs, and proofs one that serves the data.
+    task that runs, and restore tests one that serves the data.
     """
     found: dict[str, DesiredBackup] = {}
     asking = (service for service in state.services if _has_label(service.spec))
@@ -100,16 +102,21 @@ def desired_backups(state: ClusterState) -> dict[str, DesiredBackup]:
     return found
 
 
-def groups_of(state: ClusterState) -> list[Group]:
+def groups_of(state: ClusterState) -> Sequence[Group]:
     """Return all volumes with a policy, each in one group."""
-    wishes = desired_backups(state)
-    together = {name: frozenset({name}) for name in wishes}
-    for service in filter(is_bound, state.services) if wishes else ():
+    return _groups(state.services)
+
+
+@functools.lru_cache(maxsize=1)  # the leader's loops ask each second
+def _groups(services: Table[Service]) -> Sequence[Group]:
+    members = desired_backups(ClusterState(services=services))
+    together = {name: frozenset({name}) for name in members}
+    for service in filter(is_bound, services) if members else ():
         for names in needs_of_slots(service):
             joined = frozenset().union(*(together.get(name, {name}) for name in names))
             together.update(dict.fromkeys(joined, joined))
-    sets = {tuple(sorted(together[name] & wishes.keys())) for name in wishes}
-    return [Group({name: wishes[name] for name in names}) for names in sorted(sets)]
+    sets = {tuple(sorted(together[name] & members.keys())) for name in members}
+    return [Group({name: members[name] for name in names}) for names in sorted(sets)]
 
 
 def needs_of_slots(service: Service) -> Iterator[set[str]]:
@@ -128,13 +135,15 @@ def policy_of(mount: Mount) -> BackupPolicy:
     return BackupPolicy() if any(policy.problems()) else policy
 
 
-def is_current(copy: VolumeBackup, home: VolumeHome | None) -> bool:
-    """Whether a volume's present data descends from a copy, so that a newer one may replace it."""
-    if home is None or not copy.generation:
+def is_current(backup: VolumeBackup, home: VolumeHome | None) -> bool:
+    """Whether a volume's present data descends from a backup, so a newer one may replace it."""
+    if home is None or not backup.generation:
         return False
     origin = home.origin
-    is_before = origin and origin.generation == copy.generation and origin.taken_at >= copy.taken_at
-    return copy.generation == home.generation or bool(is_before)
+    is_before = (
+        origin and origin.generation == backup.generation and origin.taken_at >= backup.taken_at
+    )
+    return backup.generation == home.generation or bool(is_before)
 
 
 def backup_sets(
@@ -142,16 +151,16 @@ def backup_sets(
 ) -> list[BackupSet]:
     """Return the newest moment that each node has of all these volumes, the newest first.
 
-    Nodes that are down are among them. Copies of former generations only count with `former`.
+    Nodes that are down are among them. Backups of former generations only count with `former`.
     """
     homes, found = homes_of(state), []
     for node in state.nodes.find("copy", names[0]) if names else ():
         kept = [
-            copy
-            for copy in node.backups
-            if copy.volume in names and (former or is_current(copy, homes.get(copy.volume)))
+            backup
+            for backup in node.backups
+            if backup.volume in names and (former or is_current(backup, homes.get(backup.volume)))
         ]
-        for moment in sorted({copy.taken_at for copy in kept}, reverse=True):
+        for moment in sorted({backup.taken_at for backup in kept}, reverse=True):
             shown = {c.volume: c for c in kept if c.same_since <= moment <= c.taken_at}
             if len(shown) == len(names):
                 found.append(BackupSet(node, moment, tuple(shown[name] for name in names)))
@@ -163,45 +172,45 @@ def is_starting(state: ClusterState, group: Group, node_id: NodeId) -> bool:
     """Whether a task of a group's services is about to run on a node."""
     return any(
         task.is_wanted and task.status.state < TaskState.RUNNING and task.node_id == node_id
-        for wish in group.wishes.values()
-        for task in state.tasks_of_service(wish.service.id)
+        for desired in group.members.values()
+        for task in state.tasks_of_service(desired.service.id)
     )
 
 
 def backed_up_names(state: ClusterState) -> set[str]:
-    """Return the volumes that get copies on nodes, with their companions that only go elsewhere."""
+    """Return the volumes that get backups on nodes, with the rest of their groups."""
     return {name for group in groups_of(state) if group.backups for name in group.names}
 
 
 def left_backups(state: ClusterState) -> Iterator[tuple[Node, VolumeBackup]]:
-    """Yield the copies that no round renews: of other data, or of volumes that ask for none."""
-    copied, homes = backed_up_names(state), homes_of(state)
+    """Yield the backups that no run renews: of other data, or of volumes that ask for none."""
+    backed_up, homes = backed_up_names(state), homes_of(state)
     for node in state.nodes:
-        for copy in node.backups:
-            if not (copy.volume in copied and is_current(copy, homes.get(copy.volume))):
-                yield node, copy
+        for backup in node.backups:
+            if not (backup.volume in backed_up and is_current(backup, homes.get(backup.volume))):
+                yield node, backup
 
 
 def with_backups(state: ClusterState, node: Node, reported: Sequence[VolumeBackup]) -> Node:
-    """Return a node with the copies that it reports.
+    """Return a node with the backups that it reports.
 
     Those that no leader has sent it belong to no generation: a node that lies neither gets the
     data of a volume that way, nor has its own taken for it. Names must be those of volumes,
     as users are shown commands with them.
     """
     homes, replace = homes_of(state), msgspec.structs.replace
-    had = {(copy.volume, copy.generation) for copy in node.backups}
+    had = {(backup.volume, backup.generation) for backup in node.backups}
 
-    def is_sent(copy: VolumeBackup) -> bool:
-        home = homes.get(copy.volume)
-        return (copy.volume, copy.generation) in had or bool(home and node.id in home.keepers)
+    def is_sent(backup: VolumeBackup) -> bool:
+        home = homes.get(backup.volume)
+        return (backup.volume, backup.generation) in had or bool(home and node.id in home.keepers)
 
-    copies, counts = [], Counter[str]()
+    backups, counts = [], Counter[str]()
     for one in reversed(reported[:MOST_BACKUPS]):  # of each volume the newest first
         counts[one.volume] += 1
         if counts[one.volume] <= MOST_OF_VOLUME and VOLUME_NAME.fullmatch(one.volume):
-            copies.append(one if is_sent(one) else replace(one, generation=0))
-    return replace(node, backups=tuple(reversed(copies)))
+            backups.append(one if is_sent(one) else replace(one, generation=0))
+    return replace(node, backups=tuple(reversed(backups)))
 
 
 def _is_job(service: Service) -> bool:

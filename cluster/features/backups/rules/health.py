@@ -1,10 +1,11 @@
-"""Judges the copies of each volume, for listings, the diagnosis and metrics."""
+"""Judges the health of each volume's backups on nodes, for listings, the diagnosis and metrics."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
+from cluster.errors import FailedPrecondition
 from cluster.features.backups.rules.groups import BackupSet, Group, backup_sets, groups_of
 from cluster.locality.homes import homes_of
 from cluster.model.units import SECOND_NS, Timestamp
@@ -12,11 +13,11 @@ from cluster.model.volume import VolumeHome
 from cluster.store.state import ClusterState
 
 GRACE_NS: Final = 60 * SECOND_NS
-"""A copy is too old when two more should have been made, and this time has passed."""
+"""A backup is too old when two more should have been made, and this time has passed."""
 
 
 class Health(NamedTuple):
-    """How it stands with a volume that asks for copies on other nodes."""
+    """The backup status of a volume that asks for backups on other nodes."""
 
     name: str
     group: Group
@@ -25,49 +26,67 @@ class Health(NamedTuple):
 
     @property
     def max_age_ns(self) -> int:
-        """The age beyond which a copy is too old."""
+        """The age beyond which a backup is too old."""
         return max_age_ns(self.group)
 
     def trouble(self, now: Timestamp) -> str:
         """Return what is wrong, as the words that follow the volume's name; "" if nothing is."""
         fresh = [one for one in self.sets if now - one.taken_at <= self.max_age_ns]
-        asked_at = self.group.wishes[self.name].service.meta.updated_at
+        asked_at = self.group.members[self.name].service.meta.updated_at
         is_under_way = not self.home.backup_error and (
             now - max(asked_at, self.home.generation) <= GRACE_NS
         )
         if self.sets and not fresh:
-            return "has only copies that are too old"
+            return "has only backups that are too old"
         if len(fresh) < self.group.backups and not is_under_way:
             return (
-                f"has {len(fresh)} of {self.group.backups} copies" if fresh else "has no copy yet"
+                f"has {len(fresh)} of {self.group.backups} backups"
+                if fresh
+                else "has no backup yet"
             )
-        return "was not copied last time" if self.home.backup_error else ""
+        return "was not backed up last time" if self.home.backup_error else ""
 
 
 def max_age_ns(group: Group) -> int:
-    """Return the age beyond which the copies of a group are too old."""
+    """Return the age beyond which the backups of a group are too old."""
     return 2 * group.every_ns + GRACE_NS
 
 
 def healths(state: ClusterState) -> Iterator[Health]:
-    """Yield the volumes that have data and ask for copies on other nodes."""
+    """Yield the volumes that have data and ask for backups on other nodes."""
     for group in (with_data(state, one) for one in groups_of(state)):
         if group.names and group.backups:
             sets = good_sets(state, group)
             yield from (Health(name, group, homes_of(state)[name], sets) for name in group.names)
 
 
+def backed_up_group(state: ClusterState, name: str) -> Group:
+    """Return the group of a volume that a user has named, as `with_data` does.
+
+    Raises:
+        FailedPrecondition: the volume gets no backups on nodes, or has no data yet.
+    """
+    group = next((one for one in groups_of(state) if name in one.members), None)
+    if group is None or not group.backups:
+        raise FailedPrecondition(
+            f"volume {name} gets no backups on nodes", "give it x-stack: {backups: 1}"
+        )
+    if name not in homes_of(state):
+        raise FailedPrecondition(f"no task has used volume {name} yet")
+    return with_data(state, group)
+
+
 def with_data(state: ClusterState, group: Group) -> Group:
     """Return a group without the volumes that no task has made yet."""
     homes = homes_of(state)
-    return Group({name: wish for name, wish in group.wishes.items() if name in homes})
+    return Group({name: desired for name, desired in group.members.items() if name in homes})
 
 
 def good_sets(state: ClusterState, group: Group) -> list[BackupSet]:
-    """Return the undamaged copies that would outlive the volumes' node, the newest first."""
+    """Return the undamaged backups that would outlive the volumes' node, the newest first."""
     homes = {home.node_id for name in group.names if (home := homes_of(state).get(name))}
     return [
         one
         for one in backup_sets(state, group.names)
-        if one.node.id not in homes and not any(copy.is_damaged for copy in one.backups)
+        if one.node.id not in homes and not any(backup.is_damaged for backup in one.backups)
     ]

@@ -1,7 +1,7 @@
-"""Decides which copy can take the place of a lost volume, and whether by itself.
+"""Decides which backup can take the place of a lost volume, and whether a failover is safe.
 
-`cluster.features.backups.leader.recovery` carries it out, and the scheduler tells the tasks that
-wait. Only the newest copy is taken unless a user names a node.
+`leader.recovery` carries it out, and the scheduler tells the tasks that
+wait. Only the newest backup is restored unless a user names a node.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class Offer(NamedTuple):
 
 
 def policies_of(task: Task) -> Iterator[tuple[str, BackupPolicy]]:
-    """Yield the volumes of a task that get copies, with the policy that it was made with."""
+    """Yield the volumes of a task that get backups, with the policy that it was made with."""
     container = task.spec.container_spec
     for mount in container.mounts if container is not None else ():
         if mount.volume_options is not None and (policy := policy_of(mount)).is_wanted:
@@ -92,11 +92,11 @@ def check_lost(state: ClusterState, name: str, names: Sequence[str], target: Nod
 
 
 def choose_backups(state: ClusterState, name: str, node: Node | None, now: Timestamp) -> BackupSet:
-    """Return the newest copies of a volume and those that are lost with it, or those on `node`.
+    """Return the newest backups of a volume and those that are lost with it, or those on `node`.
 
     Raises:
         NotFound: there are none.
-        FailedPrecondition: they cannot be taken; the text names others.
+        FailedPrecondition: they cannot be restored; the text names others.
     """
     names = lost_with(state, name)
     current, every = backup_sets(state, names), backup_sets(state, names, former=True)
@@ -110,13 +110,13 @@ def choose_backups(state: ClusterState, name: str, node: Node | None, now: Times
         return min(usable, key=lambda one: not one.node.accepts_tasks)
     others = "".join(
         f"; one that is {age_of(one.taken_at, now).text} old is on {one.node.shown_name}:"
-        f" `stack volume recover {name} --from {quote(one.node.shown_name)}`"
+        f" `stack backup restore {name} --from {quote(one.node.shown_name)}`"
         for one in [one for one in current or every if not _obstacle(state, one)][:1]
     )
     if not found:
         where = f" on {node.shown_name}" if node is not None else " of its last data" * bool(others)
-        raise NotFound(f"volume {' with '.join(names)} has no copy{where}{others}")
-    which = "copy" if node is not None else "newest copy"
+        raise NotFound(f"volume {' with '.join(names)} has no backup{where}{others}")
+    which = "backup" if node is not None else "newest backup"
     raise FailedPrecondition(
         f"the {which} of volume {name} is on {found[0].node.shown_name},"
         f" {_obstacle(state, found[0])}{others}"
@@ -126,15 +126,15 @@ def choose_backups(state: ClusterState, name: str, node: Node | None, now: Times
 def stops_after_s(state: ClusterState, name: str) -> int:
     """Return after how long without a manager nothing can write to a volume on its node.
 
-    0 if it is not recovered by itself. What counts for the time is how tasks there were started.
+    0 if it has no failover. What counts for the time is how tasks there were started.
 
     Raises:
         FailedPrecondition: its policy asks for that, but it is not safe.
     """
     group, home = _groups(state.services).get(name), homes_of(state).get(name)
-    wishes = group.wishes if group is not None else {}
+    members = group.members if group is not None else {}
     node = state.node(home.node_id) if home is not None else None
-    if node is None or name not in wishes or not wishes[name].policy.failover_after_s:
+    if node is None or name not in members or not members[name].policy.failover_after_s:
         return 0
     names = lost_with(state, name)
     users = list(users_of(state, node, names))
@@ -147,20 +147,20 @@ def stops_after_s(state: ClusterState, name: str) -> int:
     is_stale = homes_of(state)[name].backup_error and min(ages_ns, default=0) > max_age_ns(group)
     reasons = (
         *(
-            f"volume {n} has no recover_after"
+            f"volume {n} has no failover_after"
             for n in names
-            if not wishes[n].policy.failover_after_s
+            if not members[n].policy.failover_after_s
         ),
-        *(f"{t.name} was started without recover_after" for t in live if not limits_of(t)),
+        *(f"{t.name} was started without failover_after" for t in live if not limits_of(t)),
         *(f"container {writer} is no task and may write on" for writer in writers),
         *[f"{node.shown_name} has an older stackd"] * (not node.supports(FEATURE)),
         *[f"it is not known what runs on {node.shown_name}"] * (not any(map(limits_of, users))),
-        *["copies had been failing, and more would be lost than `every` says"] * bool(is_stale),
+        *["backups had been failing, and more would be lost than `every` says"] * bool(is_stale),
     )
     if reasons:
         raise FailedPrecondition(reasons[0])
     limits_s = (min(limits_of(task).values()) for task in live)
-    return max((wishes[name].policy.failover_after_s, *limits_s))
+    return max((members[name].policy.failover_after_s, *limits_s))
 
 
 def users_of(state: ClusterState, node: Node, names: Sequence[str]) -> Iterator[Task]:
@@ -171,19 +171,19 @@ def users_of(state: ClusterState, node: Node, names: Sequence[str]) -> Iterator[
 
 
 def offer_for(state: ClusterState, name: str, now: Timestamp) -> Offer | None:
-    """Return how old the newest copy of a lost volume is, and how it is taken."""
-    has_copies = any(node.backups for node in state.nodes)
-    if not (sets := backup_sets(state, lost_with(state, name)) if has_copies else []):
+    """Return how old the newest backup of a lost volume is, and how it is restored."""
+    has_backups = any(node.backups for node in state.nodes)
+    if not (sets := backup_sets(state, lost_with(state, name)) if has_backups else []):
         setting = state.cluster and state.cluster.offsite
         if not (saved := setting and setting.saved.get(name)) or not saved.at:
             return None
-        age, command = age_of(saved.at, now), f"stack volume restore {name} --node NODE"
+        age, command = age_of(saved.at, now), f"stack backup restore --offsite {name} --node NODE"
         return Offer(
-            f"the newest copy is {age.text} old, elsewhere: `{command}` takes it", age.until
+            f"the newest backup is {age.text} old, off-site: `{command}` takes it", age.until
         )
     newest = min(sets, key=lambda one: (-one.taken_at, bool(_obstacle(state, one))))
     age, obstacle = age_of(newest.taken_at, now), _obstacle(state, newest)
-    text = f"the newest copy is {age.text} old, on {newest.node.shown_name}"
+    text = f"the newest backup is {age.text} old, on {newest.node.shown_name}"
     if obstacle:
         return Offer(f"{text}, {obstacle}: see `stack volume recover {name}`", age.until)
     text += f": `stack volume recover {name}` takes it"
@@ -214,16 +214,18 @@ def _groups(services: Table[Service]) -> Mapping[str, Group]:
     return {name: one for one in groups_of(ClusterState(services=services)) for name in one.names}
 
 
-def _obstacle(state: ClusterState, copies: BackupSet) -> str:
-    """Return why copies cannot be taken, as what follows the name of their node; "" if they can."""
-    node, homes = copies.node, homes_of(state)
-    if any(copy.is_damaged for copy in copies.backups):
+def _obstacle(state: ClusterState, backups: BackupSet) -> str:
+    """Return why backups cannot be restored, as words that follow their node's name, if any."""
+    node, homes = backups.node, homes_of(state)
+    if any(backup.is_damaged for backup in backups.backups):
         return "and is damaged"
     if node.status.state != "ready":
         return f"which is {node.status.state}"
     if not node.supports(FEATURE):
         return "which has an older stackd"
-    for name in {copy.volume for copy in copies.backups} & {one.name for one in node.volumes or ()}:
+    for name in {backup.volume for backup in backups.backups} & {
+        one.name for one in node.volumes or ()
+    }:
         if name not in homes or node.id not in homes[name].former_nodes:
             remove = f"stack volume rm --node {quote(node.shown_name)} {name}"
             return f"which has other data in a volume {name} (`{remove}` removes it)"

@@ -1,4 +1,4 @@
-"""Changes the setting for copies elsewhere, and decides what is saved and fetched there.
+"""Validates and stores the off-site destination, and decides what is backed up and restored.
 
 A cluster that was restored from any backup is paused: it may be a trial beside the real one, or
 have older data. When an administrator lets it write, it begins a line of its own.
@@ -7,8 +7,8 @@ have older data. When an administrator lets it write, it begins a line of its ow
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, Final
+from collections.abc import Iterator, Mapping, Sequence, Set
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -28,10 +28,12 @@ DEFAULT_KEEP: Final = {"last": 3, "hourly": 24, "daily": 7, "weekly": 4, "monthl
 BACKUP_EVERY_NS: Final = 3600 * SECOND_NS
 BACKUP_AFTER_CHANGE_NS: Final = 30 * SECOND_NS
 SHORTEST_PASSWORD: Final = 16
-NOT_SET: Final = "there is no destination: run `stack cluster elsewhere set`"
+RETRY_S: Final = 30.0
+LONGEST_RETRY_S: Final = 600.0
+NOT_SET: Final = "there is no destination: run `stack backup offsite set`"
 PAUSED: Final = (
-    "copies elsewhere are paused, as after a restore: unless another cluster writes there, run"
-    " `stack cluster elsewhere resume`"
+    "off-site backups are paused, as after a restore: unless another cluster writes there, run"
+    " `stack backup offsite resume`"
 )
 
 _RULES: Final = (*DEFAULT_KEEP, "yearly")
@@ -46,6 +48,34 @@ _OF_SFTP: Final = ("SSH_KEY", "SSH_KNOWN_HOSTS")
 _MOST_CHARACTERS: Final = 65_536
 
 
+class ClusterBackup(NamedTuple):
+    """The job that backs up the cluster's state and its images."""
+
+    names: tuple[str, ...] = (CLUSTER,)
+
+
+class Fetch(NamedTuple):
+    """The job that brings volumes back to a restored cluster."""
+
+    names: tuple[str, ...]
+
+
+Job = Group | ClusterBackup | Fetch
+"""Work on the repositories of some `names`; a group is backed up."""
+
+
+class Retry(NamedTuple):
+    """The wait after a failure, and the monotonic time at which it ends."""
+
+    wait_s: float = 0
+    until_s: float = 0
+
+    def after_failure(self, now_s: float) -> Retry:
+        """Return the next wait. It doubles, as each attempt pauses a service."""
+        wait_s = min(2 * self.wait_s or RETRY_S, LONGEST_RETRY_S)
+        return Retry(wait_s, now_s + wait_s)
+
+
 def check_destination(destination: Destination, keep: Mapping[str, int]) -> None:
     """Check what an administrator has given; no error shows a value, as it may be a secret.
 
@@ -57,8 +87,9 @@ def check_destination(destination: Destination, keep: Mapping[str, int]) -> None
         _DIRECTORY.fullmatch(url) or _S3.fullmatch(url) or _SFTP.fullmatch(url)
     ):
         raise InvalidArgument(
-            "invalid destination: expected s3:https://HOST/BUCKET[/DIRECTORY], sftp:USER@HOST:/DIRECTORY,"
-            " sftp://USER@HOST:PORT//DIRECTORY or /DIRECTORY, without a password in it"
+            "invalid destination: expected s3:https://HOST/BUCKET[/DIRECTORY],"
+            " sftp:USER@HOST:/DIRECTORY, sftp://USER@HOST:PORT//DIRECTORY or /DIRECTORY, without a"
+            " password in it"
         )
     if len(password) < SHORTEST_PASSWORD or password != password.strip():
         raise InvalidArgument(
@@ -119,8 +150,8 @@ def after_restore(tx: Transaction, source: Destination | None) -> None:
     saved = {name: replace(one, error="") for name, one in setting.saved.items()}
     paused = replace(setting, destination=destination, is_paused=True, line=0, saved=saved)
     write_offsite(tx, paused)
-    for name, wish in desired_backups(tx.state).items() if source else ():
-        if wish.policy.offsite:
+    for name, desired in desired_backups(tx.state).items() if source else ():
+        if desired.policy.offsite:
             set_home(tx, name, VolumeHome(node_id=NodeId(""), node_name="", is_awaited=True))
 
 
@@ -132,6 +163,29 @@ def note(tx: Transaction, url: str, name: str, **outcome: Any) -> None:
         saved = {one: what for one, what in setting.saved.items() if one in known}
         saved[name] = replace(saved.get(name, Saved()), **outcome)
         write_offsite(tx, replace(setting, saved=saved))
+
+
+def due_jobs(
+    state: ClusterState, retries: Mapping[str, Retry], busy: Set[str], now: Timestamp, now_s: float
+) -> list[Job]:
+    """Return the jobs that are to begin; no two have the same name, and none a `busy` one."""
+    jobs: list[Job] = [*due_groups(state, now), *map(Fetch, awaited(state))]
+    if is_backup_due(state, now):
+        jobs.append(ClusterBackup())
+    free = (job for job in jobs if busy.isdisjoint(job.names))
+    return [job for job in free if retries.get(job.names[0], Retry()).until_s <= now_s]
+
+
+def ordered_jobs(state: ClusterState, names: Sequence[str]) -> list[Job]:
+    """Return the jobs that back up the named volumes, or everything; raises as `groups_with`."""
+    return [*groups_with(state, names), *([] if names else [ClusterBackup()])]
+
+
+def circumstances(state: ClusterState) -> object:
+    """Return a value that changes when a job that has failed may work: nodes and destination."""
+    setting = offsite_of(state)
+    usable = [(n.id, n.spec) for n in state.nodes if n.volumes is not None and n.accepts_tasks]
+    return usable, setting and setting.destination
 
 
 def is_backup_due(state: ClusterState, now: Timestamp) -> bool:
@@ -147,17 +201,15 @@ def is_backup_due(state: ClusterState, now: Timestamp) -> bool:
 
 
 def groups_with(state: ClusterState, names: Sequence[str]) -> list[Group]:
-    """Return the groups of volumes that go elsewhere: all, or those with one of the names.
+    """Return the groups of volumes that go off-site: all, or those with one of the names.
 
     Raises:
         NotFound: a name is in none.
     """
-    parts = ({n: w for n, w in g.wishes.items() if w.policy.offsite} for g in groups_of(state))
+    parts = ({n: w for n, w in g.members.items() if w.policy.offsite} for g in groups_of(state))
     groups = [Group(part) for part in parts if part and (not names or part.keys() & names)]
     if unknown := set(names).difference(*(group.names for group in groups)):
-        raise NotFound(
-            f"no service has a volume {min(unknown)} with `x-stack: {{elsewhere: true}}`"
-        )
+        raise NotFound(f"no service has a volume {min(unknown)} with `x-stack: {{offsite: true}}`")
     return groups
 
 
@@ -174,7 +226,7 @@ def due_groups(state: ClusterState, now: Timestamp) -> Iterator[Group]:
         saved = [setting.saved.get(name, Saved()) for name in group.names]
         is_overdue = all(0 < one.at < now - 2 * group.every_ns for one in saved)
         if not is_overdue and is_starting(state, group, nodes[0]):
-            continue  # a database that is half set up makes no good copy
+            continue  # a database that is half set up makes no good backup
         if any(one.error or not 0 <= now - one.at < group.every_ns for one in saved):
             yield group
 
@@ -189,8 +241,8 @@ def awaited(state: ClusterState) -> list[tuple[str, ...]]:
 
 def labels_of(state: ClusterState, name: str) -> Labels:
     """Return the labels with which a task would create a volume."""
-    wish = desired_backups(state).get(name)
-    container = wish.service.spec.task_template.container_spec if wish else None
+    desired = desired_backups(state).get(name)
+    container = desired.service.spec.task_template.container_spec if desired else None
     for mount in container.mounts if container else ():
         if mount.source == name and mount.volume_options is not None:
             return without_policy(mount.volume_options.labels)
@@ -200,7 +252,7 @@ def labels_of(state: ClusterState, name: str) -> Labels:
 def choose(
     found: Mapping[str, Sequence[OffsiteSnapshot]], wanted: str
 ) -> dict[str, OffsiteSnapshot]:
-    """Return a generation for each name, as far as possible all of one moment.
+    """Return a snapshot for each name, as far as possible all of one moment.
 
     `wanted` begins the ID of one of the first name; with "" it is the newest moment that all have.
 
@@ -210,15 +262,15 @@ def choose(
     first = next(iter(found))
     if lacking := [name or "the cluster" for name in found if not found[name]]:
         hint = ": `stack volume use` begins with an empty one" * (first != CLUSTER)
-        raise NotFound(f"the destination has no generation of {lacking[0]}{hint}")
+        raise NotFound(f"the destination has no snapshot of {lacking[0]}{hint}")
     fitting = [one for one in found[first] if one.id.startswith(wanted)]
     if wanted and len(fitting) != 1:
-        raise NotFound(f"{first or 'the cluster'} has {len(fitting)} generations {wanted[:64]!r}")
-    by_time = {name: {one.at: one for one in generations} for name, generations in found.items()}
+        raise NotFound(f"{first or 'the cluster'} has {len(fitting)} snapshots {wanted[:64]!r}")
+    by_time = {name: {one.at: one for one in snapshots} for name, snapshots in found.items()}
     for one in reversed(fitting):
         if all(one.at in times for times in by_time.values()):
             return {**{name: times[one.at] for name, times in by_time.items()}, first: one}
     raise NotFound(
         f"the destination has no such moment of {', '.join(found)} together: take them one by one,"
-        " with `stack volume restore`"
+        " with `stack backup restore --offsite`"
     )

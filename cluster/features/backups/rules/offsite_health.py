@@ -1,4 +1,4 @@
-"""Judges the copies elsewhere, for listings, the diagnosis and metrics."""
+"""Judges the health of off-site backups, for listings, the diagnosis and metrics."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from cluster.store.state import ClusterState
 
 
 class OffsiteStatus(NamedTuple):
-    """How it stands with a volume or `CLUSTER`; `trouble` are the words that follow its name."""
+    """The status of a volume or `CLUSTER`; `trouble` are the words that follow its name."""
 
     name: str
     saved: Saved
@@ -34,20 +34,20 @@ def offsite_statuses(state: ClusterState, now: Timestamp) -> Iterator[OffsiteSta
     setting, homes = offsite_of(state), homes_of(state)
     asked = {CLUSTER: (BACKUP_EVERY_NS, setting.line)} if setting else {}
     for group in groups_with(state, ()):
-        asked |= {n: (group.every_ns, w.service.meta.updated_at) for n, w in group.wishes.items()}
+        asked |= {n: (group.every_ns, w.service.meta.updated_at) for n, w in group.members.items()}
     for name, (every_ns, asked_at) in asked.items():
         saved = setting.saved.get(name, Saved()) if setting else Saved()
         max_age_ns, trouble, reason = 2 * every_ns + GRACE_NS, "", saved.error
         if setting is None:
-            trouble, reason = "is not saved elsewhere", NOT_SET
+            trouble, reason = "is not backed up off-site", NOT_SET
         elif name in homes and homes[name].is_awaited:
-            trouble = "is not back from elsewhere yet"
+            trouble = "is not restored from its off-site backup yet"
         elif setting.is_paused:
-            trouble, reason = "is not saved elsewhere", PAUSED
+            trouble, reason = "is not backed up off-site", PAUSED
         elif saved.error:
-            trouble = "was not saved elsewhere last time"
+            trouble = "was not backed up off-site last time"
         elif (name == CLUSTER or name in homes) and (
             now - (saved.at or max(asked_at, setting.line)) > max_age_ns
         ):
-            trouble, reason = "has no recent copy elsewhere", "wait for it, or raise every"
+            trouble, reason = "has no recent off-site backup", "wait for it, or raise every"
         yield OffsiteStatus(name, saved, max_age_ns, trouble, reason)

@@ -1,36 +1,129 @@
-"""Decides for `copy_rounds` when volumes are copied, where to, and which copies go; pure."""
+"""Decides when volumes are backed up, to which nodes, and which old backups are removed.
+
+`leader.runs` carries it out. Times that end in `_s` are of the leader's monotonic clock.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from typing import Final
+from collections.abc import Iterable, Iterator, Mapping, Set
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from cluster.errors import FailedPrecondition, Unavailable
-from cluster.features.backups.rules.groups import Group, is_current, is_starting
-from cluster.features.backups.rules.health import good_sets
+from cluster.errors import ClusterError, FailedPrecondition, Unavailable
+from cluster.features.backups.rules.groups import Group, groups_of, is_current, is_starting
+from cluster.features.backups.rules.health import backed_up_group, good_sets, with_data
 from cluster.features.backups.rules.lost_volumes import policies_of
-from cluster.locality.homes import homes_of, set_home
+from cluster.features.volumes.rules import common_source
+from cluster.locality.homes import check_free, homes_of, set_home
 from cluster.model.constraint import node_fits, parse
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.placement import Placement
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import BACKUPS_FEATURE, FrozenVolume, VolumeBackup, VolumeHome
+from cluster.model.volume import (
+    BACKUPS_FEATURE,
+    MAX_PAUSE_HINT,
+    FrozenVolume,
+    VolumeBackup,
+    VolumeHome,
+)
 from cluster.model.volume_mounts import volumes_of
 from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from cluster.store.formats import can_use_format
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 
+SETTLE_S: Final = 5.0
+"""After a run, nodes have so long to report its backups. Each failure doubles the wait."""
+
 _YEAR_NS: Final = 365 * 24 * 3600 * SECOND_NS
 _MOST_KEEPERS: Final = 32
+_ERROR_CHARACTERS: Final = 600
+
+
+class LastRun(NamedTuple):
+    """What the leader remembers of the last backup run of a group."""
+
+    group: Group
+    began_at: Timestamp
+    ended_s: float
+    failures: int  # in a row
+
+
+def ended_run(
+    group: Group, before: LastRun | None, error: str, began_at: Timestamp, now_s: float
+) -> LastRun:
+    """Return what is remembered of a run that has just ended."""
+    failures = min((before.failures if before else 0) + 1, 8) if error else 0
+    return LastRun(group, began_at, now_s, failures)
+
+
+def due_groups(
+    state: ClusterState,
+    last_runs: Mapping[tuple[str, ...], LastRun],
+    busy: Set[str],
+    now: Timestamp,
+    now_s: float,
+) -> Iterator[Group]:
+    """Yield the groups whose backup run is to begin; the `busy` volumes are in one already."""
+    for group in (with_data(state, one) for one in groups_of(state)):
+        if group.names and group.backups and busy.isdisjoint(group.names):
+            last = last_runs.get(group.names)
+            is_early = last is not None and now_s < last.ended_s + _wait_s(state, group, last, now)
+            if not is_early and is_due(state, group, now):
+                yield group
+
+
+def _wait_s(state: ClusterState, group: Group, last: LastRun, now: Timestamp) -> float:
+    if any(one.policy != last.group.members[name].policy for name, one in group.members.items()):
+        return 0  # a user may have fixed what has failed
+    every_s = group.every_ns / SECOND_NS
+    if next_moment(state, group, now) > now:
+        return every_s  # the clock was set back, so the ages of the backups say nothing
+    return min(SETTLE_S * 2.0**last.failures, every_s)
+
+
+def is_settling(state: ClusterState, group: Group, last: LastRun | None, now_s: float) -> bool:
+    """Whether nodes may still be about to report the backups of the last run."""
+    if last is None or now_s >= last.ended_s + SETTLE_S:
+        return False
+    return sum(one.taken_at >= last.began_at for one in good_sets(state, group)) < group.backups
+
+
+def group_to_back_up(state: ClusterState, name: str, now: Timestamp) -> Group:
+    """Return the group of a volume that a user wants backed up now.
+
+    Raises:
+        ClusterError: no run can begin.
+    """
+    group = backed_up_group(state, name)
+    if not can_use_format(state, 2):
+        raise FailedPrecondition("a manager has an older stackd", "finish the upgrade first")
+    for one in group.names:
+        check_free(state, one)
+    if not targets(state, group, common_source(state, group.names, now)):
+        raise FailedPrecondition(lack_of_nodes(state, group, 0))
+    return group
+
+
+def unused_mirrors(state: ClusterState, mirrored: Mapping[str, NodeId]) -> list[str]:
+    """Return the volumes that get no more backups from the node that has their mirror."""
+    wanted = {name for group in groups_of(state) for name in group.names}
+    homes = {name: home.node_id for name, home in homes_of(state).items() if name in wanted}
+    return [name for name, node_id in mirrored.items() if homes.get(name) != node_id]
+
+
+def error_text(errors: Iterable[ClusterError]) -> str:
+    """Return what is stored of the errors of a run, without their hints for the command line."""
+    hints = {MAX_PAUSE_HINT: ": allow more with max_pause in x-stack"}
+    texts = (error.text + hints.get(error.hint, "") for error in errors)
+    return "; ".join(dict.fromkeys(texts))[:_ERROR_CHARACTERS]
 
 
 def is_due(state: ClusterState, group: Group, now: Timestamp) -> bool:
-    """Whether a round is to begin; a copy on a node that is away counts until it is old."""
+    """Whether a run is to begin; a backup on a node that is away counts until it is old."""
     homes = [homes_of(state)[name] for name in group.names]
     source = state.node(homes[0].node_id)
     if source is None or source.status.state != "ready" or any(home.hold for home in homes):
@@ -39,7 +132,7 @@ def is_due(state: ClusterState, group: Group, now: Timestamp) -> bool:
         return False
     ages = [now - one.taken_at for one in good_sets(state, group)]
     if is_starting(state, group, source.id) and (not ages or ages[0] < 2 * group.every_ns):
-        return False  # a database that is half set up makes no good copy
+        return False  # a database that is half set up makes no good backup
     if any(home.backup_error for home in homes):
         return True
     fresh = sum(0 <= age < group.every_ns for age in ages)
@@ -47,11 +140,11 @@ def is_due(state: ClusterState, group: Group, now: Timestamp) -> bool:
 
 
 def targets(state: ClusterState, group: Group, source: Node) -> list[Node]:
-    """Return the nodes that may keep copies, the best first.
+    """Return the nodes that may keep backups, the best first.
 
     Constraints keep data off a node as they do tasks, except those that name the one node.
     """
-    placements = [w.service.spec.task_template.placement for w in group.wishes.values()]
+    placements = [w.service.spec.task_template.placement for w in group.members.values()]
     constraints = [
         text
         for placement in placements
@@ -61,7 +154,7 @@ def targets(state: ClusterState, group: Group, source: Node) -> list[Node]:
 
     def rank(node: Node) -> tuple[bool, bool, int, str]:
         has_one = any(current_backups(state, node, name) for name in group.names)
-        kept_bytes = sum(copy.size_bytes for copy in node.backups)
+        kept_bytes = sum(backup.size_bytes for backup in node.backups)
         return bool(node.full_disks), not has_one, kept_bytes, node.id
 
     others = (node for node in state.nodes if node.id != source.id and node.accepts_tasks)
@@ -70,32 +163,34 @@ def targets(state: ClusterState, group: Group, source: Node) -> list[Node]:
 
 
 def lack_of_nodes(state: ClusterState, group: Group, found: int) -> str:
-    """Return why there are only so many nodes for the copies."""
+    """Return why there are only so many nodes for the backups."""
     old = sorted(n.shown_name for n in state.nodes if not n.supports(BACKUPS_FEATURE))
     way_out = f"upgrade stackd on {', '.join(old[:5])}" if old else "add one, or ask for fewer"
     return (
-        f"copies: {group.backups} needs as many other active nodes that meet the service's"
+        f"backups: {group.backups} needs as many other active nodes that meet the service's"
         f" constraints, and has {found}: {way_out}"
     )
 
 
 def current_backups(state: ClusterState, node: Node, name: str) -> list[VolumeBackup]:
-    """Return the copies of a volume on a node that a newer one replaces, the newest last."""
+    """Return the backups of a volume on a node that a newer one replaces, the newest last."""
     home = homes_of(state).get(name)
-    found = (copy for copy in node.backups if copy.volume == name and is_current(copy, home))
-    return sorted(found, key=lambda copy: copy.taken_at)
+    found = (
+        backup for backup in node.backups if backup.volume == name and is_current(backup, home)
+    )
+    return sorted(found, key=lambda backup: backup.taken_at)
 
 
 def surplus(
     state: ClusterState, group: Group, kept: Mapping[NodeId, set[str]]
 ) -> Iterator[tuple[Node, VolumeBackup]]:
-    """Yield the copies that go when a round has renewed those that are `kept`, as "volume/ID"."""
+    """Yield the backups that go when a run has renewed those that are `kept`, as "volume/ID"."""
     for node in state.nodes:
         if node.id in kept or (len(kept) >= group.backups and node.status.state == "ready"):
             for name in group.names:
-                for copy in current_backups(state, node, name):
-                    if f"{name}/{copy.id}" not in kept.get(node.id, ()):
-                        yield node, copy
+                for backup in current_backups(state, node, name):
+                    if f"{name}/{backup.id}" not in kept.get(node.id, ()):
+                        yield node, backup
 
 
 def dumping_task(state: ClusterState, group: Group, name: str, source: Node) -> str:
@@ -107,7 +202,7 @@ def dumping_task(state: ClusterState, group: Group, name: str, source: Node) -> 
     Raises:
         Unavailable: none runs.
     """
-    policy, service = group.wishes[name]
+    policy, service = group.members[name]
     is_outdated = OutdatedCheck(state, service)
     for task in state.tasks_of_service(service.id):
         is_here = task.node_id == source.id and task.status.state == TaskState.RUNNING
@@ -122,35 +217,35 @@ def dumping_task(state: ClusterState, group: Group, name: str, source: Node) -> 
 
 
 def next_moment(state: ClusterState, group: Group, now: Timestamp) -> Timestamp:
-    """Return the time for a round: later than all before, even if the clock was set back."""
-    sent = (copy for node in state.nodes for copy in node.backups if copy.generation)
-    times = [copy.taken_at + 1 for copy in sent if copy.volume in group.wishes]
+    """Return the time for a run: later than all before, even if the clock was set back."""
+    sent = (backup for node in state.nodes for backup in node.backups if backup.generation)
+    times = [backup.taken_at + 1 for backup in sent if backup.volume in group.members]
     return Timestamp(max([now, *(time for time in times if time < now + _YEAR_NS)]))
 
 
 def accept(
-    tx: Transaction, before: VolumeHome, frozen: FrozenVolume, copy: VolumeBackup
+    tx: Transaction, before: VolumeHome, frozen: FrozenVolume, backup: VolumeBackup
 ) -> VolumeBackup:
     """Return the record of a volume that was frozen when it had the home `before`.
 
-    Data that was never copied begins a generation, and so does a directory that was made anew.
+    Data that was never backed up begins a generation, and so does a directory that was made anew.
 
     Raises:
-        ClusterError: the data must not replace the copies.
+        ClusterError: the data must not replace the backups.
     """
-    name, home = copy.volume, check_home(tx.state, copy.volume, before)
+    name, home = backup.volume, check_home(tx.state, backup.volume, before)
     if home.mark not in ("", frozen.mark):
         home = replace(home, generation=0, origin=None)
     full = (one for node in tx.state.nodes for one in node.backups if not one.is_empty)
     if frozen.is_empty and any(one.volume == name and is_current(one, home) for one in full):
         raise FailedPrecondition(
-            f"volume {name} is empty, so its copies stay as they are: if that is right, run"
-            f" `stack volume rm --copies {name}`"
+            f"volume {name} is empty, so its backups stay as they are: if that is right, run"
+            f" `stack backup rm {name}`"
         )
-    home = replace(home, generation=home.generation or copy.taken_at, mark=frozen.mark)
+    home = replace(home, generation=home.generation or backup.taken_at, mark=frozen.mark)
     set_home(tx, name, home)
     facts = {"size_bytes": frozen.size_bytes, "digest": frozen.digest, "is_empty": frozen.is_empty}
-    return replace(copy, generation=home.generation, **facts)
+    return replace(backup, generation=home.generation, **facts)
 
 
 def check_home(state: ClusterState, name: str, before: VolumeHome) -> VolumeHome:
@@ -166,14 +261,14 @@ def check_home(state: ClusterState, name: str, before: VolumeHome) -> VolumeHome
 
 
 def add_keeper(tx: Transaction, group: Group, node_id: NodeId) -> None:
-    """Record that a node is sent copies, so that its reports of them count."""
+    """Record that a node is sent backups, so that its reports of them count."""
     for name in group.names:
         if (home := homes_of(tx.state).get(name)) and node_id not in home.keepers:
             set_home(tx, name, replace(home, keepers=(*home.keepers, node_id)[-_MOST_KEEPERS:]))
 
 
 def note_error(tx: Transaction, group: Group, error: str) -> None:
-    """Store why a round has failed, "" if it has not."""
+    """Store why a run has failed, "" if it has not."""
     for name in group.names:
         if (home := homes_of(tx.state).get(name)) and home.backup_error != error:
             set_home(tx, name, replace(home, backup_error=error))

@@ -1,16 +1,22 @@
-"""Says when the copies of a volume are to be proven, stores the result, and judges it.
+"""Decides when a restore test is due, stores its result, and reports failed and late ones.
 
-`cluster.features.backups.leader.restore_tests` carries out the proofs.
+`leader.restore_tests` carries out the tests.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
 from msgspec.structs import replace
 
-from cluster.features.backups.rules.groups import DesiredBackup, desired_backups, is_current
+from cluster.features.backups.rules.groups import (
+    DesiredBackup,
+    Group,
+    desired_backups,
+    groups_of,
+    is_current,
+)
 from cluster.locality.homes import homes_of, set_home
 from cluster.model.cron import next_time, schedule_problem, time_text
 from cluster.model.diagnosis import Finding, Severity
@@ -21,18 +27,40 @@ from cluster.store.transaction import Transaction
 from stack.engine_api.backup_policy import BackupPolicy
 
 LEAST_PAUSE_NS: Final = 3000 * SECOND_NS
-"""Between two proofs that nobody has asked for: each reads all data."""
+"""Between two restore tests that nobody has asked for: each reads all data."""
 
+RETRY_S: Final = 300.0
 LATE_NS: Final = 6 * 3600 * SECOND_NS
 _MOST_CHARACTERS: Final = 600
 
 
+def due_restore_test(
+    state: ClusterState, tried_s: Mapping[str, float], now: Timestamp, now_s: float
+) -> str:
+    """Return the volume whose group is to be tested next, "" if none is due.
+
+    `tried_s` has the monotonic time at which the last test of each began. The one that has waited
+    longest comes first, so a test that ends without a result holds up no other.
+    """
+    due = [
+        name
+        for group in groups_of(state)
+        for name in [n for n in group.names if _is_due(state, group, n, now)][:1]
+        if name not in tried_s or now_s - tried_s[name] >= RETRY_S
+    ]
+    return min(due, key=lambda name: tried_s.get(name, -1), default="")
+
+
+def _is_due(state: ClusterState, group: Group, name: str, now: Timestamp) -> bool:
+    return 0 < next_restore_test(state, name, group.members[name], now) <= now
+
+
 def next_restore_test(
-    state: ClusterState, name: str, wish: DesiredBackup, now: Timestamp
+    state: ClusterState, name: str, desired: DesiredBackup, now: Timestamp
 ) -> Timestamp:
-    """Return when the copies of a volume are or were to be proven; 0 if it has had none."""
-    home, times = homes_of(state).get(name), wish.policy.verify_at
-    if home is None or not home.generation or not wish.policy.backups:
+    """Return when the backups of a volume are or were to be verified; 0 if it has had none."""
+    home, times = homes_of(state).get(name), desired.policy.verify_at
+    if home is None or not home.generation or not desired.policy.backups:
         return Timestamp(0)
     since = home.generation if home.restore_test is None else home.restore_test.at + LEAST_PAUSE_NS
     if since > now + LATE_NS:  # the clock was wrong then
@@ -42,30 +70,29 @@ def next_restore_test(
     )
 
 
-def note_restore_test(tx: Transaction, backups: Iterable[VolumeBackup], proof: RestoreTest) -> None:
+def note_restore_test(tx: Transaction, backups: Iterable[VolumeBackup], test: RestoreTest) -> None:
     """Store a result, unless the volumes have got other data meanwhile."""
-    error = " ".join(proof.error.split())[:_MOST_CHARACTERS]
-    for copy in backups:
-        home = homes_of(tx.state).get(copy.volume)
-        if home is not None and is_current(copy, home):
+    error = " ".join(test.error.split())[:_MOST_CHARACTERS]
+    for backup in backups:
+        home = homes_of(tx.state).get(backup.volume)
+        if home is not None and is_current(backup, home):
             before = home.restore_test or RestoreTest()
-            result = replace(before, error=error) if error else replace(proof, worked_at=tx.now)
-            set_home(tx, copy.volume, replace(home, restore_test=replace(result, at=tx.now)))
+            result = replace(before, error=error) if error else replace(test, worked_at=tx.now)
+            set_home(tx, backup.volume, replace(home, restore_test=replace(result, at=tx.now)))
 
 
 def restore_test_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
-    """Yield the volumes whose last proof has failed, or whose next one is overdue."""
-    for name, wish in desired_backups(state).items():
-        home, due = homes_of(state).get(name), next_restore_test(state, name, wish, now)
+    """Yield the volumes whose last restore test has failed, or whose next one is overdue."""
+    for name, desired in desired_backups(state).items():
+        home, due = homes_of(state).get(name), next_restore_test(state, name, desired, now)
         severity: Severity = "error"
         if home is not None and home.restore_test is not None and home.restore_test.error:
-            text = (
-                f"its proof of {time_text(home.restore_test.at)} failed: {home.restore_test.error}"
-            )
-            remedy = f"fix the cause, then: stack volume prove {name}"
+            last = home.restore_test
+            text = f"its restore test of {time_text(last.at)} failed: {last.error}"
+            remedy = f"fix the cause, then: stack backup verify {name}"
         elif home is not None and 0 < due < now - LATE_NS:
-            severity, text = "warning", f"its proof of {time_text(due)} has not taken place"
-            remedy = f"see why: stack volume prove {name}"
+            severity, text = "warning", f"its restore test of {time_text(due)} has not taken place"
+            remedy = f"see why: stack backup verify {name}"
         else:
             continue
         yield Finding(

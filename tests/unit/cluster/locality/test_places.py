@@ -410,4 +410,4 @@ def test_a_failed_load_on_another_node_keeps_the_home() -> None:
         assert homes_of(tx.state) == homes
         hold_volume(tx, "data", tx.state.nodes.get("b"), hold)
         assert release_volume(tx, "data", "h", tx.state.nodes.get("b"))
-        assert homes_of(tx.state)["data"] == home("b")  # what is on a is no copy of it
+        assert homes_of(tx.state)["data"] == home("b")  # what is on a is no old copy of it

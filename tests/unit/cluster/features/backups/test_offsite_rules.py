@@ -1,4 +1,4 @@
-"""What may be a destination, which generation is taken, and what a restored cluster does."""
+"""What may be a destination, which snapshot is taken, and what a restored cluster does."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from cluster.features.backups.rules.groups import desired_backups
 from cluster.features.backups.rules.offsite_health import offsite_statuses
 from cluster.locality.homes import homes_of, report_volumes, use_volume
 from cluster.model.container import ContainerSpec, Mount, VolumeOptions
-from cluster.model.offsite import Destination, Offsite, OffsiteSnapshot, Saved
+from cluster.model.offsite import CLUSTER, Destination, Offsite, OffsiteSnapshot, Saved
 from cluster.model.task_state import TaskState
 from cluster.model.timetable import Timetable
 from cluster.model.units import Timestamp
@@ -125,7 +125,7 @@ def test_a_restored_cluster_writes_nothing_until_it_begins_a_line(
     assert bool(list(rules.due_groups(tx.state, tx.now))) == (source is None)
 
 
-def test_a_scheduled_job_on_the_volume_of_a_server_is_neither_dumped_nor_proven() -> None:
+def test_a_scheduled_job_on_the_volume_of_a_server_is_neither_dumped_nor_verified() -> None:
     tx = cluster_with_volume(9000, Saved())
     [server], job = tx.state.services, make_service("a-cleanup")
     spec = replace(job.spec, task_template=server.spec.task_template)
@@ -133,7 +133,7 @@ def test_a_scheduled_job_on_the_volume_of_a_server_is_neither_dumped_nor_proven(
     assert desired_backups(tx.state)["data"].service.id == server.id
 
 
-def test_a_volume_of_a_slot_is_refused_for_a_job_whose_first_slot_no_copy_would_find() -> None:
+def test_a_volume_of_a_slot_is_refused_for_a_job_whose_first_slot_no_backup_would_find() -> None:
     options = VolumeOptions(labels=BackupPolicy(offsite=True).labels())
     mount = Mount(type="volume", source="data{{.Task.Slot}}", target="/d", volume_options=options)
     spec = make_service("db").spec
@@ -157,9 +157,13 @@ def test_only_a_user_lets_a_volume_of_the_same_name_stand_for_an_awaited_one() -
 
 @pytest.mark.parametrize(
     ("now_s", "error", "trouble"),
-    [(280, "", ""), (281, "", "no recent copy"), (101, "it is full", "not saved elsewhere last")],
+    [
+        (280, "", ""),
+        (281, "", "no recent off-site"),
+        (101, "it is full", "not backed up off-site last"),
+    ],
 )
-def test_a_failure_is_said_at_once_and_an_old_copy_after_two_more_were_due(
+def test_a_failure_is_said_at_once_and_an_old_backup_after_two_more_were_due(
     now_s: int, error: str, trouble: str
 ) -> None:
     tx = cluster_with_volume(now_s, Saved(at=seconds(100), error=error))
@@ -169,10 +173,24 @@ def test_a_failure_is_said_at_once_and_an_old_copy_after_two_more_were_due(
 
 
 @pytest.mark.parametrize(("saved_s", "is_due"), [(0, False), (900, False), (100, True)])
-def test_a_service_that_starts_is_not_paused_unless_its_copy_is_overdue(
+def test_a_service_that_starts_is_not_paused_unless_its_backup_is_overdue(
     saved_s: int, *, is_due: bool
 ) -> None:
     tx = cluster_with_volume(1000, Saved(at=seconds(saved_s)))
     [service] = tx.state.services
     tx.create(make_task("t1", service, node="n1", state=TaskState.STARTING))
     assert bool(list(rules.due_groups(tx.state, tx.now))) == is_due
+
+
+def test_a_job_waits_while_its_volume_is_busy_and_longer_after_each_failure() -> None:
+    def due(retry: rules.Retry, now_s: float, *busy: str) -> list[tuple[str, ...]]:
+        jobs = rules.due_jobs(tx.state, {"data": retry}, set(busy), tx.now, now_s)
+        return [job.names for job in jobs]
+
+    tx, retry = cluster_with_volume(9000, Saved()), rules.Retry()
+    assert due(retry, 0) == [("data",), (CLUSTER,)]
+    assert due(retry, 0, "data") == [(CLUSTER,)]
+    for wait_s in (30, 60, 120, 240, 480, 600, 600):
+        retry = retry.after_failure(1000)
+        assert due(retry, 999 + wait_s, CLUSTER) == []
+        assert due(retry, 1000 + wait_s, CLUSTER) == [("data",)]

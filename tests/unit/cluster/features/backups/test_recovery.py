@@ -1,4 +1,4 @@
-"""Which copy takes the place of a lost volume, and when the leader may take it by itself."""
+"""Which backup takes the place of a lost volume, and when the leader may take it by itself."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def database(*volumes: str, version: int = 1, **policy: Any) -> Service:
 
 
 class World:
-    """Node a is down with the volumes, and b has copies; the nodes carry out any step."""
+    """Node a is down with the volumes, and b has backups; the nodes carry out any step."""
 
     def __init__(self, *volumes: str, **policy: Any) -> None:
         self.volumes = volumes = volumes or ("data",)
@@ -69,8 +69,8 @@ class World:
         self.steps: list[tuple[str, str, str]] = []
         self.on_step: Callable[[VolumeStep], object] = lambda _: None
         self.started: list[str] = []
-        copies = VolumeTransfers(self.store, self, self.clock, counting_ids())  # type: ignore[arg-type]
-        self.recovery = VolumeRecovery(self.store, self, copies, self.clock)  # type: ignore[arg-type]
+        transfers = VolumeTransfers(self.store, self, self.clock, counting_ids())  # type: ignore[arg-type]
+        self.recovery = VolumeRecovery(self.store, self, transfers, self.clock)  # type: ignore[arg-type]
 
     async def carry_out(self, node: Node, step: VolumeStep, *, timeout_s: float) -> bytes:
         self.steps.append((node.id, step.action, step.volume))
@@ -137,17 +137,17 @@ def _without_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(volume_recovery, "LOOK_S", 0)
 
 
-def test_a_waiting_task_names_the_newest_copy_and_its_age_stays_right() -> None:
+def test_a_waiting_task_names_the_newest_backup_and_its_age_stays_right() -> None:
     world = World()
     world.keep("c", age_s=900)
-    offer = "; the newest copy is 4 minutes old, on b: `stack volume recover data` takes it)"
+    offer = "; the newest backup is 4 minutes old, on b: `stack volume recover data` takes it)"
     assert world.reason.endswith(offer)
     assert world.schedule().wake_at == world.clock.now() + 50 * SECOND_NS
     world.clock.advance(3 * 3600)
     assert "is 3 hours old" in world.reason
 
 
-def test_the_doctor_names_the_copy_rather_than_an_earlier_failure() -> None:
+def test_the_doctor_names_the_backup_rather_than_an_earlier_failure() -> None:
     world = World()
     now, old = world.clock.now(), world.old_task
     failed = replace(old.status, state=TaskState.FAILED, error="exit 1", timestamp=now)
@@ -155,7 +155,7 @@ def test_the_doctor_names_the_copy_rather_than_an_earlier_failure() -> None:
     world.store.put(ended)
     assert "exit 1" in next(service_findings(world.store.view(), now)).text
     world.store.put(*world.schedule().update)
-    assert "the newest copy is" in next(service_findings(world.store.view(), now)).text
+    assert "the newest backup is" in next(service_findings(world.store.view(), now)).text
 
 
 async def test_volumes_of_a_service_are_recovered_together_and_the_old_task_ends() -> None:
@@ -169,7 +169,7 @@ async def test_volumes_of_a_service_are_recovered_together_and_the_old_task_ends
 
 
 @pytest.mark.parametrize("why", ["which is down", "and is damaged", "which has other data"])
-async def test_an_older_copy_is_taken_only_when_its_node_is_named(why: str) -> None:
+async def test_an_older_backup_is_taken_only_when_its_node_is_named(why: str) -> None:
     world = World()
     world.keep("c", age_s=10, is_damaged="damaged" in why)
     if "down" in why:
@@ -184,11 +184,11 @@ async def test_an_older_copy_is_taken_only_when_its_node_is_named(why: str) -> N
     assert await world.recover("b") == {"b"}
 
 
-async def test_a_copy_of_former_data_is_not_offered() -> None:
+async def test_a_backup_of_former_data_is_not_offered() -> None:
     world = World()
     world.keep("b", age_s=10, generation=6)
-    assert "copy" not in world.reason
-    with pytest.raises(NotFound, match=r"no copy of its last data.* --from b"):
+    assert "backup" not in world.reason
+    with pytest.raises(NotFound, match=r"no backup of its last data.* --from b"):
         await world.recover()
 
 
@@ -246,7 +246,7 @@ async def test_the_time_that_the_old_task_was_started_with_counts() -> None:
 
 
 @pytest.mark.parametrize("why", ["", "started without", "is no task", "older stackd", "not known"])
-async def test_nothing_is_recovered_by_itself_unless_its_node_has_stopped_it(why: str) -> None:
+async def test_no_failover_happens_unless_the_node_has_stopped_the_writers(why: str) -> None:
     world = World(failover_after_s=0 if why in ("", "started without") else 10)
     if why == "started without":
         world.store.put(database("data", failover_after_s=10, version=2))
@@ -274,7 +274,7 @@ async def test_only_the_home_gets_a_lease_and_not_while_it_counts_as_down() -> N
     assert await world.recovery.lease(b, asked) == asked
 
 
-def test_only_recover_after_of_a_policy_replaces_a_task() -> None:
+def test_only_failover_after_of_a_policy_replaces_a_task() -> None:
     world = World()
     state, task = world.store.view(), world.old_task
     assert not OutdatedCheck(state, database("data", version=2, every_s=60))(task)
@@ -288,7 +288,7 @@ async def test_the_waiting_task_says_why_the_leader_has_failed() -> None:
         await world.wait(60)
         with pytest.raises(FailedPrecondition):
             await world.recover(is_automatic=True)
-    assert "tries again: b has the copy, but it accepts no tasks" in world.reason
+    assert "tries again: b has the backup, but it accepts no tasks" in world.reason
 
 
 def test_ended_tasks_without_a_lease_do_not_show_that_the_node_has_stopped() -> None:
@@ -301,7 +301,7 @@ def test_ended_tasks_without_a_lease_do_not_show_that_the_node_has_stopped() -> 
 
 
 @pytest.mark.parametrize("age_s", [100, 7 * 86400])
-async def test_a_copy_that_was_too_old_through_failures_is_left_to_the_user(age_s: int) -> None:
+async def test_a_backup_that_was_too_old_through_failures_is_left_to_the_user(age_s: int) -> None:
     world = World(failover_after_s=10, every_s=60)
     world.keep("b", age_s=age_s)
     home = replace(homes_of(world.store.view())["data"], backup_error="the disk has no room")

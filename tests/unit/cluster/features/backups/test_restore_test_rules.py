@@ -1,4 +1,4 @@
-"""When copies are proven, and what is kept and said of the result."""
+"""When backups are verified, and what is kept and said of the result."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from cluster.features.backups.rules.groups import desired_backups
 from cluster.features.backups.rules.restore_tests import (
+    due_restore_test,
     next_restore_test,
     note_restore_test,
     restore_test_findings,
@@ -26,10 +27,10 @@ def at(hours: float) -> Timestamp:
     return Timestamp(round((20_000 * 24 + hours) * 3600) * SECOND_NS)
 
 
-COPY = VolumeBackup(volume="data", id="one", generation=at(12))
+BACKUP = VolumeBackup(volume="data", id="one", generation=at(12))
 
 
-def copied_since_noon(times: str = "0 3 * * *") -> ClusterState:
+def backed_up_since_noon(times: str = "0 3 * * *") -> ClusterState:
     options = VolumeOptions(labels=BackupPolicy(backups=1, verify_at=times).labels())
     mounts = (Mount(source="data", target="/data", volume_options=options),)
     template = TaskSpec(container_spec=ContainerSpec(mounts=mounts))
@@ -39,9 +40,11 @@ def copied_since_noon(times: str = "0 3 * * *") -> ClusterState:
     return tx.state
 
 
-def after_proof(state: ClusterState, hours: float, proof: RestoreTest, copy: VolumeBackup = COPY):
+def after_test(
+    state: ClusterState, hours: float, result: RestoreTest, backup: VolumeBackup = BACKUP
+):
     tx = Transaction(state, at(hours))
-    note_restore_test(tx, [copy], proof)
+    note_restore_test(tx, [backup], result)
     return tx.state
 
 
@@ -53,33 +56,41 @@ def said(state: ClusterState, hours: float) -> str:
     return " ".join(one.text for one in restore_test_findings(state, at(hours)))
 
 
-def test_a_proof_is_due_each_night_until_it_has_a_result_and_is_reported_when_late() -> None:
-    state = copied_since_noon()
+def test_a_restore_test_is_due_each_night_until_it_has_a_result_and_is_reported_when_late() -> None:
+    state = backed_up_since_noon()
     assert due(state, 13) == due(state, 40) == at(27)
     assert not said(state, 32)
     assert "has not taken place" in said(state, 34)
-    assert due(after_proof(state, 34, RestoreTest()), 35) == at(51)
+    assert due(after_test(state, 34, RestoreTest()), 35) == at(51)
 
 
-def test_proofs_keep_their_distance_and_survive_a_clock_that_was_ahead() -> None:
-    state = copied_since_noon("@every 1s")
-    assert due(after_proof(state, 13, RestoreTest()), 13) > at(13.8)
-    assert due(after_proof(state, 99_999, RestoreTest()), 14) == at(14)
+def test_restore_tests_keep_their_distance_and_survive_a_clock_that_was_ahead() -> None:
+    state = backed_up_since_noon("@every 1s")
+    assert due(after_test(state, 13, RestoreTest()), 13) > at(13.8)
+    assert due(after_test(state, 99_999, RestoreTest()), 14) == at(14)
 
 
-def test_a_failure_keeps_the_time_of_the_last_proof_that_worked() -> None:
-    state = after_proof(copied_since_noon(), 27, RestoreTest(reached="healthy"))
-    state = after_proof(state, 51, RestoreTest(error="no\nluck" + "!" * 10**6))
-    proof = homes_of(state)["data"].restore_test
-    assert proof is not None
-    assert (proof.worked_at, proof.reached, len(proof.error)) == (at(27), "healthy", 600)
+def test_a_failure_keeps_the_time_of_the_last_restore_test_that_worked() -> None:
+    state = after_test(backed_up_since_noon(), 27, RestoreTest(reached="healthy"))
+    state = after_test(state, 51, RestoreTest(error="no\nluck" + "!" * 10**6))
+    result = homes_of(state)["data"].restore_test
+    assert result is not None
+    assert (result.worked_at, result.reached, len(result.error)) == (at(27), "healthy", 600)
     assert "failed: no luck" in said(state, 52)
-    assert not said(after_proof(state, 53, RestoreTest()), 54)
+    assert not said(after_test(state, 53, RestoreTest()), 54)
 
 
-def test_the_proof_of_former_data_does_not_count() -> None:
+def test_the_restore_test_of_former_data_does_not_count() -> None:
     former = VolumeBackup(volume="data", id="old", generation=at(1))
     assert (
-        homes_of(after_proof(copied_since_noon(), 27, RestoreTest(), former))["data"].restore_test
+        homes_of(after_test(backed_up_since_noon(), 27, RestoreTest(), former))["data"].restore_test
         is None
     )
+
+
+def test_a_restore_test_without_a_result_is_tried_again_after_five_minutes() -> None:
+    state = backed_up_since_noon()
+    assert due_restore_test(state, {}, at(26), 0) == ""
+    assert due_restore_test(state, {}, at(27), 0) == "data"
+    assert due_restore_test(state, {"data": 10}, at(28), 309) == ""
+    assert due_restore_test(state, {"data": 10}, at(28), 310) == "data"

@@ -1,4 +1,4 @@
-"""Rounds keep a whole copy of a group on other nodes, whatever fails.
+"""Backup runs keep a whole backup of a group on other nodes, whatever fails.
 
 Files, rsync and connections are real, engines are not.
 """
@@ -22,12 +22,12 @@ from msgspec.structs import replace
 from cluster.agent.node_lines import NodeLines
 from cluster.clock import SystemClock
 from cluster.dispatcher.node_requests import NodeRequests
-from cluster.errors import PermissionDenied, Unavailable
+from cluster.errors import ClusterError, FailedPrecondition, PermissionDenied, Unavailable
 from cluster.features.backups.findings import backup_findings
-from cluster.features.backups.leader import runs as copy_rounds
+from cluster.features.backups.leader import runs
 from cluster.features.backups.leader.runs import BackupRuns
 from cluster.features.backups.node.checksums import damaged_files
-from cluster.features.backups.rules import plans as copy_plans
+from cluster.features.backups.rules import plans
 from cluster.features.backups.rules.groups import (
     MOST_OF_VOLUME,
     Group,
@@ -49,8 +49,10 @@ from cluster.model.volume import (
     LINK_PORT,
     LINKED,
     LISTEN,
+    MAX_PAUSE_HINT,
     NodeVolume,
     VolumeBackup,
+    VolumeHold,
     VolumeHome,
     VolumeStep,
 )
@@ -71,13 +73,14 @@ NAMES = ("data", "logs")
 
 
 class Lab:
-    """Node a has the volumes of one service, b and c can keep copies."""
+    """Node a has the volumes of one service, b and c can keep backups."""
 
     def __init__(self, directory: Path) -> None:
         homes = dict.fromkeys(NAMES, VolumeHome(node_id=NodeId("a"), node_name="a"))
         self.store = MemoryStore(replace(make_cluster(), volume_homes=homes))
         self.requests = NodeRequests(self.store, self.order_line, counting_ids("o"))
-        self.rounds = BackupRuns(self.store, self.requests, SystemClock(), counting_ids("r"))
+        self.runs = BackupRuns(self.store, self.requests, SystemClock(), counting_ids("r"))
+        self.said: list[str] = []
         self.new_id, self.addr, self.sent = counting_ids("l"), "", 0
         self.nodes = {name: self.add_node(name, directory) for name in "abc"}
         self.a, self.b, self.c = self.nodes.values()
@@ -85,13 +88,13 @@ class Lab:
             self.a.data(name).mkdir(parents=True)
             (self.a.data(name) / "file").write_bytes(os.urandom(2 * MIB))
         self.ask(backups=1)
-        pace = self.rounds._pace
+        pace = self.runs._pace
 
         async def count(size_bytes: int) -> None:
             self.sent += size_bytes
             await pace(size_bytes)
 
-        self.rounds._pace = count
+        self.runs._pace = count
 
     def add_node(self, name: str, directory: Path) -> FakeNode:
         address = "127.{}.{}.{}".format(*random.SystemRandom().sample(range(2, 250), 3))
@@ -121,27 +124,35 @@ class Lab:
 
     async def report(self) -> None:
         for node in self.nodes.values():
-            copies, state = await node.steps.directories.list(), self.store.view()
-            self.store.put(with_backups(state, state.node(node.id), copies))
+            backups, state = await node.steps.directories.list(), self.store.view()
+            self.store.put(with_backups(state, state.node(node.id), backups))
 
-    async def round(self) -> str:
+    async def back_up(self) -> str:
         self.sent = 0
-        error = await self.rounds._round(self.group)
+        error = await self.runs._back_up(self.group, self.said.append)
         await self.report()
         return error
+
+    async def run_now(self, name: str = "data") -> None:
+        """Back up as a user asks for it, while the nodes report."""
+        running = asyncio.ensure_future(self.runs.run_now(name, self.said.append))
+        while not (await asyncio.wait([running], timeout=0.05))[0]:
+            await self.report()
+        running.result()
 
     def backups(self, name: str = "data") -> list[tuple[str, VolumeBackup]]:
         return [(n.id, c) for n in self.store.view().nodes for c in n.backups if c.volume == name]
 
-    def files(self, node: str, copy: VolumeBackup) -> Path:
+    def files(self, node: str, backup: VolumeBackup) -> Path:
         return (
-            self.nodes[node].engine.root.parent / f"stackyard-copies/{copy.volume}/{copy.id}/files"
+            self.nodes[node].engine.root.parent
+            / f"stackyard-copies/{backup.volume}/{backup.id}/files"
         )
 
     def newest(self) -> list[Any]:
-        """The digests of the newest copies of one moment; they agree with their checksums."""
+        """The digests of the newest backups of one moment; they agree with their checksums."""
         found = backup_sets(self.store.view(), NAMES)[0]
-        directories = [self.files(found.node.id, copy) for copy in found.backups]
+        directories = [self.files(found.node.id, backup) for backup in found.backups]
         assert not any(damaged_files(one, one.with_name("checksums")) for one in directories)
         return [digest(one) for one in directories]
 
@@ -170,30 +181,30 @@ async def test_only_changes_travel_and_nothing_for_an_unchanged_volume(lab: Lab)
     (lab.a.data() / "tree").mkdir()
     fill(lab.a.data() / "tree")
     lab.a.engine.run("db")
-    assert await lab.round() == ""
+    assert await lab.back_up() == ""
     assert lab.newest() == lab.present()
     assert lab.a.engine.calls == ["pause db", "unpause db"], "one pause for both"
     lab.change()
-    assert await lab.round() == ""
+    assert await lab.back_up() == ""
     assert 8192 < lab.sent < 200_000
     assert lab.newest() == lab.present()
-    [(node, copy)] = lab.backups()
-    assert not copy.is_relayed
-    assert await lab.round() == ""
+    [(node, backup)] = lab.backups()
+    assert not backup.is_relayed
+    assert await lab.back_up() == ""
     [(same_node, same)] = lab.backups()
-    assert (lab.sent, same_node, same.id) == (0, node, copy.id)
-    assert same.taken_at > copy.taken_at
+    assert (lab.sent, same_node, same.id) == (0, node, backup.id)
+    assert same.taken_at > backup.taken_at
     assert lab.findings() == []
-    assert "has only copies that are too old" in lab.findings(later_s=7300)[0]
+    assert "has only backups that are too old" in lab.findings(later_s=7300)[0]
 
 
 @pytest.mark.parametrize("change", ["same size and time", "link broken", "mode"])
 async def test_changes_that_rsync_passes_over_arrive(lab: Lab, change: str) -> None:
     file, twin = lab.a.data() / "file", lab.a.data() / "twin"
     os.link(file, twin)
-    assert await lab.round() == ""
-    [(node, copy)], times = lab.backups(), file.stat()
-    former = (lab.files(node, copy) / "file").open("rb")
+    assert await lab.back_up() == ""
+    [(node, backup)], times = lab.backups(), file.stat()
+    former = (lab.files(node, backup) / "file").open("rb")
     if change == "same size and time":
         lab.change()
         os.utime(file, ns=(times.st_atime_ns, times.st_mtime_ns))
@@ -203,8 +214,8 @@ async def test_changes_that_rsync_passes_over_arrive(lab: Lab, change: str) -> N
     else:
         file.chmod(0o600)
     with former:
-        assert await lab.round() == ""
-        assert os.fstat(former.fileno()).st_mode == times.st_mode, "the last copy is not written"
+        assert await lab.back_up() == ""
+        assert os.fstat(former.fileno()).st_mode == times.st_mode, "the last backup is not written"
     assert lab.newest() == lab.present()
 
 
@@ -216,15 +227,15 @@ async def test_changes_that_rsync_passes_over_arrive(lab: Lab, change: str) -> N
         ("leader", "publish", 2),
     ],
 )
-async def test_a_whole_moment_remains_wherever_a_round_ends(
+async def test_a_whole_moment_remains_wherever_a_run_ends(
     lab: Lab, who: str, action: str, count: int
 ) -> None:
     lab.c.mark("down")
-    assert await lab.round() == ""
+    assert await lab.back_up() == ""
     before = lab.present()
     lab.change()
     node, seen = lab.nodes.get(who, lab.b), []
-    running = asyncio.ensure_future(lab.round())
+    running = asyncio.ensure_future(lab.back_up())
 
     def die(step: VolumeStep) -> None:
         seen.append(step.action)
@@ -240,7 +251,7 @@ async def test_a_whole_moment_remains_wherever_a_round_ends(
     assert lab.newest() == (lab.present() if action == "drop" else before)
     node.breaks, node.before = "", lambda _: None
     node.mark("ready")
-    assert await lab.round() == ""
+    assert await lab.back_up() == ""
     assert lab.newest() == lab.present()
     assert [len(lab.backups(name)) for name in NAMES] == [1, 1]
     async with asyncio.timeout(30):
@@ -249,71 +260,71 @@ async def test_a_whole_moment_remains_wherever_a_round_ends(
 
 
 async def test_an_empty_or_missing_volume_replaces_no_copy(lab: Lab) -> None:
-    await lab.round()
+    await lab.back_up()
     before = lab.present()
     (lab.a.data() / "file").unlink()
-    assert "volume data is empty, so its copies stay" in await lab.round()
+    assert "volume data is empty, so its backups stay" in await lab.back_up()
     lab.a.data().rmdir()
-    assert "No such file" in await lab.round()
+    assert "No such file" in await lab.back_up()
     assert lab.newest() == before
 
 
-async def test_the_copy_of_a_volume_that_was_made_anew_stays_beside_the_new_one(lab: Lab) -> None:
-    await lab.round()
+async def test_the_backup_of_a_volume_that_was_made_anew_stays_beside_the_new_one(lab: Lab) -> None:
+    await lab.back_up()
     [(node, old)], before = lab.backups(), digest(lab.a.data())
-    lab.a.data().rename(lab.a.data().with_name("elsewhere"))
+    lab.a.data().rename(lab.a.data().with_name("moved"))
     lab.a.data().mkdir()
     (lab.a.data() / "file").write_text("as an image begins")
     for _ in range(2):
-        assert await lab.round() == ""
+        assert await lab.back_up() == ""
     assert lab.newest() == lab.present()
     assert digest(lab.files(node, old)) == before
     [finding] = lab.findings()
-    assert "a copy of volume data is kept, but not renewed, as the volume has other" in finding
-    await lab.rounds.remove("data", only_left=True)
+    assert "a backup of volume data is kept, but not renewed, as the volume has other" in finding
+    await lab.runs.remove("data", only_left=True)
     await lab.report()
     assert (lab.findings(), lab.newest()) == ([], lab.present())
 
 
 async def test_another_node_takes_over_and_the_surplus_goes(lab: Lab) -> None:
-    await lab.round()
+    await lab.back_up()
     lab.b.mark("down")
     state, now = lab.store.view(), SystemClock().now()
-    assert not copy_plans.is_due(state, lab.group, now), "a reboot costs no whole copy"
-    assert copy_plans.is_due(state, lab.group, Timestamp(now + 3600 * SECOND_NS))
-    assert await lab.round() == ""
+    assert not plans.is_due(state, lab.group, now), "a reboot costs no whole backup"
+    assert plans.is_due(state, lab.group, Timestamp(now + 3600 * SECOND_NS))
+    assert await lab.back_up() == ""
     assert [node for node, _ in lab.backups()] == ["b", "c"]
     lab.b.mark("ready")
-    assert await lab.round() == ""
+    assert await lab.back_up() == ""
     assert len(lab.backups()) == 1
     lab.ask(backups=3)
-    assert copy_plans.is_due(lab.store.view(), lab.group, SystemClock().now())
-    assert await lab.round() == ""
+    assert plans.is_due(lab.store.view(), lab.group, SystemClock().now())
+    assert await lab.back_up() == ""
     short = next(backup_findings(lab.store.view(), Timestamp(now + 600 * SECOND_NS)))
-    assert "has 2 of 3 copies" in short.text
+    assert "has 2 of 3 backups" in short.text
     assert "and has 2: add one, or ask for fewer" in short.remedy
-    assert not copy_plans.is_due(lab.store.view(), lab.group, SystemClock().now())
+    assert not plans.is_due(lab.store.view(), lab.group, SystemClock().now())
 
 
-async def test_a_damaged_copy_is_sent_anew(lab: Lab) -> None:
-    await lab.round()
-    [(node, copy)] = lab.backups()
-    file = lab.files(node, copy) / "file"
+async def test_a_damaged_backup_is_sent_anew(lab: Lab) -> None:
+    await lab.back_up()
+    [(node, backup)] = lab.backups()
+    file = lab.files(node, backup) / "file"
     times = file.stat()
     file.write_bytes(bytes(2 * MIB))
     os.utime(file, ns=(times.st_atime_ns, times.st_mtime_ns))
     assert damaged_files(file.parent, file.parent.with_name("checksums")) == ["file"]
-    await lab.nodes[node].steps.directories.write(replace(copy, is_damaged=True))
+    await lab.nodes[node].steps.directories.write(replace(backup, is_damaged=True))
     await lab.report()
-    assert await lab.round() == ""
+    assert await lab.back_up() == ""
     assert lab.newest() == lab.present()
 
 
 async def test_data_passes_through_the_leader_if_the_port_is_taken(lab: Lab) -> None:
     with socket.create_server((lab.store.view().node(NodeId("b")).address, LINK_PORT)):
-        assert await lab.round() == ""
+        assert await lab.back_up() == ""
     assert lab.newest() == lab.present()
-    assert lab.findings() == ["copies of volumes reach this node through the leader"]
+    assert lab.findings() == ["backups of volumes reach this node through the leader"]
 
 
 async def test_a_link_needs_the_ticket_and_the_certificate_that_the_leader_has_passed(
@@ -335,8 +346,8 @@ async def test_a_link_needs_the_ticket_and_the_certificate_that_the_leader_has_p
         await asyncio.open_connection(address, LINK_PORT)
 
 
-async def test_a_copy_that_no_leader_has_sent_does_not_count(lab: Lab) -> None:
-    await lab.round()
+async def test_a_backup_that_no_leader_has_sent_does_not_count(lab: Lab) -> None:
+    await lab.back_up()
     state = lab.store.view()
     claimed = [replace(c, taken_at=c.taken_at + 1) for c in state.node(NodeId("b")).backups]
     lab.store.put(with_backups(state, state.node(NodeId("c")), claimed))
@@ -354,21 +365,21 @@ async def test_a_report_brings_no_odd_names_and_not_thousands_of_one_volume(lab:
 async def test_the_rate_is_shared_by_all_copies(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
     cluster, waits = lab.store.view().cluster, []
     lab.store.put(replace(cluster, spec=replace(cluster.spec, labels={RATE_LABEL: "2"})))
-    rounds = BackupRuns(lab.store, lab.requests, Mock(monotonic_s=lambda: 100.0), lab.new_id)
+    backup_runs = BackupRuns(lab.store, lab.requests, Mock(monotonic_s=lambda: 100.0), lab.new_id)
 
     async def sleep(seconds: float) -> None:
         waits.append(seconds)
 
-    monkeypatch.setattr(copy_rounds, "asyncio", Mock(sleep=sleep))
+    monkeypatch.setattr(runs, "asyncio", Mock(sleep=sleep))
     for _ in range(3):
-        await rounds._pace(2_000_000)
+        await backup_runs._pace(2_000_000)
     assert waits == pytest.approx([0.9, 1.9, 2.9])
 
 
 async def test_the_leader_begins_by_itself_and_removes_the_mirror_with_the_key(lab: Lab) -> None:
     cluster = lab.store.view().cluster
     lab.store.put(replace(cluster, volume_homes={}))  # no task has made the volumes yet
-    running = asyncio.ensure_future(lab.rounds.run())
+    running = asyncio.ensure_future(lab.runs.run())
     await asyncio.sleep(0)
     lab.store.put(cluster)
     async with asyncio.timeout(60):
@@ -381,49 +392,51 @@ async def test_the_leader_begins_by_itself_and_removes_the_mirror_with_the_key(l
         while lab.a.files() != {"_data", "_data/file"}:
             await asyncio.sleep(0.05)
     running.cancel()
-    assert "no service asks for copies" in lab.findings()[0]
+    assert "no service asks for backups" in lab.findings()[0]
 
 
 async def test_nothing_is_paused_while_a_manager_cannot_store_the_result(lab: Lab) -> None:
     """An older leader accepts the label unchecked."""
     lab.store.put(make_node("old", role="manager", features=()))
-    assert not copy_plans.is_due(lab.store.view(), lab.group, SystemClock().now())
+    assert not plans.is_due(lab.store.view(), lab.group, SystemClock().now())
 
 
-async def test_no_first_copy_is_made_while_the_service_starts(lab: Lab) -> None:
-    service = lab.group.wishes["data"].service
+async def test_no_first_backup_is_made_while_the_service_starts(lab: Lab) -> None:
+    service = lab.group.members["data"].service
     for state, is_due in ((TaskState.STARTING, False), (TaskState.RUNNING, True)):
         lab.store.put(make_task("t", service, node="a", state=state))
-        assert copy_plans.is_due(lab.store.view(), lab.group, SystemClock().now()) == is_due
+        assert plans.is_due(lab.store.view(), lab.group, SystemClock().now()) == is_due
 
 
-async def test_constraints_keep_copies_off_a_node_unless_they_name_the_one(lab: Lab) -> None:
+async def test_constraints_keep_backups_off_a_node_unless_they_name_the_one(lab: Lab) -> None:
     def targets() -> list[str]:
         state = lab.store.view()
-        return [one.id for one in copy_plans.targets(state, lab.group, state.node(NodeId("a")))]
+        return [one.id for one in plans.targets(state, lab.group, state.node(NodeId("a")))]
 
     lab.ask("node.hostname==a", "node.hostname!=b", backups=1)
     assert targets() == ["c"]
     lab.ask("node.labels.trusted==yes", backups=1)
-    assert "other active nodes that meet the service's constraints, and has 0" in await lab.round()
+    assert (
+        "other active nodes that meet the service's constraints, and has 0" in await lab.back_up()
+    )
     assert lab.a.actions == []
 
 
-async def test_a_node_without_a_copy_cannot_move_the_time_of_copies(lab: Lab) -> None:
+async def test_a_node_without_a_backup_cannot_move_the_time_of_copies(lab: Lab) -> None:
     state, now = lab.store.view(), SystemClock().now()
     claimed = VolumeBackup(volume="data", id="x", taken_at=Timestamp(now + 10**7 * SECOND_NS))
     lab.store.put(with_backups(state, state.node(NodeId("c")), [claimed]))
-    assert copy_plans.next_moment(lab.store.view(), lab.group, now) == now
+    assert plans.next_moment(lab.store.view(), lab.group, now) == now
 
 
-async def test_copies_of_a_volume_that_was_moved_and_removed_are_not_replaced(lab: Lab) -> None:
-    await lab.round()
+async def test_backups_of_a_volume_that_was_moved_and_removed_are_not_replaced(lab: Lab) -> None:
+    await lab.back_up()
     [(node, old)], before = lab.backups(), digest(lab.a.data())
-    moved = replace(homes_of(lab.store.view())["data"], mark="", backups=(NodeId("c"),))
+    moved = replace(homes_of(lab.store.view())["data"], mark="", former_nodes=(NodeId("c"),))
     await lab.store.update(lambda tx: set_home(tx, "data", moved))
     await lab.store.update(lambda tx: forget_home(tx, "data", NodeId("a")))
     (lab.a.data() / "file").write_text("as an image begins")
-    assert await lab.round() == ""
+    assert await lab.back_up() == ""
     assert (node, old) in lab.backups()
     assert digest(lab.files(node, old)) == before
 
@@ -433,7 +446,7 @@ async def test_a_new_dump_command_enters_no_container_of_other_settings(lab: Lab
 
     def ask(version: int, image: str, command: str) -> None:
         lab.ask(backups=1, dump=(command,), restore=("cat",))
-        service = lab.group.wishes["data"].service
+        service = lab.group.members["data"].service
         template = service.spec.task_template
         template = replace(template, container_spec=replace(template.container_spec, image=image))
         spec = replace(service.spec, task_template=template)
@@ -441,10 +454,10 @@ async def test_a_new_dump_command_enters_no_container_of_other_settings(lab: Lab
 
     def task() -> str:
         state = lab.store.view()
-        return copy_plans.dumping_task(state, lab.group, "data", state.node(NodeId("a")))
+        return plans.dumping_task(state, lab.group, "data", state.node(NodeId("a")))
 
     ask(1, "db", "first")
-    lab.store.put(make_task("t", lab.group.wishes["data"].service, node="a"))
+    lab.store.put(make_task("t", lab.group.members["data"].service, node="a"))
     for version, image, command in ((2, "db", "second"), (3, "other", "first")):
         ask(version, image, command)
         assert task() == "t"
@@ -469,9 +482,9 @@ async def test_only_one_plain_file_is_kept_as_a_dump(lab: Lab, kind: str) -> Non
         return 1
 
     lab.ask(backups=1, dump=("dump",), restore=("restore",))
-    lab.store.put(make_task("t", lab.group.wishes["data"].service, node="a"))
+    lab.store.put(make_task("t", lab.group.members["data"].service, node="a"))
     lab.a.steps.actions["dump"] = dump
-    error = await lab.round()
+    error = await lab.back_up()
     assert ("is not one plain file" in error, len(lab.backups())) == (
         (False, 1) if kind == "plain" else (True, 0)
     )
@@ -483,27 +496,98 @@ async def test_a_node_that_forbids_exec_runs_no_dump(lab: Lab, tmp_path: Path) -
         await steps.actions["dump"](VolumeStep(action="dump"), Mock(), Mock())
 
 
-async def test_rounds_of_one_stack_that_never_end_leave_room_for_others(
+async def test_runs_of_one_stack_that_never_end_leave_room_for_others(
     lab: Lab, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    wish, home = lab.group.wishes["data"], homes_of(lab.store.view())["data"]
+    desired, home = lab.group.members["data"], homes_of(lab.store.view())["data"]
     groups = []
-    for number, stack in enumerate(["slow"] * copy_rounds.AT_ONCE + ["other"]):
-        spec = replace(wish.service.spec, labels={NAMESPACE_LABEL: stack})
-        own = wish._replace(service=replace(wish.service, spec=spec))
+    for number, stack in enumerate(["slow"] * runs.AT_ONCE + ["other"]):
+        spec = replace(desired.service.spec, labels={NAMESPACE_LABEL: stack})
+        own = desired._replace(service=replace(desired.service, spec=spec))
         groups.append(Group({f"{stack}_{number}": own}))
     homes = {one.names[0]: home for one in groups}
     lab.store.put(replace(lab.store.view().cluster, volume_homes=homes))
     begun: list[Group] = []
 
-    async def never_end(group: Group) -> None:
+    async def never_end(group: Group, _: object) -> None:
         begun.append(group)
         await asyncio.Event().wait()
 
-    monkeypatch.setattr(copy_rounds, "groups_of", lambda _: groups)
-    monkeypatch.setattr(lab.rounds, "_round", never_end)
-    running = asyncio.ensure_future(lab.rounds.run())
+    monkeypatch.setattr(plans, "groups_of", lambda _: groups)
+    monkeypatch.setattr(lab.runs, "_back_up", never_end)
+    running = asyncio.ensure_future(lab.runs.run())
     for _ in range(20):
         await asyncio.sleep(0)
     running.cancel()
     assert groups[-1] in begun
+
+
+async def test_a_user_gets_a_backup_that_is_not_due_and_sees_it_at_once(lab: Lab) -> None:
+    await lab.run_now()
+    lab.change()
+    assert not plans.is_due(lab.store.view(), lab.group, SystemClock().now())
+    await lab.run_now("logs")
+    assert lab.newest() == lab.present()
+    assert lab.said == ["backed up data, logs on b"] * 2
+
+
+async def test_a_run_that_a_user_asks_for_waits_for_the_one_under_way(lab: Lab) -> None:
+    leading = asyncio.ensure_future(lab.runs.run())
+    while not lab.a.actions:
+        await asyncio.sleep(0)
+    lab.a.before = lambda step: lab.b.actions.append(f"a: {step.action}")
+    await lab.run_now()
+    leading.cancel()
+    assert lab.said[0] == "waiting for another backup run to end"
+    order = [one for one in lab.b.actions if one in ("a: freeze", "publish", "renew")]
+    assert order == ["a: freeze", "publish", "publish", "a: freeze", "renew", "renew"]
+
+
+async def test_a_failed_run_tells_the_user_and_is_recorded(lab: Lab) -> None:
+    await lab.run_now()
+    (lab.a.data() / "file").unlink()
+    with pytest.raises(FailedPrecondition, match="backup of volume data failed: volume data is em"):
+        await lab.run_now()
+    assert "is empty" in homes_of(lab.store.view())["data"].backup_error
+
+
+@pytest.mark.parametrize(
+    "why",
+    ["no backups on nodes", "no task has used", "a, which is down", "is being moved", "has 0"],
+)
+async def test_a_run_that_cannot_begin_is_refused_and_is_no_failure(lab: Lab, why: str) -> None:
+    cluster = lab.store.view().cluster
+    if why == "no backups on nodes":
+        lab.ask(offsite=True)
+    elif why == "no task has used":
+        lab.store.put(replace(cluster, volume_homes={}))
+    elif why == "a, which is down":
+        lab.a.mark("down")
+    elif why == "is being moved":
+        held = replace(cluster.volume_homes["logs"], hold=VolumeHold(id="h", reason=why))
+        await lab.store.update(lambda tx: set_home(tx, "logs", held))
+    else:
+        lab.ask("node.labels.trusted==yes", backups=1)
+    with pytest.raises(ClusterError, match=why):
+        await lab.run_now()
+    assert not any(home.backup_error for home in homes_of(lab.store.view()).values())
+    assert lab.a.actions == []
+
+
+async def test_failures_double_the_wait_and_a_changed_policy_ends_it(lab: Lab) -> None:
+    def is_due(now_s: float, *busy: str) -> bool:
+        return any(plans.due_groups(lab.store.view(), {NAMES: last}, set(busy), now, now_s))
+
+    last, now = None, SystemClock().now()
+    for wait_s in (10, 20, 40):
+        last = plans.ended_run(lab.group, last, "no room", now, 100)
+        assert (is_due(99 + wait_s), is_due(100 + wait_s)) == (False, True)
+    lab.ask(backups=1, max_pause_s=60)
+    assert is_due(100)
+    assert not is_due(100, "logs")
+
+
+def test_a_stored_error_has_no_advice_for_the_command_line() -> None:
+    again = Unavailable("it is gone", "run the command again")
+    text = plans.error_text([again, again, FailedPrecondition("too slow", MAX_PAUSE_HINT)])
+    assert text == "it is gone; too slow: allow more with max_pause in x-stack"

@@ -1,0 +1,72 @@
+"""Decides when a failover is safe, and when the volume that it left behind is set aside.
+
+A volume with `failover_after` never has two writers. Its containers run on leases (`node.fences`),
+which count from the node's request. A lease is granted in a transaction, so by a leader whom a
+majority confirms after the request, and not to a node that is down. Every lease was therefore
+requested before the log entry that marked the node down. A leader that has seen this log entry
+waits on its own monotonic clock for longer than a lease lasts, and a new leader begins that wait
+anew. No wall clock counts. `leader.recovery` acts on these decisions.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final, Literal
+
+from cluster.errors import FailedPrecondition
+from cluster.features.backups.rules.lost_volumes import stops_after_s
+from cluster.features.volumes.rules import users_on
+from cluster.locality.homes import homes_of
+from cluster.model.ids import NodeId
+from cluster.model.node import Node
+from cluster.model.task_state import TaskState
+from cluster.model.units import Timestamp
+from cluster.model.volume_mounts import volumes_of
+from cluster.model.volume_recovery import LeftVolume
+from cluster.store.state import ClusterState
+
+DRIFT: Final = 1.05
+MARGIN_S: Final = 5.0
+"""The leader waits for a lease times `DRIFT`, as clocks differ, and this long for the kill."""
+
+SeenDown = Mapping[tuple[NodeId, Timestamp], float]
+"""For each outage of a node, the monotonic time at which this leader first saw it."""
+
+
+def seen_down(state: ClusterState, before: SeenDown, now_s: float) -> SeenDown:
+    """Return the present outages; those that were not known `before` are seen now."""
+    down = ((node.id, node.status.since) for node in state.nodes if node.status.state == "down")
+    return {one: before.get(one, now_s) for one in down}
+
+
+def due_volumes(state: ClusterState, seen: SeenDown, now_s: float) -> list[str]:
+    """Return the volumes for which a task waits, and whose failover is due."""
+    waiting = state.tasks.find("state", TaskState.PENDING.name) if seen else ()
+    names = {volume.name for task in waiting if task.is_wanted for volume in volumes_of(task)}
+    return [name for name in sorted(names) if is_due(state, name, seen, now_s)]
+
+
+def is_due(state: ClusterState, name: str, seen: SeenDown, now_s: float) -> bool:
+    """Whether every lease for a volume has run out, and its containers have ended."""
+    home = homes_of(state).get(name)
+    node = state.node(home.node_id) if home is not None else None
+    if node is None or node.status.state != "down":
+        return False
+    down_s = now_s - seen.get((node.id, node.status.since), now_s)
+    try:
+        return 0 < stops_after_s(state, name) * DRIFT < down_s - MARGIN_S
+    except FailedPrecondition:  # the task that waits says why
+        return False
+
+
+def fate_of(
+    state: ClusterState, left: LeftVolume, node: Node
+) -> Literal["wait", "keep", "set aside"]:
+    """Return what happens now to a volume that a recovery has left on a node."""
+    home = homes_of(state).get(left.name)
+    if node.status.state != "ready" or (home is not None and home.hold is not None):
+        return "wait"
+    if home is not None and node.id in (home.node_id, *home.former_nodes):
+        return "keep"  # a user has chosen this node since
+    is_there = any(one.name in (left.name, left.aside) for one in node.volumes or ())
+    return "set aside" if is_there and not users_on(state, left.name, node.id) else "wait"
