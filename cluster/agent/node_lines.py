@@ -2,13 +2,13 @@
 
 A line is a stream to a manager, opened when the leader orders it in a message of the session. On it
 the manager (`cluster.dispatcher.node_requests`) orders requests, and each is fetched on a stream of
-its own. `ContainerAccess` and `VolumeSteps` decide what is allowed, and carry it out.
+its own. `ContainerAccess` and the handlers of steps decide what is allowed, and carry it out.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from typing import Final
 
@@ -16,7 +16,7 @@ from cluster.engine.exchange import Answer
 from cluster.errors import ClusterError, Unavailable
 from cluster.log import log
 from cluster.model.container_request import ContainerRequest
-from cluster.model.volume import VolumeStep
+from cluster.model.node_step import NodeStep, decode_step
 from cluster.rpc import methods
 from cluster.rpc.bounded_stream import BoundedStream
 from cluster.rpc.channel import DuplexCall, NodeChannel
@@ -42,7 +42,7 @@ OpenContainer = Callable[
 for containers of this node's tasks."""
 
 CarryOut = Callable[
-    [VolumeStep, AsyncIterator[bytes], Callable[[bytes], Awaitable[None]]], Awaitable[None]
+    [NodeStep, AsyncIterator[bytes], Callable[[bytes], Awaitable[None]]], Awaitable[None]
 ]
 """Carries out a step on a volume, with what the manager sends and a way to send it data."""
 
@@ -55,11 +55,13 @@ class NodeLines:
         connect: Callable[[str], NodeChannel],
         open_container: OpenContainer,
         carry_out: CarryOut,
+        kinds: Mapping[str, type[NodeStep]],
     ) -> None:
-        """Open lines with `connect`, and carry out their requests."""
+        """Open lines with `connect`, and carry out their requests; steps are of `kinds`."""
         self._connect = connect
         self._open_container = open_container
         self._carry_out = carry_out
+        self._kinds = kinds
         self._orders: asyncio.Queue[LineOrder] = asyncio.Queue()
         self._known: tuple[str, ...] = ()
         self._managers: frozenset[str] = frozenset()
@@ -135,8 +137,8 @@ class NodeLines:
         self, request: RequestPart, sent: BoundedStream[bytes], exchange: Exchange
     ) -> None:
         try:
-            if request.step is not None:
-                await self._step(request.step, sent, exchange)
+            if request.step:
+                await self._step(decode_step(request.step, self._kinds), sent, exchange)
             elif request.request is not None:
                 async with self._open_container(request.request, sent) as answer:
                     head = ResponsePart(
@@ -149,12 +151,12 @@ class NodeLines:
                             await exchange.send(ResponsePart(data=part))
             last = ResponsePart(is_end=True)
         except ClusterError as error:
-            last = ResponsePart(error=str(error), kind=kind_of(error))
+            last = ResponsePart(error=str(error), kind=kind_of(error), hint=error.hint)
         finally:
             sent.end()  # what still comes is ignored
         await exchange.send(last)
 
-    async def _step(self, step: VolumeStep, sent: BoundedStream[bytes], exchange: Exchange) -> None:
+    async def _step(self, step: NodeStep, sent: BoundedStream[bytes], exchange: Exchange) -> None:
         """Carry out a step; it may cancel its own sending, which would end the whole exchange."""
         result: BoundedStream[bytes] = BoundedStream(2)
 

@@ -42,6 +42,7 @@ from cluster.executor.engine_networks import EngineNetworks
 from cluster.executor.executor import DockerExecutor, follow_settings
 from cluster.executor.node_volumes import NodeVolumes
 from cluster.features.backups.node.fences import ASK_TIMEOUT_S
+from cluster.features.backups.node.steps import BackupSteps
 from cluster.features.registry.blob_source import BlobSource
 from cluster.features.registry.node import PullRegistry
 from cluster.features.usage.node.reader import UsageReader
@@ -171,9 +172,10 @@ class WorkerRole:
             self._executor.clean_images,
             self.usage.respond,
         )
-        self._volume_steps = VolumeSteps(self._engine, tasks_dir, config.forbidden)
-        self._volume_steps.actions |= self._executor.proofs.actions(self._volume_steps.directories)
-        copies = self._volume_steps.directories
+        self._volume_steps = VolumeSteps(self._engine, tasks_dir)
+        self._backups = BackupSteps(self._volume_steps, self._engine, tasks_dir, config.forbidden)
+        copies = self._backups.directories
+        self._volume_steps.handle(*self._executor.proofs.actions(copies))
         self._volumes = VolumeReports(self.session, NodeVolumes(self._engine), copies.list)
         copies.on_change = self._volumes.report_soon
         links = DirectLinks(
@@ -186,6 +188,7 @@ class WorkerRole:
             self._connect,  # a copy of a volume outlasts a stall of the link, as the session does
             ContainerAccess(self._engine_client, cluster_id, config.forbidden).open,
             links.carry_out,
+            self._volume_steps.kinds,
         )
         self.registered = asyncio.Event()
         self.wanted_roots: tuple[str, str] | None = (
@@ -233,7 +236,7 @@ class WorkerRole:
             group.create_task(self._queries.run(), name="queries")
             group.create_task(self._volumes.run(), name="volumes")
             group.create_task(self._volume_steps.recover(), name="steps on volumes")
-            group.create_task(self._volume_steps.copy_steps.run(), name="mirrors")
+            group.create_task(self._backups.run(), name="mirrors")
             group.create_task(self.usage.run(), name="usage")
             group.create_task(self._lines.run(), name="lines")
 

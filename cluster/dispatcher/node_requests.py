@@ -21,12 +21,11 @@ import msgspec
 
 from cluster.ca.identity import NodeIdentity
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
-from cluster.features.volumes.rules import check_release
 from cluster.model.container_request import FEATURE as CONTAINERS
 from cluster.model.container_request import ContainerRequest
 from cluster.model.ids import NewId, NodeId
 from cluster.model.node import Node
-from cluster.model.volume import VolumeStep
+from cluster.model.node_step import NodeStep, check_release
 from cluster.rpc import methods
 from cluster.rpc.messages import Empty, RequestOrder, RequestPart, ResponsePart
 from cluster.rpc.running_request import RunningRequest
@@ -43,10 +42,8 @@ BEGIN_TIMEOUT_S: Final = 1800.0
 IDLE_LINE_S: Final = 600.0
 """A line without requests is closed after so long."""
 
-_BULK: Final = frozenset(
-    {"archive", "export", "send", "receive", "push", "stage", "changes", "patch", "copy"}
-)
-"""The actions that move much data."""
+_BULK: Final = frozenset({"archive", "export"})
+"""The actions on containers that move much data."""
 
 T = TypeVar("T")
 OrderLine = Callable[[NodeId], Awaitable[object]]
@@ -88,7 +85,7 @@ class NodeRequests:
 
     @asynccontextmanager
     async def open(
-        self, node: Node, request: ContainerRequest | VolumeStep
+        self, node: Node, request: ContainerRequest | NodeStep
     ) -> AsyncIterator[RunningRequest]:
         """Send a request to a node; leaving the context ends it there.
 
@@ -102,8 +99,11 @@ class NodeRequests:
             raise Unavailable(f"node {name} was removed from the cluster")
         if known.status.state == "down":
             raise Unavailable(f"node {name} is down: {known.status.message}".rstrip(": "))
-        if isinstance(request, VolumeStep):
+        if isinstance(request, ContainerRequest):
+            is_bulk = request.action in _BULK
+        else:
             check_release(known)
+            is_bulk = request.is_bulk
         if not known.supports(CONTAINERS):
             raise FailedPrecondition(
                 f"node {name} does not accept requests for its containers: upgrade stackd there"
@@ -114,7 +114,7 @@ class NodeRequests:
             try:
                 async with asyncio.timeout(CONNECT_TIMEOUT_S):
                     line = await self._line_to(node.id)
-                    line.put_nowait(RequestOrder(id=running.id, is_bulk=request.action in _BULK))
+                    line.put_nowait(RequestOrder(id=running.id, is_bulk=is_bulk))
                     await running.fetched()
             except TimeoutError:
                 self._close_line(node.id)  # the next request orders another one
@@ -126,7 +126,7 @@ class NodeRequests:
             del self._running[running.id]
             running.end(Unavailable("the request has ended"))
 
-    async def carry_out(self, node: Node, step: VolumeStep, *, timeout_s: float) -> bytes:
+    async def carry_out(self, node: Node, step: NodeStep, *, timeout_s: float) -> bytes:
         """Have a node carry out a step, and return what it yields.
 
         Raises:
@@ -136,7 +136,7 @@ class NodeRequests:
         async with time_limit(node, timeout_s), self.open(node, step) as request:
             return await request.result()
 
-    async def ask(self, node: Node, step: VolumeStep, kind: type[T], *, timeout_s: float) -> T:
+    async def ask(self, node: Node, step: NodeStep, kind: type[T], *, timeout_s: float) -> T:
         """Return the decoded result of a step; raises as `carry_out`."""
         result = await self.carry_out(node, step, timeout_s=timeout_s)
         try:
@@ -145,8 +145,8 @@ class NodeRequests:
             raise FailedPrecondition(f"node {node.shown_name} responds wrongly: {error}") from None
 
     @asynccontextmanager
-    async def begun(self, node: Node, step: VolumeStep) -> AsyncIterator[None]:
-        """Begin a copy on a node, which in the end removes what the copy has needed there."""
+    async def begun(self, node: Node, step: NodeStep) -> AsyncIterator[None]:
+        """Run a step that lasts as long as the context; then the node removes what it has made."""
         async with self.open(node, step) as request:
             async with time_limit(node, BEGIN_TIMEOUT_S):
                 await request.head()
@@ -155,7 +155,7 @@ class NodeRequests:
     def end_steps(self, why: str) -> None:
         """End all steps on volumes: they belong to one term of a leader."""
         for running in self._running.values():
-            if isinstance(running.request, VolumeStep):
+            if not isinstance(running.request, ContainerRequest):
                 running.end(Unavailable(why))
 
     # -- for nodes ---------------------------------------------------------------------------

@@ -7,7 +7,7 @@ the data of one, and `cluster.locality.places` where they may run.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Annotated, Final, Literal
+from typing import Annotated, Any, Final, Literal
 
 import msgspec
 
@@ -150,7 +150,7 @@ class VolumeHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
     restore_test: RestoreTest | None = msgspec.field(default=None, name="proof")  # the last one
 
 
-class VolumeStep(ObjectStruct, frozen=True, kw_only=True, gc=False):
+class _FormerStep(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """One step on a node's volumes; `cluster.features.volumes.node.steps` lists the actions.
 
     Steps with the same `copy` belong together.  Some work on `volume`, others on all `volumes`.
@@ -177,6 +177,13 @@ class VolumeStep(ObjectStruct, frozen=True, kw_only=True, gc=False):
     link: str = (
         ""  # the data goes from node to node; see `cluster.features.volumes.node.direct_links`
     )
+
+    @property
+    def is_bulk(self) -> bool:
+        return self.action in ("push", "copy")
+
+
+VolumeStep: Any = _FormerStep  # transitional
 
 
 class Measures(ObjectStruct, frozen=True, kw_only=True, gc=False):

@@ -38,7 +38,7 @@ from cluster.model.spec_struct import ObjectStruct
 from cluster.model.task import Task, TaskStatus
 from cluster.model.units import DurationNs, Timestamp
 from cluster.model.usage import UsageOrder
-from cluster.model.volume import NodeVolume, VolumeBackup, VolumeStep
+from cluster.model.volume import NodeVolume, VolumeBackup
 from cluster.raft.messages import InstallSnapshot, Message
 
 Report = TypeVar("Report")
@@ -267,11 +267,14 @@ class RequestOrder(ObjectStruct, frozen=True, kw_only=True, gc=False):
     is_bulk: bool = False
 
 
+_NO_STEP = msgspec.Raw()
+
+
 class RequestPart(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """From the manager: first the request or step, then its data; `is_end` after the last."""
 
     request: ContainerRequest | None = None
-    step: VolumeStep | None = None
+    step: msgspec.Raw = _NO_STEP  # a `NodeStep`; only the node's features know its type
     data: bytes = b""
     is_end: bool = False
 
@@ -280,7 +283,7 @@ class ResponsePart(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """From the node: first the ID of the request, then the response's head, then its data.
 
     `error` is the reason why there is no response, or no more of it, and `kind` the class of the
-    error in `cluster.errors`.
+    error in `cluster.errors`. `error` is the whole sentence, which ends with the `hint`.
     """
 
     id: str = ""
@@ -291,6 +294,7 @@ class ResponsePart(ObjectStruct, frozen=True, kw_only=True, gc=False):
     is_end: bool = False
     error: str = ""
     kind: str = ""
+    hint: str = ""
 
 
 class EntryRecord(ObjectStruct, frozen=True, kw_only=True, gc=False):

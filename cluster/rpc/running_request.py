@@ -8,10 +8,12 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, AsyncIterator
 from typing import Final
 
+import msgspec
+
 from cluster.errors import ClusterError, FailedPrecondition, Unavailable
 from cluster.model.container_request import ContainerRequest
 from cluster.model.ids import NodeId
-from cluster.model.volume import VolumeStep
+from cluster.model.node_step import NodeStep
 from cluster.rpc.bounded_stream import BoundedStream
 from cluster.rpc.error_status import error_of_kind
 from cluster.rpc.messages import RequestPart, ResponsePart
@@ -28,7 +30,7 @@ class RunningRequest:
         request_id: str,
         node_id: NodeId,
         node_name: str,
-        request: ContainerRequest | VolumeStep,
+        request: ContainerRequest | NodeStep,
     ) -> None:
         """Wait for the node to fetch the request."""
         self.id = request_id
@@ -89,10 +91,11 @@ class RunningRequest:
         Raises:
             ClusterError: it went away.
         """
-        if isinstance(self.request, VolumeStep):
-            await self.sending.put(RequestPart(step=self.request))
-        else:
+        if isinstance(self.request, ContainerRequest):
             await self.sending.put(RequestPart(request=self.request))
+        else:
+            step = msgspec.Raw(msgspec.msgpack.encode(self.request))
+            await self.sending.put(RequestPart(step=step))
 
     async def receive(self, parts: AsyncIterator[ResponsePart]) -> None:
         """Take the node's parts, no faster than the caller does."""
@@ -119,6 +122,7 @@ class RunningRequest:
         return Unavailable(f"the connection to node {self.node_name} was lost")
 
     def _refusal(self, part: ResponsePart) -> ClusterError:
-        if isinstance(self.request, VolumeStep):
-            return FailedPrecondition(f"node {self.node_name}: {part.error}")
-        return error_of_kind(part.kind, part.error, "") or Unavailable(part.error)
+        if isinstance(self.request, ContainerRequest):
+            return error_of_kind(part.kind, part.error, "") or Unavailable(part.error)
+        text = part.error.removesuffix(f": {part.hint}") if part.hint else part.error
+        return FailedPrecondition(f"node {self.node_name}: {text}", part.hint)

@@ -260,7 +260,7 @@ async def remote_engine(
     client = EngineClient(directory / "far.sock")
     access = ContainerAccess(client, CLUSTER_ID, forbidden)
     steps = VolumeSteps(Engine(directory / "far.sock"), directory)
-    lines = NodeLines(lambda to: NodeChannel(to, worker), access.open, steps.carry_out)
+    lines = NodeLines(lambda to: NodeChannel(to, worker), access.open, steps.carry_out, steps.kinds)
     api = ApiServer(node, directory / "here.sock", clock, counting_ids())
     async with (
         far.serving(directory / "far.sock"),

@@ -2,24 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence, Set
+from collections.abc import Iterable, Iterator, Sequence, Set
 from shlex import quote
 from typing import Final, NamedTuple
 
 from cluster.errors import FailedPrecondition, NotFound, Unavailable
-from cluster.features.backups.rules.groups import needs_of_slots
 from cluster.locality.homes import check_free, check_homes, homes_of
 from cluster.locality.places import VolumePlaces
 from cluster.model.constraint import node_fits
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
+from cluster.model.node_step import check_release
 from cluster.model.placement import Placement
 from cluster.model.service import DEFAULT_STOP_GRACE_PERIOD_NS, Service
 from cluster.model.spec_struct import Labels
 from cluster.model.task import Task
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import FEATURE, Measures, is_own
-from cluster.model.volume_mounts import is_bound, volumes_of, volumes_of_service
+from cluster.model.volume_mounts import is_bound, volumes_of, volumes_of_service, volumes_of_slot
 from cluster.scheduler.filters import Pipeline
 from cluster.scheduler.node_load import NodeLoad
 from cluster.scheduler.requirements import requirements_of
@@ -112,17 +112,11 @@ def common_source(state: ClusterState, names: Sequence[str], now: Timestamp) -> 
     return node
 
 
-def check_release(node: Node) -> None:
-    """Check that a node knows steps on volumes, before anything is stopped for them.
-
-    Raises:
-        FailedPrecondition: it runs an older release.
-    """
-    if not node.supports(FEATURE):
-        raise FailedPrecondition(
-            f"node {node.shown_name} has an older release of stackd: finish the upgrade there"
-            " before you work on its volumes"
-        )
+def needs_of_slots(service: Service) -> Iterator[set[str]]:
+    """Yield the volumes that bind each task of a service."""
+    is_single = service.spec.replicas <= 1
+    for slot in range(1, max(1, service.spec.replicas) + 1):
+        yield {v.name for v in volumes_of_slot(service, slot) if is_single or v.is_of_slot}
 
 
 def companions(state: ClusterState, name: str) -> tuple[str, ...]:

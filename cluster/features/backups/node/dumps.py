@@ -23,13 +23,13 @@ from cluster.features.volumes.node.files import (
     remove_tree,
     write_out,
 )
+from cluster.features.volumes.node.pending_dumps import PENDING_DUMP, staged_dump
 from cluster.model.hooks import HookResult
 from cluster.model.task import Task
 from cluster.model.volume import DUMP_FILE
 from cluster.model.volume_mounts import volumes_of
 from stack.engine_api.extensions import Hook
 
-_WAITING: Final = ".stackyard-dump"
 _SERVICE: Final = "service"
 _BEGUN: Final = "begun"
 
@@ -53,30 +53,6 @@ def stage_dump(staged: Path, service: str) -> None:
     directory.chmod(0o700)
     staged.mkdir()
     staged.chmod(0o755)  # as the engine makes it
-
-
-def staged_dump(staged: Path) -> Path:
-    """Return where the dump of a received directory is until that becomes the volume's data."""
-    return staged.with_name(f"{staged.name}.dump")
-
-
-def place_dump(staged: Path) -> None:
-    """Let the dump of a directory that has become the volume's data wait, and no earlier one."""
-    remove_tree(staged.with_name(_WAITING))
-    if staged_dump(staged).exists():
-        staged_dump(staged).rename(staged.with_name(_WAITING))
-
-
-def check_restored(root: Path, name: str) -> None:
-    """Refuse to copy a volume whose data is still in a dump.
-
-    Raises:
-        FailedPrecondition: it is.
-    """
-    if (root.with_name(_WAITING) / DUMP_FILE).exists():
-        raise FailedPrecondition(
-            f"volume {name} is still to be restored from a dump: start its service there first"
-        )
 
 
 async def prepare_restore(engine: Engine, task: Task) -> None:
@@ -135,8 +111,8 @@ async def _waiting(engine: Engine, task: Task) -> AsyncIterator[tuple[str, Path,
             root = Path((await engine.volume(volume.name)).get("Mountpoint") or "/none")
         except NotFound:
             continue
-        if (root.with_name(_WAITING) / DUMP_FILE).exists():
-            yield volume.name, root, root.with_name(_WAITING)
+        if (root.with_name(PENDING_DUMP) / DUMP_FILE).exists():
+            yield volume.name, root, root.with_name(PENDING_DUMP)
 
 
 def _undo(root: Path, directory: Path) -> None:

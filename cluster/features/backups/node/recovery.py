@@ -12,25 +12,23 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from cluster.engine.engine import Engine
-from cluster.errors import RUN_AGAIN, FailedPrecondition, InvalidArgument, NotFound
+from cluster.errors import RUN_AGAIN, FailedPrecondition, NotFound
 from cluster.features.backups.node.checksums import damaged_files
 from cluster.features.backups.node.clones import clone_tree
 from cluster.features.backups.node.directories import CHECKSUMS, FILES, BackupDirectories
 from cluster.features.backups.node.dumps import stage_dump
+from cluster.features.backups.steps import RestoreBackup
 from cluster.features.volumes.node.files import exchange, in_thread, write_out
-from cluster.model.volume import VolumeStep
 from cluster.model.volume_recovery import ASIDE_LABEL
 
 
-async def take_backup(directories: BackupDirectories, step: VolumeStep, staged: Path) -> None:
+async def take_backup(directories: BackupDirectories, step: RestoreBackup, staged: Path) -> None:
     """Fill an empty directory with a clone of the step's copy, and check every file of that.
 
     Raises:
         NotFound: the copy is gone.
         FailedPrecondition: it is damaged, or does not fit.
     """
-    if step.record is None:
-        raise InvalidArgument("the step names no copy")
     async with directories.locks[step.volume]:
         kept = [one for one in await directories.list(step.volume) if one.id == step.record.id]
         if not kept:

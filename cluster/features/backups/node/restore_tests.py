@@ -26,8 +26,9 @@ from cluster.executor.template_context import TemplateContext
 from cluster.features.backups.node.checksums import damaged_files
 from cluster.features.backups.node.clones import clone_tree
 from cluster.features.backups.node.directories import CHECKSUMS, FILES, BackupDirectories
-from cluster.features.backups.node.steps import Action
+from cluster.features.backups.steps import RunRestoreTest, VerifyChecksums
 from cluster.features.volumes.node.files import chunks_of, empty_directory, in_thread
+from cluster.features.volumes.node.handlers import Action, plain, streaming
 from cluster.model.container import Driver, Mount, VolumeOptions
 from cluster.model.hooks import extensions_of
 from cluster.model.ids import ConfigId, SecretId, ServiceId, TaskId
@@ -36,7 +37,7 @@ from cluster.model.restore_test import START_TIMEOUT_S, RestoreTestOrder, Restor
 from cluster.model.secrets_configs import ConfigSpec, SecretSpec
 from cluster.model.service import NetworkAttachmentConfig, TaskExtensions
 from cluster.model.task import Task
-from cluster.model.volume import DUMP_FILE, VolumeBackup, VolumeStep
+from cluster.model.volume import DUMP_FILE, VolumeBackup
 from stack.engine_api.extensions import ContainerExtensions, Hook
 
 STEADY_S: Final = 10.0
@@ -55,16 +56,15 @@ class RestoreTests:
         self._engine = node.engine
         self.running: set[TaskId] = set()
 
-    def actions(self, directories: BackupDirectories) -> dict[str, Action]:
+    def actions(self, directories: BackupDirectories) -> list[Action]:
         """Return the steps for the copies in `directories`."""
-        return {
-            "verify": lambda step, *_: self._verify(directories, step),
-            "prove": lambda _step, received, _send: self._prove(directories, received),
-        }
+        return [
+            plain(VerifyChecksums, lambda step: self._verify(directories, step)),
+            streaming(RunRestoreTest, lambda _, data, _send: self._run_test(directories, data)),
+        ]
 
-    async def _verify(self, directories: BackupDirectories, step: VolumeStep) -> str:
+    async def _verify(self, directories: BackupDirectories, step: VerifyChecksums) -> str:
         """Return what is damaged in the newest copy of a volume, "" if nothing is."""
-        assert step.record is not None
         async with directories.locks[step.volume]:
             copy = (await _newest(directories, {step.volume: step.record.generation}))[step.volume]
             directory = await directories.directory(copy.volume, copy.id)
@@ -78,10 +78,10 @@ class RestoreTests:
         more = len(names) - _NAMED_FILES
         return ", ".join(names[:_NAMED_FILES]) + (f" and {more} more" if more > 0 else "")
 
-    async def _prove(
+    async def _run_test(
         self, directories: BackupDirectories, received: AsyncIterator[bytes]
     ) -> RestoreTestResult:
-        """Start the container of a `RestoreTestOrder` on clones of the newest copies, and remove it.
+        """Start the container of a `RestoreTestOrder` on clones of the backups, and remove it.
 
         Raises:
             Unavailable: nothing is known about the copies; try again.

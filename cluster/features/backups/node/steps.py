@@ -1,19 +1,7 @@
-"""Carries out the steps of `cluster.features.backups.leader.runs`, beside those of `volume_steps`.
+"""Carries out the steps of backups on a node: makes, keeps and restores backups of volumes.
 
-========  =======================================================================================
-at the source
-lend      like "mirror", but the mirror stays for the next round, at most for `keep_s`
-unmirror  removes that mirror
-dump      fills the mirror with the output of a command
-describe  returns the `FrozenVolume` in the mirror
-at the target
-expect    lasts as long as copies of `volumes` may grow
-copy      is the receiving end of rsync
-sums      returns the digest of what has arrived
-publish   makes a whole copy of it
-renew     gives a copy a later time: the volume has not changed
-drop      removes a copy
-========  =======================================================================================
+`cluster.features.backups.steps` defines the steps. Their handlers are registered with the node's
+`VolumeSteps`, whose mirrors and staging directories they use.
 """
 
 from __future__ import annotations
@@ -21,67 +9,73 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections import defaultdict
-from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 from typing import Final
 
-from msgspec.structs import replace
-
 from cluster.engine.engine import Engine
-from cluster.errors import ClusterError, FailedPrecondition, NotFound, PermissionDenied, Unavailable
-from cluster.executor.disks import measure, wait_full
+from cluster.errors import FailedPrecondition, NotFound, PermissionDenied, Unavailable
 from cluster.executor.hooks import shown_lines
+from cluster.features.backups import steps
 from cluster.features.backups.node.checksums import Known, list_files, read_listing, write_listing
 from cluster.features.backups.node.directories import CHECKSUMS, FILES, BackupDirectories
-from cluster.features.backups.node.dumps import check_dump, check_restored
+from cluster.features.backups.node.dumps import check_dump, stage_dump
+from cluster.features.backups.node.recovery import set_aside, take_backup
+from cluster.features.backups.node.restic import Restic, find_restic
 from cluster.features.volumes.node.files import disk_usage, in_thread, mark_of, remove_tree, room_at
+from cluster.features.volumes.node.handlers import (
+    Received,
+    clean_up,
+    plain,
+    stay,
+    streaming,
+    watch_room,
+)
 from cluster.features.volumes.node.mirror import MIRROR_PREFIX, Mirror, can_clone
+from cluster.features.volumes.node.pending_dumps import check_restored
 from cluster.features.volumes.node.programs import Send, check_rsync, take
-from cluster.log import log
-from cluster.model.volume import DUMP_FILE, FrozenVolume, VolumeBackup, VolumeStep
+from cluster.features.volumes.node.steps import VolumeSteps
+from cluster.model.volume import DUMP_FILE, FrozenVolume
 from cluster.task_group import run_beside
 from stack.engine_api.well_known import TASK_ID_LABEL
+from stack.engine_api.wording import format_size
 
 DUMP_SILENT_S: Final = 1800.0
 
-Received = AsyncIterator[bytes]
-Action = Callable[[VolumeStep, Received, Send], Awaitable[object]]
-"""Carries out a step; a result other than None is sent as JSON."""
-
 
 class BackupSteps:
-    """The steps of one node."""
+    """The backup steps of one node; `directories` has the backups that it keeps."""
 
     def __init__(
-        self,
-        engine: Engine,
-        directories: BackupDirectories,
-        mirrors: dict[tuple[str, str], Mirror],
-        root_of: Callable[[str], Awaitable[Path]],
-        forbidden: frozenset[str],
+        self, volumes: VolumeSteps, engine: Engine, state_dir: Path, forbidden: frozenset[str]
     ) -> None:
-        """Share the `mirrors`, by copy and volume, with `volume_steps`."""
+        """Register with `volumes`; `forbidden` has words of `node_policy.FORBIDDABLE`."""
+        self._volumes = volumes
         self._engine = engine
-        self._directories = directories
-        self._mirrors = mirrors
-        self._root_of = root_of
+        self._state_dir = state_dir
         self._forbidden = forbidden
+        self.directories = BackupDirectories(engine)
         self._lasting: dict[str, Mirror] = {}  # by volume, as are the next three
         self._known: dict[str, Known] = {}
         self._until_s: dict[str, float] = {}
         self._lent: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
-        self.actions: dict[str, Action] = {
-            "lend": self._lend,
-            "unmirror": lambda step, *_: self._unmirror(step.volume),
-            "dump": lambda step, *_: self._dump(step),
-            "describe": lambda step, *_: self._describe(step),
-            "expect": self._expect,
-            "copy": self._copy,
-            "sums": lambda step, *_: self._sums(step),
-            "publish": lambda step, *_: self._publish(step),
-            "renew": lambda step, *_: self._renew(step),
-            "drop": lambda step, *_: self._drop(step),
-        }
+        volumes.cleanups.append(self.directories.tidy)
+        volumes.handle(
+            streaming(steps.LendMirror, self._lend),
+            plain(steps.RemoveMirror, lambda step: self._unmirror(step.volume)),
+            plain(steps.Dump, self._dump),
+            plain(steps.Describe, self._describe),
+            plain(steps.SaveOffsite, self._save_offsite),
+            plain(steps.CheckRestic, lambda _: in_thread(lambda: bool(find_restic()))),
+            streaming(steps.ExpectBackups, self._expect),
+            streaming(steps.ReceiveBackup, self._receive),
+            plain(steps.SumBackup, self._sums),
+            plain(steps.PublishBackup, self._publish),
+            plain(steps.RenewBackup, self._renew),
+            plain(steps.DropBackup, self._drop),
+            plain(steps.RestoreBackup, self._restore),
+            plain(steps.FetchOffsite, self._fetch),
+            plain(steps.SetAside, self._set_aside),
+        )
 
     async def run(self) -> None:
         """Remove the mirrors that no leader has asked for in time, until cancelled."""
@@ -93,10 +87,10 @@ class BackupSteps:
 
     # -- at the source -----------------------------------------------------------------------
 
-    async def _lend(self, step: VolumeStep, _: Received, send: Send) -> None:
+    async def _lend(self, step: steps.LendMirror, _: Received, send: Send) -> None:
         name = step.volume
         async with self._lent[name]:
-            root = await self._root_of(name)
+            root = await self._volumes.root(name)
             check_restored(root, name)
             if name in self._lasting and self._lasting[name].mark != mark_of(root):
                 await self._remove_mirror(name)
@@ -105,11 +99,11 @@ class BackupSteps:
                     _check_room(f"a mirror of {name}", await in_thread(disk_usage, root), root)
                 directory = root.with_name(f"{MIRROR_PREFIX}lasting")
                 self._lasting[name] = Mirror(root, directory, notes_changes=False)
-            self._mirrors[step.copy, name] = self._lasting[name]
+            self._volumes.mirrors[step.transfer_id, name] = self._lasting[name]
             try:
                 await stay(send)
             finally:
-                del self._mirrors[step.copy, name]
+                del self._volumes.mirrors[step.transfer_id, name]
                 self._until_s[name] = asyncio.get_running_loop().time() + step.keep_s
                 with contextlib.suppress(OSError):  # the volume is gone
                     if not room_at(root):  # the service needs the disk more
@@ -125,13 +119,14 @@ class BackupSteps:
         if name in self._lasting:
             await clean_up(self._lasting.pop(name).remove)
 
-    async def _dump(self, step: VolumeStep) -> int:
+    async def _dump(self, step: steps.Dump) -> int:
         if "exec" in self._forbidden:  # unlike a hook, the command is no part of the task
             raise PermissionDenied(
                 "this node forbids others to enter the containers of its tasks (stackd --forbid"
                 " exec): leave out dump and restore, so that the files are copied"
             )
-        files, loop = self._mirror(step).files, asyncio.get_running_loop()
+        files = self._volumes.mirror(step.transfer_id, step.volume).files
+        loop = asyncio.get_running_loop()
         filters = {"label": [f"{TASK_ID_LABEL}={step.task_id}"], "volume": [step.volume]}
         found = await self._engine.list_containers({**filters, "status": ["running", "paused"]})
         if not found:
@@ -157,15 +152,15 @@ class BackupSteps:
             raise FailedPrecondition(f"the dump command {how}: {shown_lines(said)}".rstrip(": "))
         return size
 
-    async def _describe(self, step: VolumeStep) -> FrozenVolume:
-        mirror, name = self._mirror(step), step.volume
+    async def _describe(self, step: steps.Describe) -> FrozenVolume:
+        mirror, name = self._volumes.mirror(step.transfer_id, step.volume), step.volume
         is_lasting = mirror is self._lasting.get(name)
         known = self._known.get(name, {}) if is_lasting else {}
         await in_thread(mirror.tidy)
         listing = await in_thread(list_files, mirror.files, known, is_written=True)
         if is_lasting:
             self._known[name] = listing.known
-        if mirror.mark != mark_of(await self._root_of(name)):
+        if mirror.mark != mark_of(await self._volumes.root(name)):
             raise Unavailable(f"volume {name} was replaced meanwhile")
         return FrozenVolume(
             mark=mirror.mark,
@@ -174,17 +169,16 @@ class BackupSteps:
             is_empty=not listing.known,
         )
 
-    def _mirror(self, step: VolumeStep) -> Mirror:
-        if (step.copy, step.volume) not in self._mirrors:
-            raise Unavailable("the connection to the leader was lost")
-        return self._mirrors[step.copy, step.volume]
+    async def _save_offsite(self, step: steps.SaveOffsite) -> None:
+        files = self._volumes.mirror(step.transfer_id, step.volume).files
+        await Restic(step.repository, self._state_dir).save(files, step.snapshot)
 
     # -- at the target -----------------------------------------------------------------------
 
-    async def _expect(self, step: VolumeStep, _: Received, send: Send) -> None:
+    async def _expect(self, step: steps.ExpectBackups, _: Received, send: Send) -> None:
         check_rsync()
-        (await self._directories.top()).mkdir(mode=0o700, exist_ok=True)
-        directories = [await self._grown(replace(step, volume=name)) for name in step.volumes]
+        (await self.directories.top()).mkdir(mode=0o700, exist_ok=True)
+        directories = [await self._incoming(name, step.transfer_id) for name in step.volumes]
         try:
             for directory in directories:
                 directory.mkdir(parents=True)
@@ -192,86 +186,76 @@ class BackupSteps:
         finally:
             await clean_up(lambda: list(map(remove_tree, directories)))
 
-    async def _copy(self, step: VolumeStep, received: Received, send: Send) -> None:
-        grown = await self._grown(step)
-        await in_thread(remove_tree, grown / FILES)
+    async def _receive(self, step: steps.ReceiveBackup, received: Received, send: Send) -> None:
+        incoming = await self._incoming(step.volume, step.transfer_id)
+        await in_thread(remove_tree, incoming / FILES)
         if not step.replaces:
-            _check_room(f"a copy of {step.volume}", _record(step).size_bytes, grown)
-        (grown / FILES).mkdir()
+            _check_room(f"a backup of {step.volume}", step.record.size_bytes, incoming)
+        (incoming / FILES).mkdir()
         basis = [
-            await self._directories.directory(step.volume, one) / FILES for one in step.replaces
+            await self.directories.directory(step.volume, one) / FILES for one in step.replaces
         ]
         work = take(
-            grown / FILES,
+            incoming / FILES,
             received,
             send,
             by_content=bool(step.attempt),
             basis=next(iter(basis), None),
         )
-        await run_beside(work, watch_room(grown, step.volume))
+        await run_beside(work, watch_room(incoming, step.volume))
 
-    async def _sums(self, step: VolumeStep) -> str:
-        grown, known = await self._grown(step), dict[bytes, bytes]()
-        if _record(step).is_dump:
-            await in_thread(check_dump, grown / FILES)
+    async def _sums(self, step: steps.SumBackup) -> str:
+        incoming, known = await self._incoming(step.volume, step.transfer_id), dict[bytes, bytes]()
+        if step.record.is_dump:
+            await in_thread(check_dump, incoming / FILES)
         for one in () if step.attempt else step.replaces:
-            path = await self._directories.directory(step.volume, one) / CHECKSUMS
+            path = await self.directories.directory(step.volume, one) / CHECKSUMS
             known.update((await in_thread(read_listing, path)).known)
-        listing = await in_thread(list_files, grown / FILES, known)
-        await in_thread(write_listing, grown / CHECKSUMS, listing)
+        listing = await in_thread(list_files, incoming / FILES, known)
+        await in_thread(write_listing, incoming / CHECKSUMS, listing)
         return listing.digest
 
-    async def _publish(self, step: VolumeStep) -> None:
-        await self._directories.publish(await self._grown(step), _record(step))
-
-    async def _renew(self, step: VolumeStep) -> None:
-        async with self._directories.locks[step.volume]:
-            for had in await self._directories.list(step.volume):
-                if had.id == step.copy and not had.is_damaged:
-                    await self._directories.write(_record(step))
-                    return
-        self._directories.on_change()
-        raise NotFound(f"the copy of volume {step.volume} has gone")
-
-    async def _drop(self, step: VolumeStep) -> None:
-        async with self._directories.locks[step.volume]:
-            await self._directories.remove(_record(step))
-
-    async def _grown(self, step: VolumeStep) -> Path:
-        return (await self._directories.directory(step.volume, step.copy)).with_name(
-            f".new-{step.copy}"
+    async def _publish(self, step: steps.PublishBackup) -> None:
+        await self.directories.publish(
+            await self._incoming(step.volume, step.transfer_id), step.record
         )
 
+    async def _renew(self, step: steps.RenewBackup) -> None:
+        async with self.directories.locks[step.volume]:
+            for had in await self.directories.list(step.volume):
+                if had.id == step.transfer_id and not had.is_damaged:
+                    await self.directories.write(step.record)
+                    return
+        self.directories.on_change()
+        raise NotFound(f"the backup of volume {step.volume} has gone")
 
-async def stay(send: Send) -> None:
-    """Say that a step has begun, and wait for the end of its request."""
-    await send(b"begun")
-    await asyncio.Event().wait()
+    async def _drop(self, step: steps.DropBackup) -> None:
+        async with self.directories.locks[step.volume]:
+            await self.directories.remove(step.record)
 
+    async def _incoming(self, volume: str, transfer_id: str) -> Path:
+        """Return the directory of a backup that is not complete yet."""
+        directory = await self.directories.directory(volume, transfer_id)
+        return directory.with_name(f".new-{transfer_id}")
 
-async def clean_up(remove: Callable[[], object]) -> None:
-    """Remove files in a thread; the next start removes what remains."""
-    try:
-        await in_thread(remove)
-    except ClusterError as error:
-        log.warning("cannot clean up after a copy of a volume", error=str(error))
+    # -- restores ----------------------------------------------------------------------------
 
+    async def _restore(self, step: steps.RestoreBackup) -> None:
+        await take_backup(self.directories, step, await self._volumes.staged(step))
 
-async def watch_room(directory: Path, volume: str) -> None:
-    """Raise `FailedPrecondition` when the disk of a directory is down to its reserve."""
-    disk = await wait_full(await in_thread(measure, [str(directory)]), slack_bytes=0)
-    raise FailedPrecondition(
-        f"the disk has no room for volume {volume} ({disk}): free some, or take another node"
-    )
+    async def _fetch(self, step: steps.FetchOffsite) -> None:
+        restic = Restic(step.repository, self._state_dir)
+        staged = await self._volumes.fill(step, lambda into: restic.fetch(step.snapshot, into))
+        if step.snapshot.is_dump:
+            await in_thread(stage_dump, staged, step.service)
+
+    async def _set_aside(self, step: steps.SetAside) -> None:
+        await self._volumes.pauses.check_unused([step.volume])
+        await set_aside(self._engine, step.volume, step.new_name, self._volumes.remove)
 
 
 def _check_room(what: str, needed_bytes: int, directory: Path) -> None:
     if needed_bytes > room_at(directory):
         raise FailedPrecondition(
-            f"{what} needs {needed_bytes / 1e6:,.0f} MB, and the disk has no room: free some"
+            f"{what} needs {format_size(needed_bytes)}, and the disk has no room: free some"
         )
-
-
-def _record(step: VolumeStep) -> VolumeBackup:
-    assert step.record is not None
-    return step.record

@@ -27,11 +27,12 @@ from cluster.features.backups.rules.lost_volumes import lost_with
 from cluster.features.volumes.leader.pipes import Write
 from cluster.features.volumes.leader.transfers import Report, VolumeTransfers
 from cluster.features.volumes.rules import companions
+from cluster.features.volumes.steps import GetSizes, Remove
 from cluster.locality.homes import check_free, forget_home, release_all, report_volumes
 from cluster.log import log
 from cluster.model.ids import NewId, NodeId
 from cluster.model.node import Node
-from cluster.model.volume import SaveOptions, VolumeJob, VolumeStep
+from cluster.model.volume import SaveOptions, VolumeJob
 from cluster.rpc import methods
 from cluster.rpc.bounded_stream import BoundedStream
 from cluster.rpc.messages import Empty, VolumesReport
@@ -110,7 +111,7 @@ class VolumeControl:
         found: dict[NodeId, Mapping[str, int]] = {}
 
         async def query(node: Node) -> None:
-            step = VolumeStep(action="sizes", volume=name)
+            step = GetSizes(volume=name)
             try:
                 sizes = await self._requests.carry_out(node, step, timeout_s=SIZES_TIMEOUT_S)
                 found[node.id] = msgspec.json.decode(sizes, type=dict[str, int])
@@ -128,7 +129,7 @@ class VolumeControl:
     async def remove(self, name: str, node: Node) -> None:
         self._leading()
         check_free(self._store.view(), name)
-        step = VolumeStep(action="remove", volume=name)
+        step = Remove(volume=name)
         await self._requests.carry_out(node, step, timeout_s=REMOVE_TIMEOUT_S)
         await self._store.update(lambda tx: forget_home(tx, name, node.id))
 

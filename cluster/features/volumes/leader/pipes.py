@@ -14,9 +14,10 @@ from msgspec.structs import replace
 
 from cluster.dispatcher.node_requests import NodeRequests, time_limit
 from cluster.errors import FailedPrecondition, Unavailable
+from cluster.features.volumes.steps import PipedStep, Push
 from cluster.log import log
 from cluster.model.node import Node
-from cluster.model.volume import BACKUPS_FEATURE, LINK_PORT, LINKED, LISTEN, VolumeStep
+from cluster.model.volume import BACKUPS_FEATURE, LINK_PORT, LINKED, LISTEN
 from cluster.rpc.running_request import RunningRequest
 from cluster.task_group import run_beside
 
@@ -32,7 +33,7 @@ Write = Callable[[bytes], Awaitable[None]]
 Pace = Callable[[int], Awaitable[None]]
 """Returns when so many more bytes may be sent."""
 
-End = tuple[Node, VolumeStep]
+End = tuple[Node, PipedStep]
 
 
 class Piped(NamedTuple):
@@ -108,7 +109,8 @@ async def _relayed(requests: NodeRequests, source: End, target: End, count: Pace
 
         async def forth() -> None:
             # without a mirror, rsync may be silent while it reads all files
-            idle_s = NODE_TIMEOUT_S if source[1].is_mirrored else TRANSFER_TIMEOUT_S
+            may_be_silent = isinstance(source[1], Push) and not source[1].is_mirrored
+            idle_s = TRANSFER_TIMEOUT_S if may_be_silent else NODE_TIMEOUT_S
             await relay(counted(), sink, idle_s)
             await has_all.wait()
 
@@ -136,5 +138,5 @@ async def pass_on(data: AsyncIterator[bytes], send: Write, idle_timeout_s: float
                 size += len(chunk)
                 limit.reschedule(loop.time() + idle_timeout_s)
     except TimeoutError as error:
-        raise Unavailable("the other end of the copy does not continue") from error
+        raise Unavailable("the other end of the transfer does not continue") from error
     return size

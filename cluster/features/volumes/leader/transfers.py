@@ -20,13 +20,13 @@ from typing import Final
 from cluster.clock import Clock
 from cluster.dispatcher.node_requests import NodeRequests, time_limit
 from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, NotLeader, Unavailable
+from cluster.features.volumes import steps
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S, Write, pass_on, pipe, relay
 from cluster.features.volumes.rules import (
     Move,
     Part,
     check_mirror,
     check_pause,
-    check_release,
     common_source,
     companions,
     lack_of_room,
@@ -46,8 +46,9 @@ from cluster.locality.places import VolumePlaces
 from cluster.log import log
 from cluster.model.ids import NewId
 from cluster.model.node import Node
+from cluster.model.node_step import NodeStep, check_release
 from cluster.model.spec_struct import Labels
-from cluster.model.volume import Measures, SaveOptions, VolumeHold, VolumeStep
+from cluster.model.volume import Measures, SaveOptions, VolumeHold
 from cluster.store.transaction import ClusterStore, Transaction
 
 CLIENT_TIMEOUT_S: Final = 300.0
@@ -66,7 +67,7 @@ LIVE_PASSES: Final = 4
 _POLL_S: Final = 0.02
 _CHANGED: Final = "the volumes of the services have changed meanwhile"
 
-Step = Callable[..., VolumeStep]
+Step = steps.Create  # transitional
 Report = Callable[[str], None]
 """Takes a text that shows users the progress."""
 
@@ -102,30 +103,35 @@ class VolumeTransfers:
         if not move.parts:
             report("is there already")
             return
-        there, copy_id = move.target.shown_name, self._new_id()
-        step = partial(VolumeStep, copy=copy_id, is_move=True, is_mirrored=is_mirrored)
+        there, transfer_id = move.target.shown_name, self._new_id()
         try:
-            await self._store.update(lambda tx: _begin_move(tx, name, move, copy_id))
+            await self._store.update(lambda tx: _begin_move(tx, name, move, transfer_id))
             others = ", ".join(one for one in move.names if one != name)
             report(f"copying to {there}{others and f', together with {others}'}")
             async with AsyncExitStack() as begun:
                 for part in move.parts:
-                    create = step(action="create", volume=part.name, labels=part.labels)
+                    create = steps.Create(
+                        volume=part.name, transfer_id=transfer_id, labels=part.labels, is_move=True
+                    )
                     await begun.enter_async_context(self._requests.begun(move.target, create))
                     if is_mirrored:
-                        mirror = step(action="mirror", volume=part.name)
+                        mirror = steps.KeepMirror(
+                            volume=part.name, transfer_id=transfer_id, is_move=True
+                        )
                         await begun.enter_async_context(self._requests.begun(part.source, mirror))
                 last = 0
                 for number in range(LIVE_PASSES):
-                    size = await self._pass(move, step)
+                    size = await self._pass(
+                        move, transfer_id, is_mirrored=is_mirrored, is_final=False
+                    )
                     if size <= SMALL_BYTES or (number and size > last // 2):
                         break
                     last = size
                 report("stopping the service")
-                await self._finish(move, partial(step, is_final=True), copy_id, report)
+                await self._finish(move, transfer_id, report, is_mirrored=is_mirrored)
             report(f"moved to {there}")
         finally:
-            await self._release(move.names, copy_id)
+            await self._release(move.names, transfer_id)
 
     async def save(
         self, names: tuple[str, ...], options: SaveOptions, write: Write, report: Report
@@ -140,7 +146,9 @@ class VolumeTransfers:
         node = common_source(self._store.view(), names, self._clock.now())
         is_stopped = options.when == "stopped"
         is_mirrored = options.is_mirrored and options.when != "running"
-        step = partial(VolumeStep, volumes=names, copy=self._new_id(), is_mirrored=is_mirrored)
+        transfer_id = self._new_id()
+        freeze = partial(steps.Freeze, volumes=names, transfer_id=transfer_id)
+        archives = partial(steps.SendArchives, volumes=names, transfer_id=transfer_id)
         held = self._held(names, node, "is being saved")
         async with AsyncExitStack() as stack:
             if is_stopped:
@@ -149,22 +157,22 @@ class VolumeTransfers:
                 otherwise = f"the containers are {options.when} until all is read"
                 check_mirror(node, await self._measure(node, names), otherwise)
                 for name in names:
-                    mirror = step(action="mirror", volume=name)
+                    mirror = steps.KeepMirror(volume=name, transfer_id=transfer_id)
                     await stack.enter_async_context(self._requests.begun(node, mirror))
                 await write(b"")
-                pause_s = await self._freeze(node, step(action="freeze", pause_s=options.pause_s))
+                pause_s = await self._freeze(node, freeze(pause_s=options.pause_s))
                 if pause_s:
                     report(f"paused for {pause_s:.2f} s")
                 if is_stopped:
                     async with held:
-                        await self._freeze(node, step(action="freeze", is_final=True))
-                send = step(action="send")
+                        await self._freeze(node, freeze(is_final=True))
+                send = archives(is_mirrored=True)
             else:
                 if is_stopped:
                     await stack.enter_async_context(held)
                 elif options.pause_s:
                     report("paused until all is read")
-                send = step(action="send", pause_s=options.pause_s, is_final=is_stopped)
+                send = archives(pause_s=options.pause_s, is_final=is_stopped)
             async with self._requests.open(node, send) as request:
                 await pass_on(request.chunks(), write, CLIENT_TIMEOUT_S)
 
@@ -183,9 +191,12 @@ class VolumeTransfers:
             ClusterError: the volume is as it was.
         """
 
-        async def fill(step: Step) -> None:
+        async def fill(target: steps.TransferStep) -> None:
             report("receiving")
-            await self._fill(node, step(action="receive"), data, CLIENT_TIMEOUT_S)
+            step = steps.ReceiveArchive(volume=name, transfer_id=target.transfer_id)
+            async with time_limit(node, TRANSFER_TIMEOUT_S), self._requests.open(node, step) as to:
+                await relay(data, to, CLIENT_TIMEOUT_S)
+                await to.result()
 
         await self.replace({name: {}}, node, fill, report)
         report("loaded")
@@ -194,7 +205,7 @@ class VolumeTransfers:
         self,
         volumes: Mapping[str, Labels],
         node: Node,
-        fill: Callable[[Step], Awaitable[None]],
+        fill: Callable[[steps.Create], Awaitable[None]],
         report: Report,
         settle: Callable[[Transaction], None] = lambda _: None,
         *,
@@ -207,7 +218,7 @@ class VolumeTransfers:
         Args:
             volumes: their names, each with its labels in case it is created.
             node: where their data is to be from now on.
-            fill: called for each with a maker of its steps; fills the directory of "create".
+            fill: gets the step that has made the staging directory of each, and fills that.
             report: gets a text for each step.
             settle: runs in the last transaction, before the homes change; it may refuse.
             settled: runs there after they have changed.
@@ -220,18 +231,18 @@ class VolumeTransfers:
         self._check_hold(names, node)
         for name in names:
             await self._store.update(partial(claim_home, name=name))
-        step = partial(VolumeStep, copy=self._new_id())
+        transfer_id = self._new_id()
         async with AsyncExitStack() as begun:
             for name, labels in volumes.items():
-                create = step(action="create", volume=name, labels=labels)
+                create = steps.Create(volume=name, transfer_id=transfer_id, labels=labels)
                 await begun.enter_async_context(self._requests.begun(node, create))
-                await fill(partial(step, volume=name))
+                await fill(create)
             if any(users_on(self._store.view(), name, node.id) for name in names):
                 report("stopping the service")
             async with self._held(names, node, "is being loaded") as hold_id:
                 report("replacing the data")
                 for name in names:
-                    await self._carry_out(node, step(action="place", volume=name))
+                    await self._carry_out(node, steps.Place(volume=name, transfer_id=transfer_id))
 
                 def end(tx: Transaction) -> None:
                     settle(tx)
@@ -273,54 +284,76 @@ class VolumeTransfers:
             refusals.append(f"{move.target.shown_name}: {refusal}")
         raise no_way(name, target, refusals)
 
-    async def _finish(self, move: Move, step: Step, copy_id: str, report: Report) -> None:
+    async def _finish(
+        self, move: Move, transfer_id: str, report: Report, *, is_mirrored: bool
+    ) -> None:
         """Stop the services, copy the rest, and make the target the home of the volumes."""
 
         def close(tx: Transaction) -> None:
             _check_whole(tx, move)
             for part in move.parts:
-                close_hold(tx, part.name, part.source, copy_id)
+                close_hold(tx, part.name, part.source, transfer_id)
 
         await self._store.update(close)
         for part in move.parts:
             await self._until_unused(part.name, part.source)
         report("copying the rest")
-        await self._pass(move, step)
+        await self._pass(move, transfer_id, is_mirrored=is_mirrored, is_final=True)
         report("comparing")
         for part in move.parts:
-            if not await self._is_equal(part, move.target, step):
-                log.warning("copy of a volume differs, copying everything", volume=part.name)
-                await self._carry_out(move.target, step(action="clean", volume=part.name))
-                whole = partial(step, is_mirrored=False)
-                await self._pipe(part, move.target, whole, "push", "stage")
-                if not await self._is_equal(part, move.target, step):
-                    raise FailedPrecondition(f"the copy of volume {part.name} differs")
+            if not await self._is_equal(part, move.target, transfer_id):
+                log.warning("transferred volume differs, copying everything", volume=part.name)
+                clean = steps.Clean(volume=part.name, transfer_id=transfer_id, is_move=True)
+                await self._carry_out(move.target, clean)
+                await self._rsync(part, move.target, transfer_id, is_mirrored=False, is_final=True)
+                if not await self._is_equal(part, move.target, transfer_id):
+                    raise FailedPrecondition(f"volume {part.name} differs after the transfer")
         for part in move.parts:
-            await self._carry_out(move.target, step(action="place", volume=part.name))
-        await self._store.update(lambda tx: _settle(tx, move.names, copy_id, move.target))
+            place = steps.Place(volume=part.name, transfer_id=transfer_id, is_move=True)
+            await self._carry_out(move.target, place)
+        await self._store.update(lambda tx: _settle(tx, move.names, transfer_id, move.target))
 
-    async def _pass(self, move: Move, step: Step) -> int:
+    async def _pass(
+        self, move: Move, transfer_id: str, *, is_mirrored: bool, is_final: bool
+    ) -> int:
         """Copy what has changed since the last pass; return the number of bytes."""
-        size, is_mirrored = 0, step(action="").is_mirrored
+        size = 0
         for node, names in move.sources if is_mirrored else ():
-            await self._freeze(node, step(action="freeze", volumes=names))
+            freeze = steps.Freeze(
+                volumes=names, transfer_id=transfer_id, is_move=True, is_final=is_final
+            )
+            await self._freeze(node, freeze)
         for part in move.parts:
             if is_mirrored:
-                size += await self._pipe(part, move.target, step, "changes", "patch")
-            size += await self._pipe(part, move.target, step, "push", "stage")
+                source = part.source, steps.SendPatches(volume=part.name, transfer_id=transfer_id)
+                sink = move.target, steps.ApplyPatches(volume=part.name, transfer_id=transfer_id)
+                size += (await pipe(self._requests, source, sink)).size_bytes
+            size += await self._rsync(
+                part, move.target, transfer_id, is_mirrored=is_mirrored, is_final=is_final
+            )
         return size
 
-    async def _pipe(self, part: Part, target: Node, step: Step, sends: str, takes: str) -> int:
-        """Connect two actions; return the number of bytes that the source sends."""
-        source, sink = (step(action=action, volume=part.name) for action in (sends, takes))
-        return (await pipe(self._requests, (part.source, source), (target, sink))).size_bytes
+    async def _rsync(
+        self, part: Part, target: Node, transfer_id: str, *, is_mirrored: bool, is_final: bool
+    ) -> int:
+        """Run both ends of rsync; return the number of bytes that the source sends."""
+        push, stage = (
+            kind(
+                volume=part.name,
+                transfer_id=transfer_id,
+                is_mirrored=is_mirrored,
+                is_final=is_final,
+            )
+            for kind in (steps.Push, steps.Stage)
+        )
+        return (await pipe(self._requests, (part.source, push), (target, stage))).size_bytes
 
-    async def _is_equal(self, part: Part, target: Node, step: Step) -> bool:
-        digest = partial(step, action="digest", volume=part.name)
+    async def _is_equal(self, part: Part, target: Node, transfer_id: str) -> bool:
+        of_staged = steps.Digest(volume=part.name, transfer_id=transfer_id)
         async with (
             time_limit(target, TRANSFER_TIMEOUT_S),
-            self._requests.open(part.source, digest(copy="")) as data,
-            self._requests.open(target, digest()) as copied,
+            self._requests.open(part.source, steps.Digest(volume=part.name)) as data,
+            self._requests.open(target, of_staged) as copied,
         ):
             return await data.result() == await copied.result()
 
@@ -329,23 +362,14 @@ class VolumeTransfers:
     async def _measure(
         self, node: Node, names: tuple[str, ...], *, is_move: bool = False
     ) -> Measures:
-        step = VolumeStep(action="measure", volumes=names, is_move=is_move)
+        step = steps.Measure(volumes=names, is_move=is_move)
         return await self._requests.ask(node, step, Measures, timeout_s=TRANSFER_TIMEOUT_S)
 
-    async def _freeze(self, node: Node, step: VolumeStep) -> float:
+    async def _freeze(self, node: Node, step: steps.Freeze) -> float:
         return await self._requests.ask(node, step, float, timeout_s=TRANSFER_TIMEOUT_S)
 
-    async def _carry_out(self, node: Node, step: VolumeStep) -> bytes:
+    async def _carry_out(self, node: Node, step: NodeStep) -> bytes:
         return await self._requests.carry_out(node, step, timeout_s=TRANSFER_TIMEOUT_S)
-
-    async def _fill(
-        self, node: Node, step: VolumeStep, data: AsyncIterator[bytes], idle_timeout_s: float
-    ) -> int:
-        """Have a node receive data, and return the number of bytes once it has all."""
-        async with time_limit(node, TRANSFER_TIMEOUT_S), self._requests.open(node, step) as target:
-            size = await relay(data, target, idle_timeout_s)
-            await target.result()
-            return size
 
     def _check_hold(self, names: Sequence[str], node: Node) -> None:
         for name in names:
@@ -394,7 +418,7 @@ class VolumeTransfers:
                 return
 
 
-def _begin_move(tx: Transaction, name: str, move: Move, copy_id: str) -> None:
+def _begin_move(tx: Transaction, name: str, move: Move, transfer_id: str) -> None:
     """Check a move again, and hold its volumes.
 
     In one transaction, as a service that starts in between could stop the move at its end.
@@ -405,7 +429,7 @@ def _begin_move(tx: Transaction, name: str, move: Move, copy_id: str) -> None:
     planned, present = ([(p.name, p.source.id) for p in one.parts] for one in (move, moves[0]))
     if planned != present:
         raise Unavailable(_CHANGED, RUN_AGAIN)
-    hold = VolumeHold(id=copy_id, reason=f"is being moved to {move.target.shown_name}")
+    hold = VolumeHold(id=transfer_id, reason=f"is being moved to {move.target.shown_name}")
     for part in move.parts:
         begin_transfer(tx, part.name, part.source, move.target, hold)
 

@@ -20,7 +20,9 @@ from cluster.agent.node_lines import CarryOut
 from cluster.ca.chain import digest_of
 from cluster.ca.credentials import NodeCredentials
 from cluster.errors import FailedPrecondition, InvalidArgument, Unavailable
-from cluster.model.volume import LINK_PORT, LINKED, LISTEN, VolumeStep
+from cluster.features.volumes.steps import PipedStep
+from cluster.model.node_step import NodeStep
+from cluster.model.volume import LINK_PORT, LINKED, LISTEN
 from cluster.rpc.bounded_stream import BoundedStream
 from cluster.rpc.multiplexer import listen
 from cluster.rpc.tls_context import server_context, unverified_client_context
@@ -54,9 +56,9 @@ class DirectLinks:
         self._host = host
         self._listening = asyncio.Lock()
 
-    async def carry_out(self, step: VolumeStep, received: AsyncIterator[bytes], send: Send) -> None:
+    async def carry_out(self, step: NodeStep, received: AsyncIterator[bytes], send: Send) -> None:
         """Carry out a step; one with a link first tells the leader `LINKED`, or why not."""
-        if not step.link:
+        if not isinstance(step, PipedStep) or not step.link:
             await self._carry_out(step, received, send)
             return
         try:
@@ -111,7 +113,7 @@ class DirectLinks:
                             return reader, asyncio.StreamWriter(transport, protocol, reader, loop)
 
     async def _over(
-        self, link: _Link, step: VolumeStep, ask: Callable[[int], Awaitable[None]]
+        self, link: _Link, step: PipedStep, ask: Callable[[int], Awaitable[None]]
     ) -> None:
         """Carry out a step with the other node; data comes in frames, and an empty one ends it."""
         reader, writer = link

@@ -1,35 +1,8 @@
-"""Measures, removes and copies volumes of the local engine, one step at a time, as managers order.
+"""Measures, removes and transfers volumes of the local engine, one step at a time.
 
-`cluster.agent.node_lines` receives the steps from `cluster.features.volumes.leader.control` and
-`volume_copies`. What a copy needs beside a volume lasts as long as the request that has begun the
-copy, so nothing is left of one whose leader is gone.
-
-=======  ========================================================================================
-action
-=======  ========================================================================================
-sizes    returns the bytes of all volumes, or of one
-measure  returns the `Measures` of `volumes`
-remove   removes a volume
-restic   checks that restic is installed
-aside    gives the data of a volume to a new one, whose name is `copy`
-digest   describes the files of a volume, or with `copy` those that it has brought
-at the source of a copy
-mirror   lasts as long as the volume's mirror is needed
-freeze   updates the mirrors of `volumes`, and returns the seconds of the pause
-send     returns archives of `volumes`, one after the other
-changes  returns the patches of the last "freeze"
-push     is the sending end of rsync
-backup   saves the mirror to a `repository` elsewhere
-at the target
-create   lasts as long as the copy; it grows in a directory beside the volume
-receive  unpacks an archive there
-patch    takes what "changes" returns
-stage    is the receiving end of rsync
-fetch    fills it from a `repository` elsewhere
-recover  fills it with a copy that this node keeps
-clean    empties the directory
-place    makes the directory the volume's data
-=======  ========================================================================================
+`cluster.features.volumes.steps` defines the steps, and `cluster.agent.node_lines` receives them
+from the leader. What a transfer needs beside a volume lasts as long as the request that began it,
+so nothing is left of a transfer whose leader is gone. Other features register steps of their own.
 """
 
 from __future__ import annotations
@@ -52,20 +25,8 @@ from cluster.errors import (
     FailedPrecondition,
     NotFound,
     Unavailable,
-    Unimplemented,
 )
-from cluster.features.backups.node.directories import BackupDirectories
-from cluster.features.backups.node.dumps import check_restored, place_dump, stage_dump, staged_dump
-from cluster.features.backups.node.recovery import set_aside, take_backup
-from cluster.features.backups.node.restic import Restic, find_restic
-from cluster.features.backups.node.steps import (
-    Action,
-    BackupSteps,
-    Received,
-    clean_up,
-    stay,
-    watch_room,
-)
+from cluster.features.volumes import steps
 from cluster.features.volumes.node.confinement import closed_directory
 from cluster.features.volumes.node.container_pauses import ContainerPauses
 from cluster.features.volumes.node.files import (
@@ -77,10 +38,21 @@ from cluster.features.volumes.node.files import (
     room_at,
     write_out,
 )
+from cluster.features.volumes.node.handlers import (
+    Action,
+    Received,
+    clean_up,
+    plain,
+    stay,
+    streaming,
+    watch_room,
+)
 from cluster.features.volumes.node.mirror import MIRROR_PREFIX, Mirror, apply_patches, can_clone
+from cluster.features.volumes.node.pending_dumps import check_restored, place_dump, staged_dump
 from cluster.features.volumes.node.programs import Send, check_rsync, pack, push, take, unpack
 from cluster.log import log
-from cluster.model.volume import Measures, VolumeStep, is_own
+from cluster.model.node_step import NodeStep
+from cluster.model.volume import Measures, is_own
 from cluster.task_group import run_beside
 from stack.engine_api.well_known import TASK_ID_LABEL
 
@@ -91,94 +63,92 @@ QUICK_S: Final = 0.1
 """Before a pause, mirrors are updated until that is so quick, or becomes no quicker."""
 
 _STAGED: Final = ".stackyard-received-"
-"""Begins the name of a directory beside a volume's data; the ID of the copy follows."""
+"""Begins the name of a directory beside a volume's data; the ID of the transfer follows."""
 
 
 class VolumeSteps:
-    """The steps of one node."""
+    """The steps of one node.
 
-    def __init__(
-        self, engine: Engine, state_dir: Path, forbidden: frozenset[str] = frozenset()
-    ) -> None:
-        """Work on the volumes of `engine`, which the caller opens.
+    Attributes:
+        kinds: the steps that have a handler, by action.
+        mirrors: those of running transfers, by the ID of the transfer and the volume.
+        cleanups: remove what an earlier process has left; they run before the first step.
+    """
 
-        Args:
-            engine: the local engine.
-            state_dir: directory for this node alone that survives a reboot.
-            forbidden: words of `node_policy.FORBIDDABLE`.
-        """
+    def __init__(self, engine: Engine, state_dir: Path) -> None:
+        """Work on the volumes of `engine`, which the caller opens; `state_dir` outlasts reboots."""
         self._engine = engine
-        self._state_dir = state_dir
-        self.directories = BackupDirectories(engine)
+        self.kinds: dict[str, type[NodeStep]] = {}
+        self._actions: dict[type[NodeStep], Action] = {}
+        self.cleanups: list[Callable[[], Awaitable[None]]] = []
         self._former_records = state_dir / "copied-volumes"  # of tar, in earlier releases
-        self._pauses = ContainerPauses(engine, state_dir / "paused-containers")
-        self._mirrors: dict[tuple[str, str], Mirror] = {}  # by copy and volume
+        self.pauses = ContainerPauses(engine, state_dir / "paused-containers")
+        self.mirrors: dict[tuple[str, str], Mirror] = {}
         self._receiving: dict[str, asyncio.Task[Any]] = {}
-        self._copies: dict[str, str] = {}  # by volume, the newest one that it is the target of
+        self._newest: dict[str, str] = {}  # by volume, the ID of the last transfer into it
         self._creating = asyncio.Lock()
         self._is_recovered = asyncio.Event()
         # of threads, which finish what was begun for a lost leader, before others touch the files
         self._changing = Lock()
-        self.copy_steps = BackupSteps(
-            engine, self.directories, self._mirrors, self._root, forbidden
+        self.handle(
+            plain(steps.GetSizes, lambda step: self._sizes(step.volume)),
+            plain(steps.Measure, self._measure),
+            plain(steps.Remove, lambda step: self.remove(step.volume)),
+            plain(steps.Digest, self._digest),
+            streaming(steps.KeepMirror, self._keep_mirror),
+            plain(steps.Freeze, self._freeze),
+            streaming(steps.SendArchives, self._send),
+            streaming(steps.SendPatches, self._send_patches),
+            streaming(steps.Push, self._push),
+            streaming(steps.Create, self._create),
+            streaming(steps.ReceiveArchive, self._unpack),
+            streaming(steps.ApplyPatches, self._apply_patches),
+            streaming(steps.Stage, self._stage),
+            plain(steps.Clean, self._clean),
+            plain(steps.Place, self._place),
         )
-        self.actions: dict[str, Action] = {
-            **self.copy_steps.actions,
-            "sizes": lambda step, *_: self._sizes(step.volume),
-            "measure": lambda step, *_: self._measure(step),
-            "remove": lambda step, *_: self._remove(step.volume),
-            "digest": lambda step, *_: self._digest(step),
-            "mirror": self._keep_mirror,
-            "freeze": lambda step, *_: self._freeze(step),
-            "send": self._send,
-            "changes": self._send_changes,
-            "push": self._push,
-            "create": self._create,
-            **dict.fromkeys(("receive", "patch", "stage", "fetch"), self._receive),
-            "backup": self._back_up,
-            "restic": lambda *_: in_thread(lambda: bool(find_restic())),
-            "recover": lambda step, *_: self._take_copy(step),
-            "aside": lambda step, *_: self._set_aside(step),
-            "clean": lambda step, *_: self._change(self._make_staged, step),
-            "place": lambda step, *_: self._change(self._place, step),
-        }
+
+    def handle(self, *actions: Action) -> None:
+        """Accept more kinds of steps."""
+        for action in actions:
+            self.kinds[str(action.kind.__struct_config__.tag)] = action.kind
+            self._actions[action.kind] = action
 
     async def recover(self) -> None:
-        """Undo the pauses and unfinished copies of an earlier process; no step begins before."""
+        """Undo the pauses and unfinished transfers of an earlier process; no step begins before."""
         while not self._is_recovered.is_set():
             try:
-                await self._pauses.recover()
+                await self.pauses.recover()
                 await in_thread(remove_tree, self._former_records)
-                await self.directories.tidy()
+                for cleanup in self.cleanups:
+                    await cleanup()
                 for volume in filter(_has_files, await self._engine.list_volumes()):
                     for prefix in (_STAGED, MIRROR_PREFIX):
                         await in_thread(_remove_left, Path(volume["Mountpoint"]), prefix)
             except (ClusterError, OSError) as error:
-                log.warning("cannot clean up after copies of volumes", error=str(error))
+                log.warning("cannot clean up after transfers", error=str(error))
                 await asyncio.sleep(RETRY_S)
             else:
                 self._is_recovered.set()
 
-    async def carry_out(self, step: VolumeStep, received: Received, send: Send) -> None:
+    async def carry_out(self, step: NodeStep, received: Received, send: Send) -> None:
         """Carry out a step, with the data that the manager sends, and send it the result.
 
         Raises:
-            Unimplemented: a newer leader wants something that this version cannot do.
             ClusterError: the reason why it failed.
         """
-        if step.action not in self.actions:
-            raise Unimplemented(f"this stackd cannot {step.action} volumes: upgrade it")
         await self._is_recovered.wait()
         begin_s = time.monotonic()
         try:
-            result = await self.actions[step.action](step, received, send)
+            result = await self._actions[type(step)].handler(step, received, send)
         except OSError as error:
             raise Unavailable(error.strerror or str(error)) from error
         except OverflowError as error:  # containers choose the times of files
             raise FailedPrecondition(f"a file has a time that cannot be kept: {error}") from error
-        if step.copy:
-            volumes, took_s = step.volume or ",".join(step.volumes), time.monotonic() - begin_s
-            log.info("copy step done", step=step.action, volumes=volumes, seconds=round(took_s, 2))
+        if isinstance(step, steps.TransferStep | steps.GroupStep):
+            names = step.volume if isinstance(step, steps.TransferStep) else ",".join(step.volumes)
+            took_s = round(time.monotonic() - begin_s, 2)
+            log.info("transfer step done", step=step.action, volumes=names, seconds=took_s)
         if result is not None:
             await send(msgspec.json.encode(result))
 
@@ -192,7 +162,7 @@ class VolumeSteps:
                 sizes[str(one["Name"])] = await in_thread(disk_usage, path)
         return sizes
 
-    async def _measure(self, step: VolumeStep) -> Measures:
+    async def _measure(self, step: steps.Measure) -> Measures:
         if step.is_move:
             check_rsync()
         roots = {
@@ -210,7 +180,7 @@ class VolumeSteps:
             )
         )
 
-    async def _remove(self, volume: str) -> None:
+    async def remove(self, volume: str) -> None:
         """Remove a volume, and the ended containers of tasks that had it."""
         filters = {"volume": [volume], "label": [TASK_ID_LABEL]}
         for container in await self._engine.list_containers(filters):
@@ -221,37 +191,33 @@ class VolumeSteps:
                         await self._engine.remove(str(container["Id"]))
         await self._engine.remove_volume(volume)
 
-    async def _set_aside(self, step: VolumeStep) -> None:
-        await self._pauses.check_unused([step.volume])
-        await set_aside(self._engine, step.volume, step.copy, self._remove)
-
-    async def _digest(self, step: VolumeStep) -> str:
-        root = await self._root(step.volume)
-        return await in_thread(digest, _beside(root, _STAGED, step) if step.copy else root)
+    async def _digest(self, step: steps.Digest) -> str:
+        root = await self.root(step.volume)
+        return await in_thread(digest, _beside(root, _STAGED, step) if step.transfer_id else root)
 
     # -- at the source -----------------------------------------------------------------------
 
-    async def _keep_mirror(self, step: VolumeStep, _: Received, send: Send) -> None:
-        root = await self._root(step.volume)
+    async def _keep_mirror(self, step: steps.KeepMirror, _: Received, send: Send) -> None:
+        root = await self.root(step.volume)
         check_restored(root, step.volume)
         mirror = Mirror(root, _beside(root, MIRROR_PREFIX, step), notes_changes=step.is_move)
-        self._mirrors[step.copy, step.volume] = mirror
+        self.mirrors[step.transfer_id, step.volume] = mirror
         try:
             await stay(send)
         finally:
-            del self._mirrors[step.copy, step.volume]
+            del self.mirrors[step.transfer_id, step.volume]
             await clean_up(mirror.remove)
 
-    async def _freeze(self, step: VolumeStep) -> float:
+    async def _freeze(self, step: steps.Freeze) -> float:
         """Bring the mirrors of all volumes to one moment, or near to the present one."""
-        mirrors = [self._mirror(step, name) for name in step.volumes]
+        mirrors = [self.mirror(step.transfer_id, name) for name in step.volumes]
 
         async def update(*, is_quiet: bool) -> None:
             for mirror in mirrors:
                 await in_thread(mirror.update, is_quiet=is_quiet)
 
         if step.is_final:
-            await self._pauses.check_unused(step.volumes)
+            await self.pauses.check_unused(step.volumes)
             await update(is_quiet=True)
             return 0.0
         last_s = float("inf")
@@ -266,11 +232,11 @@ class VolumeSteps:
             last_s = took_s
         if not step.pause_s:
             return 0.0
-        return await self._pauses.run_paused(
+        return await self.pauses.run_paused(
             step.volumes, step.pause_s, lambda: update(is_quiet=True)
         )
 
-    async def _send(self, step: VolumeStep, _: Received, send: Send) -> None:
+    async def _send(self, step: steps.SendArchives, _: Received, send: Send) -> None:
         """Send archives; the last block of the last one says that all are of one moment."""
         roots = [await self._source(step, name) for name in step.volumes]
         is_quiet = step.is_mirrored or step.is_final or bool(step.pause_s)
@@ -283,62 +249,61 @@ class VolumeSteps:
                 last_block = await pack(root, send, is_quiet=is_quiet)
 
         if step.is_final:
-            await self._pauses.check_unused(step.volumes)
+            await self.pauses.check_unused(step.volumes)
         if step.pause_s:
-            await self._pauses.run_paused(step.volumes, step.pause_s, send_all)
+            await self.pauses.run_paused(step.volumes, step.pause_s, send_all)
         else:
             await send_all()
         for name in step.volumes:  # nothing of it was removed meanwhile
             await self._source(step, name)
         await send(last_block)
 
-    async def _send_changes(self, step: VolumeStep, _: Received, send: Send) -> None:
-        patches = self._mirror(step, step.volume).patches()
+    async def _send_patches(self, step: steps.SendPatches, _: Received, send: Send) -> None:
+        patches = self.mirror(step.transfer_id, step.volume).patches()
         while batch := await in_thread(next, patches, b""):
             await send(batch)
 
-    async def _push(self, step: VolumeStep, received: Received, send: Send) -> None:
+    async def _push(self, step: steps.Push, received: Received, send: Send) -> None:
         if step.is_final:
-            await self._pauses.check_unused([step.volume])
+            await self.pauses.check_unused([step.volume])
         check_rsync()
         root = await self._source(step, step.volume)
         is_quiet = step.is_mirrored or step.is_final
-        await push(root, received, send, is_quiet=is_quiet, by_content=_by_content(step))
+        by_content = bool(step.attempt) or _by_content(step)
+        await push(root, received, send, is_quiet=is_quiet, by_content=by_content)
 
-    async def _back_up(self, step: VolumeStep, _: Received, __: Send) -> None:
-        await self._restic(step).save(self._mirror(step, step.volume).files, step.saved)
-
-    def _restic(self, step: VolumeStep) -> Restic:
-        assert step.repository is not None
-        return Restic(step.repository, self._state_dir)
-
-    async def _source(self, step: VolumeStep, name: str) -> Path:
+    async def _source(self, step: steps.SendArchives | steps.Push, name: str) -> Path:
         if step.is_mirrored:
-            return self._mirror(step, name).files
-        root = await self._root(name)
+            return self.mirror(step.transfer_id, name).files
+        root = await self.root(name)
         check_restored(root, name)
         return root
 
-    def _mirror(self, step: VolumeStep, name: str) -> Mirror:
-        if (step.copy, name) not in self._mirrors:
+    def mirror(self, transfer_id: str, name: str) -> Mirror:
+        """Return the mirror that a transfer keeps of a volume.
+
+        Raises:
+            Unavailable: the transfer has ended.
+        """
+        if (transfer_id, name) not in self.mirrors:
             raise Unavailable("the connection to the leader was lost", RUN_AGAIN)
-        return self._mirrors[step.copy, name]
+        return self.mirrors[transfer_id, name]
 
     # -- at the target -----------------------------------------------------------------------
 
-    async def _create(self, step: VolumeStep, _: Received, send: Send) -> None:
+    async def _create(self, step: steps.Create, _: Received, send: Send) -> None:
         async with self._creating:
             is_new = all(one["Name"] != step.volume for one in await self._engine.list_volumes())
             await self._engine.create_volume(step.volume, step.labels)
-            root = await self._root(step.volume)
-            self._copies[step.volume] = step.copy
+            root = await self.root(step.volume)
+            self._newest[step.volume] = step.transfer_id
         made = await in_thread(root.stat)
         try:
             await self._keep_staged(root, step, send)
         finally:
             async with self._creating:
-                if self._copies.get(step.volume) == step.copy:  # no other copy has begun since
-                    del self._copies[step.volume]
+                if self._newest.get(step.volume) == step.transfer_id:  # no other has begun since
+                    del self._newest[step.volume]
                     if is_new and not step.is_move:
                         await self._remove_unloaded(step.volume, root, made)
 
@@ -348,54 +313,58 @@ class VolumeSteps:
             if await in_thread(lambda: os.path.samestat(root.stat(), made) and _is_empty(root)):
                 await self._engine.remove_volume(volume)
         except (ClusterError, OSError) as error:  # a container has it by now
-            log.warning("cannot clean up after a copy of a volume", error=str(error))
+            log.warning("cannot clean up after a transfer", error=str(error))
 
-    async def _keep_staged(self, root: Path, step: VolumeStep, send: Send) -> None:
+    async def _keep_staged(self, root: Path, step: steps.Create, send: Send) -> None:
         if await in_thread(root.is_mount):
             raise FailedPrecondition(
-                f"a disk is mounted at {root}, which a copy cannot replace: mount it at"
+                f"a disk is mounted at {root}, which a transfer cannot replace: mount it at"
                 f" {root.parent}, with the files in its directory {root.name}"
             )
         former = self._receiving.pop(step.volume, None)
         if former is not None and former.cancel():  # of a lost leader
             await asyncio.wait({former})
         try:
-            await self._change(self._make_staged, step)
+            await self._clean(step)
             await stay(send)
         finally:
             await clean_up(lambda: self._remove_staged(root, step))
 
-    async def _receive(self, step: VolumeStep, received: Received, send: Send) -> None:
-        """Write data beside the volume, as long as its disk keeps the reserve."""
-        staged = _beside(await self._root(step.volume), _STAGED, step)
+    async def staged(self, step: steps.TransferStep) -> Path:
+        """Return the staging directory of a step's transfer."""
+        return _beside(await self.root(step.volume), _STAGED, step)
+
+    async def fill(
+        self, step: steps.TransferStep, write: Callable[[Path], Awaitable[None]]
+    ) -> Path:
+        """Let `write` fill the staging directory while its disk has room; return the directory."""
+        staged = await self.staged(step)
         task = asyncio.current_task()
         assert task is not None
         self._receiving[step.volume] = task
-        work: Awaitable[None]
-        if step.action == "receive":
-            work = unpack(staged, received)
-        elif step.action == "fetch":
-            work = self._restic(step).fetch(step.saved, staged)
-        elif step.action == "patch":
-            work = _patch(staged, received)
-        else:
-            work = take(staged, received, send, by_content=_by_content(step))
-        await run_beside(work, watch_room(staged.parent, step.volume))
-        if step.saved.is_dump:
-            await in_thread(stage_dump, staged, step.service)
+        await run_beside(write(staged), watch_room(staged.parent, step.volume))
+        return staged
 
-    async def _take_copy(self, step: VolumeStep) -> None:
-        await take_backup(
-            self.directories, step, _beside(await self._root(step.volume), _STAGED, step)
-        )
+    async def _unpack(self, step: steps.ReceiveArchive, received: Received, _: Send) -> None:
+        await self.fill(step, lambda staged: unpack(staged, received))
 
-    async def _change(self, work: Callable[[Path, VolumeStep], None], step: VolumeStep) -> None:
-        """Change the directories of a volume; its data only while no container has it."""
-        if step.is_move or step.action == "place":
-            await self._pauses.check_unused([step.volume])
-        await in_thread(work, await self._root(step.volume), step)
+    async def _apply_patches(self, step: steps.ApplyPatches, received: Received, _: Send) -> None:
+        await self.fill(step, lambda staged: _patch(staged, received))
 
-    def _make_staged(self, root: Path, step: VolumeStep) -> None:
+    async def _stage(self, step: steps.Stage, received: Received, send: Send) -> None:
+        by_content = _by_content(step)
+        await self.fill(step, lambda staged: take(staged, received, send, by_content=by_content))
+
+    async def _clean(self, step: steps.Create | steps.Clean) -> None:
+        if step.is_move:  # it also empties the volume
+            await self.pauses.check_unused([step.volume])
+        await in_thread(self._make_staged, await self.root(step.volume), step)
+
+    async def _place(self, step: steps.Place) -> None:
+        await self.pauses.check_unused([step.volume])
+        await in_thread(self._replace_data, await self.root(step.volume), step)
+
+    def _make_staged(self, root: Path, step: steps.Create | steps.Clean) -> None:
         """Make an empty directory beside a volume, in place of what was left there."""
         staged = _beside(root, _STAGED, step)
         with self._changing:
@@ -404,7 +373,7 @@ class VolumeSteps:
                 _empty(root, staged)
             staged.mkdir(mode=0o700)
 
-    def _place(self, root: Path, step: VolumeStep) -> None:
+    def _replace_data(self, root: Path, step: steps.Place) -> None:
         """Let what was received take the place of the volume's data."""
         staged = _beside(root, _STAGED, step)
         with self._changing:
@@ -422,12 +391,12 @@ class VolumeSteps:
             place_dump(staged)
             write_out(root)  # before anybody relies on it
 
-    def _remove_staged(self, root: Path, step: VolumeStep) -> None:
+    def _remove_staged(self, root: Path, step: steps.Create) -> None:
         with self._changing:
             remove_tree(staged := _beside(root, _STAGED, step))
             remove_tree(staged_dump(staged))
 
-    async def _root(self, name: str) -> Path:
+    async def root(self, name: str) -> Path:
         """Return the directory with a volume's files.
 
         Raises:
@@ -454,13 +423,13 @@ async def _patch(staged: Path, batches: Received) -> None:
             await in_thread(apply, os.dup(directory), batch)
 
 
-def _by_content(step: VolumeStep) -> bool:
+def _by_content(step: steps.Push | steps.Stage) -> bool:
     """Whether rsync must read all files: without a mirror, nothing knows which have changed."""
-    return bool(step.attempt) or (step.is_final and not step.is_mirrored)
+    return step.is_final and not step.is_mirrored
 
 
-def _beside(root: Path, prefix: str, step: VolumeStep) -> Path:
-    return root.parent / f"{prefix}{Path(step.copy).name}"
+def _beside(root: Path, prefix: str, step: steps.TransferStep | steps.Digest) -> Path:
+    return root.parent / f"{prefix}{Path(step.transfer_id).name}"
 
 
 def _remove_left(root: Path, prefix: str) -> None:

@@ -30,12 +30,15 @@ from cluster.features.volumes.leader import transfers as volume_copies
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.node.container_pauses import ContainerPauses
 from cluster.features.volumes.node.files import exchange
+from cluster.features.volumes.node.handlers import streaming
 from cluster.features.volumes.node.steps import _STAGED
+from cluster.features.volumes.steps import Digest, Freeze, Measure, Place, Push
 from cluster.locality.homes import homes_of
 from cluster.model.container import ContainerSpec, Mount
 from cluster.model.container_request import FEATURE as CONTAINERS
 from cluster.model.ids import NodeId, TaskId
 from cluster.model.node import Node, NodeDescription
+from cluster.model.node_step import NodeStep
 from cluster.model.resources import ResourceRequirements, Resources
 from cluster.model.service import RestartPolicy
 from cluster.model.volume import (
@@ -45,7 +48,6 @@ from cluster.model.volume import (
     VolumeHold,
     VolumeHome,
     VolumeJob,
-    VolumeStep,
 )
 from cluster.rpc.messages import LineOrder
 from stack.engine_api.volume_archive import split_archives
@@ -171,7 +173,7 @@ async def test_data_written_at_the_target_during_a_move_is_not_overwritten(lab: 
     await lab.b.engine.create_volume("data", {})
     (lab.b.data().parent / f"{_STAGED}c").mkdir()
     (lab.b.data() / "new").touch()
-    step = VolumeStep(action="place", volume="data", copy="c", is_move=True)
+    step = Place(volume="data", transfer_id="c", is_move=True)
     with pytest.raises(FailedPrecondition, match="got other data here meanwhile"):
         await lab.requests.carry_out(lab.node("b"), step, timeout_s=10)
     assert (lab.b.data() / "new").exists()
@@ -287,7 +289,7 @@ async def test_a_hold_that_was_committed_late_ends(
 async def test_a_new_leader_ends_the_holds_of_its_predecessor(tmp_path: Path) -> None:
     lab = Lab(tmp_path)
     hold = VolumeHold(id="old", reason="is being moved to b")
-    held = replace(lab.home, hold=hold, backups=(NodeId("b"),))
+    held = replace(lab.home, hold=hold, former_nodes=(NodeId("b"),))
     cluster = lab.store.view().cluster
     assert cluster is not None
     lab.store.put(replace(cluster, volume_homes={"data": held}))
@@ -357,7 +359,7 @@ async def test_a_copy_is_aborted_when_its_client_stalls(
 ) -> None:
     monkeypatch.setattr(volume_copies, "CLIENT_TIMEOUT_S", 0.1)
     lab.a.engine.run("1")
-    with pytest.raises(Unavailable, match="the other end of the copy does not continue"):
+    with pytest.raises(Unavailable, match="the other end of the transfer does not continue"):
         await lab.control.save(
             ("data",), SaveOptions(is_mirrored=False), lambda _: asyncio.sleep(60)
         )
@@ -365,11 +367,11 @@ async def test_a_copy_is_aborted_when_its_client_stalls(
         while lab.a.engine.paused:
             await asyncio.sleep(0.01)
     job = await lab.finished(lab.control.load("data", lab.node("a")))
-    assert job.error == "the other end of the copy does not continue"
+    assert job.error == "the other end of the transfer does not continue"
 
 
 async def test_an_order_for_a_node_that_is_down_fails_at_once(lab: Lab) -> None:
-    known, step = lab.node("b"), VolumeStep(action="digest", volume="data")
+    known, step = lab.node("b"), Digest(volume="data")
     lab.b.mark("down")
     with pytest.raises(Unavailable, match="node b is down"):
         await lab.requests.carry_out(known, step, timeout_s=60)
@@ -418,7 +420,7 @@ async def test_several_volumes_are_saved_as_they_were_at_one_moment(lab: Lab, wh
     if when == "paused":
         lab.a.engine.run("1", volume="other")
 
-    def change(step: VolumeStep) -> None:
+    def change(step: NodeStep) -> None:
         if step.action == "send":
             assert (lab.home.hold, lab.a.engine.paused) == (None, set()), "they run again"
             (lab.a.data("other") / "file").write_text("later")
@@ -493,7 +495,7 @@ async def test_absurd_sizes_of_a_node_end_only_the_move(lab: Lab) -> None:
     async def measure(*_: object) -> object:
         return msgspec.Raw(b'{"sizes": {"data": 1%b}}' % (b"0" * 400))
 
-    lab.a.steps.actions["measure"] = measure
+    lab.a.steps.handle(streaming(Measure, measure))
     assert "node a responds wrongly" in (await lab.move()).error
 
 
@@ -512,7 +514,7 @@ async def test_a_backup_fails_if_a_container_could_write_during_the_pause(lab: L
         lab.a.engine.run("2")
 
     with pytest.raises(FailedPrecondition, match="container 2 was not paused all the time"):
-        await lab.a.steps._pauses.run_paused(["data"], 30, work)
+        await lab.a.steps.pauses.run_paused(["data"], 30, work)
     assert not lab.a.engine.paused
 
 
@@ -540,8 +542,8 @@ async def test_what_changes_until_the_service_stops_arrives(lab: Lab, is_mirrore
         (root / name / "same").write_text(name[0])
         os.utime(root / name / "same", ns=(1, 1))
 
-    def change(step: VolumeStep) -> None:
-        if step.is_final and (root / "new").exists():
+    def change(step: NodeStep) -> None:
+        if isinstance(step, Freeze | Push) and step.is_final and (root / "new").exists():
             shutil.rmtree(root / "old")
             (root / "new").rename(root / "old")
             exchange(root / "x", root / "y")
@@ -559,7 +561,7 @@ async def test_what_changes_until_the_service_stops_arrives(lab: Lab, is_mirrore
 
 
 async def test_a_copy_that_differs_is_made_again(lab: Lab) -> None:
-    def spoil(step: VolumeStep) -> None:
+    def spoil(step: NodeStep) -> None:
         if step.action == "digest" and "clean" not in lab.b.actions:
             next(lab.b.data().parent.glob(f"{_STAGED}*/file")).write_text("spoiled")
 
@@ -590,8 +592,8 @@ async def test_volumes_of_a_service_stay_together_when_a_move_fails_at_its_end(l
     lab.add_volume("state", lab.a)
     lab.add_service("app", "data", "state")
 
-    def fail(step: VolumeStep) -> None:
-        if (step.action, step.volume) == ("place", "state"):
+    def fail(step: NodeStep) -> None:
+        if isinstance(step, Place) and step.volume == "state":
             raise Unavailable("no")
 
     lab.b.before = fail
@@ -652,7 +654,7 @@ async def test_a_volume_goes_only_where_it_fits(lab: Lab) -> None:
 
 
 async def test_a_copy_that_outgrows_the_disk_ends_and_is_removed(lab: Lab) -> None:
-    def grow(step: VolumeStep) -> None:
+    def grow(step: NodeStep) -> None:
         if step.action == "mirror":
             (lab.a.data() / "large").write_bytes(os.urandom(60 * MIB))
 

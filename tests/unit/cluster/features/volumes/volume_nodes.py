@@ -16,11 +16,10 @@ from msgspec.structs import replace
 from cluster.agent.node_lines import NodeLines
 from cluster.clock import SystemClock
 from cluster.dispatcher.node_requests import NodeRequests
+from cluster.features.backups.node.steps import BackupSteps
 from cluster.features.volumes.node.steps import VolumeSteps
 from cluster.model.ids import NodeId
-from cluster.model.volume import (
-    VolumeStep,
-)
+from cluster.model.node_step import NodeStep
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import RpcServer
@@ -100,11 +99,14 @@ class FakeNode:
         self.engine = FakeEngine(directory / name / "volumes")
         self.engine.root.mkdir(parents=True)
         self.steps = VolumeSteps(self.engine, directory / name)  # type: ignore[arg-type]
+        self.backups = BackupSteps(self.steps, self.engine, directory / name, frozenset())  # type: ignore[arg-type]
         identity = credentials(name, "worker")
-        self.lines = NodeLines(lambda addr: NodeChannel(addr, identity), Mock(), self.carry_out)
+        self.lines = NodeLines(
+            lambda addr: NodeChannel(addr, identity), Mock(), self.carry_out, self.steps.kinds
+        )
         self.store = store
         self.breaks = ""
-        self.before: Callable[[VolumeStep], object] = lambda _: None
+        self.before: Callable[[NodeStep], object] = lambda _: None
         self.actions: list[str] = []
 
     def data(self, name: str = "data") -> Path:
@@ -119,7 +121,7 @@ class FakeNode:
             for name in (*directories, *files)
         }
 
-    async def carry_out(self, step: VolumeStep, sent: AsyncIterator[bytes], send: Any) -> None:
+    async def carry_out(self, step: NodeStep, sent: AsyncIterator[bytes], send: Any) -> None:
         self.actions.append(step.action)
         self.before(step)
         if step.action == self.breaks:

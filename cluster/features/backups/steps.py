@@ -1,0 +1,127 @@
+"""The steps of backups that the leader sends to nodes: one struct for each action.
+
+A backup run is a transfer, and also uses `KeepMirror`, `Freeze` and `Push` of
+`cluster.features.volumes.steps`. `node.steps` and `node.restore_tests` carry the steps out.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from cluster.features.volumes.steps import GroupStep, PipedStep, TransferStep
+from cluster.model.node_step import NodeStep
+from cluster.model.offsite import Destination, OffsiteSnapshot
+from cluster.model.volume import VolumeBackup
+
+# -- on the node that has the volume ---------------------------------------------------------
+
+
+class LendMirror(TransferStep, frozen=True, kw_only=True, tag="lend"):
+    """Like `KeepMirror`, but the mirror stays for the next backup run, at most for `keep_s`."""
+
+    keep_s: float
+
+
+class RemoveMirror(NodeStep, frozen=True, kw_only=True, tag="unmirror"):
+    """Removes the mirror that `LendMirror` has left."""
+
+    volume: str
+
+
+class Dump(TransferStep, frozen=True, kw_only=True, tag="dump"):
+    """Fills the mirror with the output of a command in a task's container; returns its size."""
+
+    task_id: str
+    command: tuple[str, ...]
+
+
+class Describe(TransferStep, frozen=True, kw_only=True, tag="describe"):
+    """Returns the `FrozenVolume` in the mirror."""
+
+
+class SaveOffsite(TransferStep, frozen=True, kw_only=True, tag="backup"):
+    """Saves the mirror as a snapshot in an off-site repository."""
+
+    repository: Destination
+    snapshot: OffsiteSnapshot = msgspec.field(name="saved")
+
+
+class CheckRestic(NodeStep, frozen=True, kw_only=True, tag="restic"):
+    """Checks that restic is installed."""
+
+
+# -- on a node that keeps backups ------------------------------------------------------------
+
+
+class ExpectBackups(GroupStep, frozen=True, kw_only=True, tag="expect"):
+    """Keeps a directory for the new backup of each volume until the request ends."""
+
+
+class ReceiveBackup(PipedStep, frozen=True, kw_only=True, tag="copy"):
+    """Runs the receiving end of rsync."""
+
+    record: VolumeBackup
+    replaces: tuple[str, ...] = ()  # the ID of an earlier backup that it may build on
+    attempt: int = 0  # after the first one, files are compared by content
+
+
+class SumBackup(TransferStep, frozen=True, kw_only=True, tag="sums"):
+    """Writes the checksums of what `ReceiveBackup` has received, and returns their digest."""
+
+    record: VolumeBackup
+    replaces: tuple[str, ...] = ()
+    attempt: int = 0
+
+
+class PublishBackup(TransferStep, frozen=True, kw_only=True, tag="publish"):
+    """Makes a complete backup of what was received."""
+
+    record: VolumeBackup
+
+
+class RenewBackup(TransferStep, frozen=True, kw_only=True, tag="renew"):
+    """Gives the backup of the run `transfer_id` a later time, as the volume has not changed."""
+
+    record: VolumeBackup
+
+
+class DropBackup(TransferStep, frozen=True, kw_only=True, tag="drop"):
+    """Removes a backup."""
+
+    record: VolumeBackup
+
+
+class VerifyChecksums(NodeStep, frozen=True, kw_only=True, tag="verify"):
+    """Reads the newest backup of the record's generation; returns the names of damaged files."""
+
+    volume: str
+    record: VolumeBackup
+
+
+class RunRestoreTest(NodeStep, frozen=True, kw_only=True, tag="prove"):
+    """Takes a `RestoreTestOrder` as its data, and returns a `RestoreTestResult`."""
+
+
+# -- restores --------------------------------------------------------------------------------
+
+
+class RestoreBackup(TransferStep, frozen=True, kw_only=True, tag="recover"):
+    """Fills the staging directory from a backup that the node keeps."""
+
+    record: VolumeBackup
+    service: str = ""  # the name of the service that restores a dump; "" for any
+
+
+class FetchOffsite(TransferStep, frozen=True, kw_only=True, tag="fetch"):
+    """Fills the staging directory from an off-site snapshot."""
+
+    repository: Destination
+    snapshot: OffsiteSnapshot = msgspec.field(name="saved")
+    service: str = ""
+
+
+class SetAside(NodeStep, frozen=True, kw_only=True, tag="aside"):
+    """Gives the data of a volume to a new volume, and removes the old one."""
+
+    volume: str
+    new_name: str = msgspec.field(name="copy")

@@ -1,0 +1,57 @@
+"""Pairs each kind of step with its handler, and has what the handlers on a node share."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable
+from pathlib import Path
+from typing import Any, NamedTuple, TypeVar
+
+from cluster.errors import ClusterError, FailedPrecondition
+from cluster.executor.disks import measure, wait_full
+from cluster.features.volumes.node.files import in_thread
+from cluster.features.volumes.node.programs import Send
+from cluster.log import log
+from cluster.model.node_step import NodeStep
+
+S = TypeVar("S", bound=NodeStep)
+Received = AsyncIterator[bytes]
+
+
+class Action(NamedTuple):
+    """A kind of step and its handler; a result other than None is sent as JSON."""
+
+    kind: type[NodeStep]
+    handler: Callable[[Any, Received, Send], Awaitable[object]]
+
+
+def plain(kind: type[S], handler: Callable[[S], Awaitable[object]]) -> Action:
+    """Return the action of a handler that needs only its step."""
+    return Action(kind, lambda step, _received, _send: handler(step))
+
+
+def streaming(kind: type[S], handler: Callable[[S, Received, Send], Awaitable[object]]) -> Action:
+    """Return the action of a handler that also receives or sends data."""
+    return Action(kind, handler)
+
+
+async def stay(send: Send) -> None:
+    """Say that a step has begun, and wait for the end of its request."""
+    await send(b"begun")
+    await asyncio.Event().wait()
+
+
+async def clean_up(remove: Callable[[], object]) -> None:
+    """Remove files in a thread; the next start removes what remains."""
+    try:
+        await in_thread(remove)
+    except ClusterError as error:
+        log.warning("cannot clean up after a transfer", error=str(error))
+
+
+async def watch_room(directory: Path, volume: str) -> None:
+    """Raise `FailedPrecondition` when the disk of a directory is down to its reserve."""
+    disk = await wait_full(await in_thread(measure, [str(directory)]), slack_bytes=0)
+    raise FailedPrecondition(
+        f"the disk has no room for volume {volume} ({disk}): free some, or take another node"
+    )

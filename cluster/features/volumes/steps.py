@@ -1,0 +1,143 @@
+"""The steps on volumes that the leader sends to nodes: one struct for each action.
+
+A transfer of a volume's data reads a mirror beside the volume on the source node, and fills a
+staging directory beside the volume on the target node. `node.steps` carries the steps out.
+"""
+
+from __future__ import annotations
+
+from typing import Any, ClassVar
+
+import msgspec
+
+from cluster.model.node_step import NodeStep
+from cluster.model.spec_struct import Labels
+from cluster.model.volume import VolumeStep
+
+
+class TransferStep(NodeStep, frozen=True, kw_only=True):
+    """A step of a transfer that works on one volume."""
+
+    volume: str
+    transfer_id: str = msgspec.field(name="copy")
+
+
+class GroupStep(NodeStep, frozen=True, kw_only=True):
+    """A step of a transfer that works on several volumes at once."""
+
+    volumes: tuple[str, ...]
+    transfer_id: str = msgspec.field(name="copy")
+
+
+class PipedStep(TransferStep, frozen=True, kw_only=True):
+    """One end of a pipe between two nodes; with a `link`, the data bypasses the leader."""
+
+    is_bulk: ClassVar[bool] = True
+    link: str = ""  # see `node.direct_links`
+
+
+class GetSizes(NodeStep, frozen=True, kw_only=True, tag="sizes"):
+    """Returns the size in bytes of one volume, or of all."""
+
+    volume: str = ""
+
+
+class Measure(NodeStep, frozen=True, kw_only=True, tag="measure"):
+    """Returns the `Measures` of volumes; for a move, it also checks that rsync is installed."""
+
+    volumes: tuple[str, ...]
+    is_move: bool = False
+
+
+class Remove(NodeStep, frozen=True, kw_only=True, tag="remove"):
+    """Removes a volume, and the ended containers of tasks that had it."""
+
+    volume: str
+
+
+class Digest(NodeStep, frozen=True, kw_only=True, tag="digest"):
+    """Returns a digest of a volume's files, or of those that a transfer has staged."""
+
+    volume: str
+    transfer_id: str = msgspec.field(default="", name="copy")
+
+
+# -- on the source node ----------------------------------------------------------------------
+
+
+class KeepMirror(TransferStep, frozen=True, kw_only=True, tag="mirror"):
+    """Keeps a mirror of the volume until the request ends; for a move, it records changes."""
+
+    is_move: bool = False
+
+
+class Freeze(GroupStep, frozen=True, kw_only=True, tag="freeze"):
+    """Updates the mirrors, and returns for how many seconds the containers were paused."""
+
+    is_move: bool = False
+    is_final: bool = False  # no container may run with the volumes
+    pause_s: float = 0.0  # the limit of the pause; 0 for no pause
+
+
+class SendArchives(GroupStep, frozen=True, kw_only=True, tag="send"):
+    """Returns an archive of each volume, one after the other."""
+
+    is_bulk: ClassVar[bool] = True
+    is_mirrored: bool = False  # reads the mirrors, not the volumes
+    is_final: bool = False
+    pause_s: float = 0.0
+
+
+class SendPatches(PipedStep, frozen=True, kw_only=True, tag="changes"):
+    """Sends the changes that the last `Freeze` has made to the mirror."""
+
+
+class Push(PipedStep, frozen=True, kw_only=True, tag="push"):
+    """Runs the sending end of rsync."""
+
+    is_mirrored: bool = False
+    is_final: bool = False
+    attempt: int = 0  # after the first one, files are compared by content
+
+
+# -- on the target node ----------------------------------------------------------------------
+
+
+class Create(TransferStep, frozen=True, kw_only=True, tag="create"):
+    """Creates the volume if necessary, and keeps a staging directory until the request ends."""
+
+    labels: Labels = {}
+    is_move: bool = False
+
+    def __call__(self, **members: Any) -> Any:
+        """Transitional."""
+        return VolumeStep(volume=self.volume, copy=self.transfer_id, **members)
+
+
+class ReceiveArchive(TransferStep, frozen=True, kw_only=True, tag="receive"):
+    """Unpacks an archive into the staging directory."""
+
+    is_bulk: ClassVar[bool] = True
+
+
+class ApplyPatches(PipedStep, frozen=True, kw_only=True, tag="patch"):
+    """Applies the output of `SendPatches` to the staging directory."""
+
+
+class Stage(PipedStep, frozen=True, kw_only=True, tag="stage"):
+    """Runs the receiving end of rsync, with the same settings as its `Push`."""
+
+    is_mirrored: bool = False
+    is_final: bool = False
+
+
+class Clean(TransferStep, frozen=True, kw_only=True, tag="clean"):
+    """Empties the staging directory."""
+
+    is_move: bool = False
+
+
+class Place(TransferStep, frozen=True, kw_only=True, tag="place"):
+    """Makes the staging directory the volume's data."""
+
+    is_move: bool = False
