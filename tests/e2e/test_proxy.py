@@ -62,7 +62,7 @@ def test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_
 
     make_own("*.own.test")
     options = (*authority.options, *ON_WORKERS, "--behind", cluster.address(3))
-    code, said = typed(cluster, tmp_path, "stack entry up --certificate site.pem", *options)
+    code, said = typed(cluster, tmp_path, "stack proxy up --certificate site.pem", *options)
     assert code == 0, said
     deploy = "stack deploy -c docker-compose.yml shop"
     assert (
@@ -96,7 +96,7 @@ def test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_
     over_ipv6 = ("curl", "-sk", "--connect-to", f"::[{six[0]}]:", "https://app.test/")
     assert lab.enter(2, *over_ipv6).stdout == f"web / {six[1]}"
 
-    code, said = typed(cluster, tmp_path, "stack entry")
+    code, said = typed(cluster, tmp_path, "stack proxy")
     assert code == 1
     assert "deaf.test gets no answer from shop_api on port 81" in said
     assert "away.test points to" in said
@@ -132,16 +132,16 @@ def test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_
     lab.poweroff(host)
     wait_for("the proxy on another node", lambda: served().startswith("web / "))
     assert served().partition("Subject:")[2] == before
-    cluster.stack("entry", "down", "--yes")
-    assert "proxy is not running" in cluster.stack("entry", code=1).stderr
-    assert typed(cluster, tmp_path, "stack entry up", *authority.options)[0] == 0
+    cluster.stack("proxy", "down", "--yes")
+    assert "proxy is not running" in cluster.stack("proxy", code=1).stderr
+    assert typed(cluster, tmp_path, "stack proxy up", *authority.options)[0] == 0
     wait_for("the new proxy", lambda: served().startswith("web / "))
     assert served().partition("Subject:")[2] == before
     assert authority.requests("new-account") == accounts
     assert STACK in cluster.stack("ls").stdout
     make_own("*.app.test")  # for www.app.test, which has a certificate of the authority
     options = (*authority.options[:4], "--certificate", "site.pem")
-    assert typed(cluster, tmp_path, "stack entry up --ca local", *options)[0] == 0
+    assert typed(cluster, tmp_path, "stack proxy up --ca local", *options)[0] == 0
     routes = cluster.api("GET", "/stackyard/entry")["Routes"]
     assert [one["Certificate"]["IsOwn"] for one in routes if one["Redirect"]] == [True]
     assert get(cluster, root, "https://app.test/", "--insecure").startswith("web / ")
@@ -155,7 +155,7 @@ def test_no_request_is_lost_during_updates_scaling_a_drain_and_a_move_of_the_pro
 ) -> None:
     set_names(cluster.lab, dict.fromkeys(NAMES, cluster.address(1)))
     with cluster.long_heartbeats():
-        up = "stack entry up --behind ADDRESS"
+        up = "stack proxy up --behind ADDRESS"
         assert typed(cluster, tmp_path, up, *authority.options, *ON_WORKERS)[0] == 0
         counts = run_trial(cluster, authority, 1, 10, print)
     assert counts["answered"] > 100

@@ -151,11 +151,11 @@ def main() -> int:
         nargs="+",
         metavar="NAME",
         help="instead, give the running lab of scripts/lab Caddy's image, a certificate authority,"
-        " and on h1 these names for h1; prints the options for `stack entry up`",
+        " and on h1 these domains for h1; prints the options for `stack proxy up`",
     )
     options = parser.parse_args()
     if options.prepare:
-        print("stack entry up", *_prepared(Lab(), options.prepare).options)
+        print("stack proxy up", *_prepared(Lab(), options.prepare).options)
         return 0
     lab, began = Lab("entry", subnet="10.84.0.0/24"), time.monotonic()
     try:
@@ -165,7 +165,7 @@ def main() -> int:
             cluster.restore()
             authority = _prepared(lab, NAMES)
             with cluster.long_heartbeats():
-                cluster.stack("entry", "up", *authority.options, *ON_WORKERS)
+                cluster.stack("proxy", "up", *authority.options, *ON_WORKERS)
                 counts = run_trial(
                     cluster,
                     authority,

@@ -41,8 +41,9 @@ function backupProblem({ Name, Trouble, Error, Kept }) {
   return Trouble && { id: `backups ${Name}`, kind: "warn", title: Name, href: "#/volumes", what: Trouble, why: Error, where: Kept[0]?.Node ?? "", at, times: 1 };
 }
 
-function restoreTestProblem({ id, Name, Proof }) {
-  return Proof?.Error && { id: `restore test ${id}`, kind: "bad", title: Name, href: "#/volumes", what: "its restore test failed", why: Proof.Error, where: "", at: Date.parse(Proof.At), times: 1 };
+function restoreTestProblem(volume) {
+  const test = volume.Proof;
+  return test?.Error && { id: `restore test ${volume.id}`, kind: "bad", title: volume.Name, href: "#/volumes", what: "its restore test failed", why: test.Error, where: "", at: Date.parse(test.At), times: 1 };
 }
 
 function serviceProblem(service, tasks, nodes, now) {

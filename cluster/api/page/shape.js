@@ -131,10 +131,10 @@ export function usageOf(usage) {
 
 // The volumes as the API has them, with an `id`, as nodes may have equal names; `unreported` has the
 // names of nodes that have not told theirs yet, and `backups` the backups of each volume.
-export function volumesOf({ Volumes, Copies, Unreported }) {
-  const all = makeList(Volumes.map((volume) => ({ id: `${volume.Name} ${volume.NodeID}`, ...volume })));
-  all.backups = Copies ?? [];
-  all.unreported = Unreported ?? [];
+export function volumesOf(answer) {
+  const all = makeList(answer.Volumes.map((volume) => ({ id: `${volume.Name} ${volume.NodeID}`, ...volume })));
+  all.backups = answer.Copies ?? [];
+  all.unreported = answer.Unreported ?? [];
   return all;
 }
 

@@ -32,7 +32,7 @@ def test_the_next_leader_brings_back_certificates_and_data(group: ManagerGroup) 
     def deploy(*names: str) -> None:
         web = {**echo("web", list(names)), "volumes": ["data:/data"]}
         del web["deploy"]
-        volumes = {"data": {"x-stack": {"copies": 1, "every": "10s"}}}
+        volumes = {"data": {"x-stack": {"backups": 1, "every": "10s"}}}
         file = group.compose_file({"services": {"web": web}, "volumes": volumes})
         group.stack("deploy", "-c", file, "--resolve-image", "never", "lost")
 
@@ -41,7 +41,7 @@ def test_the_next_leader_brings_back_certificates_and_data(group: ManagerGroup) 
         group.docker("node", "update", "--availability", "pause", node)
     try:
         deploy("first.test")
-        group.stack("entry", "up", "--ca", "local", "--image", IMAGE, "--resolve-image", "never")
+        group.stack("proxy", "up", "--ca", "local", "--image", IMAGE, "--resolve-image", "never")
         group.stack("exec", "lost_web", "sh", "-c", "echo kept > /data/file")
     finally:
         for node in others:
@@ -55,18 +55,18 @@ def test_the_next_leader_brings_back_certificates_and_data(group: ManagerGroup) 
     with healed(group):
         group.lab.poweroff(lost)
         group.asked = group.leader([host for host in HOSTS if host != lost])
-        wait_for("the offer", lambda: "recover lost_data" in group.tasks("lost_web")[-1].error)
-        group.stack("volume", "recover", "lost_data")
+        wait_for("the offer", lambda: "lost_data` takes it" in group.tasks("lost_web")[-1].error)
+        group.stack("backup", "restore", "lost_data")
         wait_for("the service", lambda: served("first.test").startswith("web / "), limit_s=180)
         assert served("first.test").partition("Subject:")[2] == before
         assert group.stack("exec", "lost_web", "cat", "/data/file").stdout == "kept\n"
         deploy("first.test", "second.test")
         wait_for("a new name", lambda: served("second.test").startswith("web / "))
-    group.stack("entry", "down", "--yes")
+    group.stack("proxy", "down", "--yes")
     group.stack("rm", "lost")
     [aside] = wait_for(
         "the old data to be set aside",
         lambda: [one["Name"] for one in listed("Volumes") if one.get("Aside") == "set aside"],
     )
-    group.stack("volume", "rm", "--copies", "--yes", "lost_data")
+    group.stack("backup", "rm", "--yes", "lost_data")
     group.stack("volume", "rm", "--yes", "lost_data", aside)

@@ -308,18 +308,18 @@ def test_the_backups_of_a_volume_and_their_restore_test_are_shown(shop: Shop) ->
     group = shop.group
     check = {"test": ["CMD", "true"], "interval": "1s"}
     service = {**lean(), "volumes": ["rows:/rows"], "healthcheck": check}
-    volumes = {"rows": {"x-stack": {"copies": 1, "elsewhere": True}}}
+    volumes = {"rows": {"x-stack": {"backups": 1, "offsite": True}}}
     file = group.compose_file({"services": {"db": service}, "volumes": volumes})
     group.stack("deploy", "--resolve-image", "never", "-c", file, "kept")
     wait_for(
         "a restore test",
-        lambda: not group.stack("volume", "prove", "kept_rows", code=None).returncode,
+        lambda: not group.stack("backup", "verify", "kept_rows", code=None).returncode,
     )
     with shop.page_at(MANAGERS[0], PHONE) as view:
         view.go("volumes", "Kept on", "healthy", "It is not backed up off-site")
         view.go("", "kept_rows", "is not backed up off-site")
     group.stack("rm", "kept")
-    group.stack("volume", "rm", "--copies", "--yes", "kept_rows")
+    group.stack("backup", "rm", "--yes", "kept_rows")
     group.stack("volume", "rm", "--yes", "kept_rows")
 
 

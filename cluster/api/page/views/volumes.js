@@ -94,7 +94,7 @@ const troubleOf = (backup) => backup.Trouble && html`<span class="error-text">It
 
 function BackupState({ backup }) {
   if (backup.IsDamaged) return html`<${Badge} kind="bad">damaged</${Badge}>`;
-  if (backup.IsRenewed === false) return html`<${Badge} kind="warn" title="stack volume rm --old-copies removes it">not renewed</${Badge}>`;
+  if (backup.IsRenewed === false) return html`<${Badge} kind="warn" title="stack backup rm --stale removes it">stale</${Badge}>`;
   if (backup.Trouble) return html`<${Badge} kind="warn">behind</${Badge}>`;
   if (backup.isOffsite && backup.TakenAt) return html`<${Badge} kind="ok">saved</${Badge}>`;
   return backup.Node ? html`<${Badge} kind="ok">${backup.IsDump ? "dump" : "files"}</${Badge}>` : html`<span class="muted">being made</span>`;

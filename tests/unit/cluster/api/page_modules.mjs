@@ -214,7 +214,7 @@ test("problems come worst first, each with its reason", () => {
 test("a failed restore test and a backup that is behind need attention", () => {
   const failed = { At: "2026-01-02T03:00:00Z", Error: "a file is damaged" };
   const volumes = makeList([{ id: "a", Name: "rows", Proof: failed }, { id: "b", Name: "fine", Proof: { ...failed, Error: "" } }]);
-  volumes.backups = [{ Name: "files", Kept: [], Elsewhere: { TakenAt: "", Trouble: "is not saved elsewhere", Error: "it is full" } }];
+  volumes.backups = [{ Name: "files", Kept: [], Elsewhere: { TakenAt: "", Trouble: "is not backed up off-site", Error: "it is full" } }];
   const found = findProblems({ nodes: makeList([]), services: makeList([]), tasks: makeList([]), volumes }, NOW);
   assert.deepEqual(found.map(({ kind, title, why }) => [kind, title, why]), [["bad", "rows", "a file is damaged"], ["warn", "files", "it is full"]]);
 });

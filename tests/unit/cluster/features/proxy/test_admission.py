@@ -132,14 +132,14 @@ async def test_a_token_needs_a_permission_for_each_domain_and_never_gets_the_pro
         said = await shop(*with_token, *DEPLOY, code=1, file=project(web=name))
         assert f"--allow http={name}" in said
     await shop(*with_token, *DEPLOY, file=project(web="x.a.test"))
-    await shop(*with_token, "entry", code=1)
+    await shop(*with_token, "proxy", code=1)
     assert "x.a.test" in shop.out
     assert "hidden" not in shop.out
     for stack in (STACK, STACK.title()):
         await shop(*with_token, "service", "create", "--detach", "--name", f"{stack}_x",
                    "--label", f"com.docker.stack.namespace={stack}", "i", code=1)  # fmt: skip
     assert "may not" in await shop(
-        *with_token, "entry", "up", "--detach", "--resolve-image", "never", code=1
+        *with_token, "proxy", "up", "--detach", "--resolve-image", "never", code=1
     )
     assert shop.state.service_by_name(SERVICE) is None
 
@@ -166,7 +166,7 @@ async def test_a_token_needs_a_permission_for_each_domain_and_never_gets_the_pro
 async def test_a_wrong_option_deploys_no_proxy(
     shop: Shop, option: str, value: str, words: str
 ) -> None:
-    assert words in await shop("entry", "up", option, value, code=2)
+    assert words in await shop("proxy", "up", option, value, code=2)
 
 
 async def test_the_proxy_runs_once_and_needs_a_node_that_allows_it(shop: Shop) -> None:
