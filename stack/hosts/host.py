@@ -61,7 +61,7 @@ class Host:
     def __init__(
         self, destination: Destination, directory: Path, report: Callable[[Host, str], None]
     ) -> None:
-        """Keep the files of the connection in `directory`, and give lines of progress to `report`."""
+        """Keep the files of the connection in `directory`, and pass progress to `report`."""
         self.destination = destination
         self.name = str(destination) or "this host"
         self.reached_at = ""  # the host's own address at which ssh has arrived
