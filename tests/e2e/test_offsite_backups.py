@@ -1,4 +1,4 @@
-"""A cluster with copies in an S3 bucket is destroyed, and comes back on other hosts."""
+"""A cluster with backups in an S3 bucket is destroyed, and comes back on other hosts."""
 
 from __future__ import annotations
 
@@ -43,11 +43,11 @@ services:
     volumes: [pages:/data]
     deploy: {placement: {constraints: [node.role == manager]}}
 volumes:
-  rows: {x-stack: {elsewhere: true, copies: 1}}
-  uploads: {x-stack: {elsewhere: true}}
+  rows: {x-stack: {offsite: true, backups: 1}}
+  uploads: {x-stack: {elsewhere: true}}  # the older spelling
   pages:
     x-stack:
-      elsewhere: true
+      offsite: true
       dump: [sh, -c, 'cat /data/file || echo nothing']
       restore: [sh, -c, 'cat > /data/file']
 secrets:
@@ -92,7 +92,7 @@ def test_a_destroyed_cluster_comes_back_on_other_hosts(
         return stack("exec", f"shop_{service}", "sh", "-c", script)
 
     def listed(*words: str) -> list[dict[str, Any]]:
-        return cluster.rows("cluster", "elsewhere", *words)
+        return cluster.rows("backup", "offsite", *words)
 
     def join(host: int) -> None:
         token = cluster.token(host=cluster.asked)
@@ -105,20 +105,20 @@ def test_a_destroyed_cluster_comes_back_on_other_hosts(
     lab.enter(
         OLD_MANAGER, "stack", "-H", f"unix://{lab.host(1).stackd_socket}", "image", "push", SMALL
     )
-    refused = stack("cluster", "elsewhere", "set", url, code=1, AWS_SECRET_ACCESS_KEY="x" * 20)
+    refused = stack("backup", "offsite", "set", url, code=1, AWS_SECRET_ACCESS_KEY="x" * 20)
     assert "signature" in refused
-    stack("cluster", "elsewhere", "set", url, "--keep", "last=2")
+    stack("backup", "offsite", "set", url, "--keep", "last=2")
     stack("deploy", "-c", cluster.compose_file(COMPOSE), "shop", WORD="open sesame")
     inside("db", "echo first > /data/file; echo photo > /uploads/file")
     inside("web", "echo page > /data/file")
     wait_for("all to be saved", lambda: [one["State"] for one in listed("ls")] == ["saved"] * 4)
     assert "no service has a volume shop_row " in stack(
-        "cluster", "elsewhere", "save", "shop_row", code=1
+        "backup", "offsite", "run", "shop_row", code=1
     )
-    stack("cluster", "elsewhere", "save", "shop_rows")
+    stack("backup", "offsite", "run", "shop_rows")
     inside("db", "echo second > /data/file")
-    stack("cluster", "elsewhere", "save")
-    good = listed("generations", "shop_rows")
+    stack("backup", "offsite", "run")
+    good = listed("snapshots", "shop_rows")
     assert len(good) == 2, "the oldest of three is gone"
     for name in ("shop_rows", "(cluster)"):
         assert cluster.metric("stackyard_elsewhere_failing", name) == [0]
@@ -143,33 +143,33 @@ def test_a_destroyed_cluster_comes_back_on_other_hosts(
     assert "shop_rows: no node" in waiting
     cluster.wait_running("shop_web", 1)
     assert inside("web", "cat /data/file") == "page\n"
-    assert any("elsewhere" in task.error for task in cluster.tasks("shop_db"))
+    assert any("backup offsite ls" in task.error for task in cluster.tasks("shop_db"))
     join(NEW_WORKER)
     cluster.wait_running("shop_db", 1, limit_s=180)
     found = inside("db", "cat /data/file /uploads/file /data/starts /run/secrets/word")
     assert found == "second\nphoto\nempty\nopen sesame", "only the very first start was empty"
 
-    assert "paused" in stack("cluster", "elsewhere", "save", code=1)
-    assert "elsewhere resume" in stack("cluster", "doctor", code=None)
+    assert "paused" in stack("backup", "offsite", "run", code=1)
+    assert "backup offsite resume" in stack("cluster", "doctor", code=None)
     assert cluster.metric("stackyard_elsewhere_failing", "shop_rows") == [1]
-    assert "volume shop_rows is not saved elsewhere" in stack("volume", "ls")
-    stack("volume", "restore", "shop_rows", "--generation", good[0]["ID"])
+    assert "volume shop_rows is not backed up off-site" in stack("volume", "ls")
+    stack("backup", "restore", "--offsite", "shop_rows", "--snapshot", good[0]["ID"])
     wait_for(
         "the older one",
         lambda: (
             cluster.stack("exec", "shop_db", "cat", "/data/file", code=None).stdout == "first\n"
         ),
     )
-    assert "has no volume shop_row" in stack("volume", "restore", "shop_row", code=1)
-    stack("cluster", "elsewhere", "set", url, "--keep", "last=1")
-    stack("cluster", "elsewhere", "resume")
+    assert "has no volume shop_row" in stack("backup", "restore", "--offsite", "shop_row", code=1)
+    stack("backup", "offsite", "set", url, "--keep", "last=1")
+    stack("backup", "offsite", "resume")
     for _ in range(2):
-        stack("cluster", "elsewhere", "save", "shop_rows")
-    assert listed("generations", "shop_rows")[:-1] == good, "those of before are never removed"
+        stack("backup", "offsite", "run", "shop_rows")
+    assert listed("snapshots", "shop_rows")[:-1] == good, "those of before are never removed"
 
-    stack("cluster", "elsewhere", "pause")
+    stack("backup", "offsite", "pause")
     assert all("paused" in one["State"] for one in listed("ls"))
-    stack("cluster", "elsewhere", "rm")
+    stack("backup", "offsite", "rm")
     assert "there is no destination" in stack("volume", "ls")
     assert "cluster elsewhere rm" in stack("audit")
 

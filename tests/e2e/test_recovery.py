@@ -1,4 +1,4 @@
-"""Services come back from copies when their node is lost; `scripts/recovery-trial` takes longer."""
+"""Services come back from backups when their node is lost; see `scripts/soak recovery`."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import pytest
 from tools.lab.client_host import ClientHost
 from tools.lab.cluster import MANAGER, WORKERS, Cluster, lean, wait_for
 from tools.lab.host import kill, members
-from tools.soak.recovery import RecoveryTrial, newest_copies, workloads
+from tools.soak.recovery import RecoveryTrial, newest_backups, workloads
 from tools.soak.volume_clients import Client
 
 pytestmark = pytest.mark.timeout(900)  # hosts are lost, and waited for
@@ -23,22 +23,22 @@ LOST, SPARE = WORKERS
 
 @pytest.fixture
 def cluster(cluster: Cluster) -> Iterator[Cluster]:
-    """Leaves no copies and no volumes that are still to be set aside."""
+    """Leaves no backups and no volumes that are still to be set aside."""
     yield cluster
     cluster.lab.thaw(LOST)
     cluster.restore()
     wait_for("volumes to be set aside", lambda: "to be set aside" not in states(cluster).values())
-    for name in newest_copies(cluster):
-        cluster.stack("volume", "rm", "--copies", name)
+    for name in newest_backups(cluster):
+        cluster.stack("backup", "rm", name)
 
 
 def states(cluster: Cluster) -> dict[str, str]:
-    """The states of the volumes on the host that was lost."""
-    listed = cluster.rows("volume", "ls", "--node", f"h{LOST}")
-    return {one["Name"]: one["State"] for one in listed}
+    """Whether each volume on the host that was lost is set aside, or is to be."""
+    listed = cluster.api("GET", "/stackyard/volumes")["Volumes"]
+    return {one["Name"]: one.get("Aside", "") for one in listed if one["Node"] == f"h{LOST}"}
 
 
-def test_a_database_and_files_have_all_writes_from_before_their_copies(cluster: Cluster) -> None:
+def test_a_database_and_files_have_all_writes_from_before_their_backups(cluster: Cluster) -> None:
     cluster.load_images("guestbook")
     with ClientHost(cluster.lab).plugged_in() as machine:
         clients = [Client(cluster, machine, one) for one in workloads(2000, 8 * 10**6)]
@@ -67,7 +67,7 @@ def test_a_node_out_of_reach_stops_only_what_asks_for_it_and_its_volumes_are_set
         pids = members(lab.host(LOST))
         return [pid for pid in pids if b"fence_guard" in _command_line(pid)]
 
-    lab, copied = cluster.lab, {"copies": 1, "every": "10s"}
+    lab, backed_up = cluster.lab, {"backups": 1, "every": "10s"}
     # the first restore fails after it has written something
     restore = "cat >> /rows/all; test -e /tries/one || ! touch /tries/one"
     file = {
@@ -77,11 +77,11 @@ def test_a_node_out_of_reach_stops_only_what_asks_for_it_and_its_volumes_are_set
             "dumped": service("true", "rows", "tries"),
         },
         "volumes": {
-            "fenced": {"x-stack": {**copied, "recover_after": "15s"}},
-            "left": {"x-stack": copied},
-            "right": {"x-stack": copied},
+            "fenced": {"x-stack": {**backed_up, "failover_after": "15s"}},
+            "left": {"x-stack": backed_up},
+            "right": {"x-stack": backed_up},
             "rows": {
-                "x-stack": {**copied, "dump": "echo dumped", "restore": ["sh", "-c", restore]}
+                "x-stack": {**backed_up, "dump": "echo dumped", "restore": ["sh", "-c", restore]}
             },
             "tries": {"x-stack": {"scratch": True}},
         },
@@ -91,8 +91,8 @@ def test_a_node_out_of_reach_stops_only_what_asks_for_it_and_its_volumes_are_set
     cluster.stack("deploy", "-c", cluster.compose_file(file), "--resolve-image", "never", "far")
     cluster.stack("node", "update", "--availability", "active", f"h{SPARE}")
     names = {"far_fenced", "far_left", "far_right", "far_rows"}
-    wait_for("the copies", lambda: newest_copies(cluster).keys() >= names)
-    assert "is not lost" in cluster.stack("volume", "recover", "far_left", code=1).stderr
+    wait_for("the backups", lambda: newest_backups(cluster).keys() >= names)
+    assert "is not lost" in cluster.stack("backup", "restore", "far_left", code=1).stderr
     [fenced], [guard] = cluster.wait_running("far_auto", 1), guards()
     kill(guard, signal.SIGKILL)
     wait_for("another guard", lambda: guards() not in ([], [guard]))
@@ -101,17 +101,17 @@ def test_a_node_out_of_reach_stops_only_what_asks_for_it_and_its_volumes_are_set
     lab.link(LOST, "down")
     cluster.wait_for_node(LOST, "down")
     run("pair", "echo later >> /left/log", LOST)
-    wait_for("the offer", lambda: "`stack volume recover far_left` takes it" in reason("pair"))
+    wait_for("the offer", lambda: "`stack backup restore far_left` takes it" in reason("pair"))
     assert f"old, on h{SPARE}" in cluster.stack("status", "far", code=None).stdout
 
-    said = cluster.stack("volume", "recover", "far_left").stdout
+    said = cluster.stack("backup", "restore", "far_left").stdout
     assert f"If h{LOST} is only out of reach, the service may still run" in said
-    cluster.stack("volume", "recover", "far_rows")
+    cluster.stack("volume", "recover", "far_rows")  # the older spelling
     [kept] = lab.host(SPARE).directory.glob("data/stackyard-copies/far_left/*/files/log")
     for name in ("pair", "dumped", "auto"):
         wait_for(f"{name} to run again", partial(is_back, name))
     assert run("pair", "cat /left/log /right/log", SPARE) == "start\n" * 4
-    assert kept.read_text() == "start\n", "the copy is not the volume"
+    assert kept.read_text() == "start\n", "the backup is not the volume"
     assert run("dumped", "cat /rows/all", SPARE) == "dumped\n"
     assert any(
         "the restore of the dump exited with 1" in t.error for t in cluster.tasks("far_dumped")
@@ -126,6 +126,8 @@ def test_a_node_out_of_reach_stops_only_what_asks_for_it_and_its_volumes_are_set
     lab.thaw(LOST)
     wait_for("all to be set aside", lambda: list(states(cluster).values()).count("set aside") == 4)
     wait_for("their names to be free", lambda: not names & states(cluster).keys())
+    listed = cluster.rows("volume", "ls", "--node", f"h{LOST}")
+    assert [one["State"] for one in listed].count("set aside") == 4
     assert [one.host for one in cluster.containers("far_pair")] == [SPARE]
     [aside] = (name for name in states(cluster) if name.startswith("far_left-aside-"))
     cluster.stack("volume", "prune", "--all")

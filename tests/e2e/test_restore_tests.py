@@ -1,4 +1,4 @@
-"""Copies of volumes are proven: their files are read, and their service is started on a clone."""
+"""Restore tests read all files of a backup, and start its service on a clone."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 from tools.lab.cluster import HOSTS, MANAGER, WORKERS, Cluster, lean, wait_for
 
 HOME, KEEPER = WORKERS
-COPIED = {"copies": 1, "every": "10s"}
+BACKED_UP = {"backups": 1, "every": "10s"}
 
 START = """cd /var/lib/postgresql; PATH=$PATH:$(echo /usr/lib/postgresql/*/bin)
 if test -d /live; then
@@ -21,52 +21,52 @@ fi
 exec start-postgres
 """.replace("$", "$$")
 
-# only the live service has /live; all else is what a proof must have, and must not
+# only the live service has /live; all else is what a restore test must have, and must not
 CHECK = """cd /var/lib/postgresql; grep -q ready data/postmaster.pid || exit 1
 grep -rq the-row data/base/5 && grep -q :1538 /proc/net/tcp || exit 1
 test -d /live && exit
 test "$(ls /sys/class/net | grep -v tunl0 | grep -v bonding)" = lo || exit 1
 test -s /run/secrets/own && test ! -e /run/secrets/other && test ! -e /cache/live || exit 1
-touch /var/lib/postgresql/from-the-proof
+touch /var/lib/postgresql/from-the-test
 """.replace("$", "$$")
 
 
 @pytest.fixture
 def cluster(cluster: Cluster) -> Iterator[Cluster]:
-    """Leaves no copies."""
+    """Leaves no backups."""
     yield cluster
     cluster.restore()
     for host in HOSTS:
         for name in cluster.lab.enter(
-            host, "ls", copies(cluster, host), check=False
+            host, "ls", backups_dir(cluster, host), check=False
         ).stdout.split():
-            cluster.stack("volume", "rm", "--copies", name, code=None)
+            cluster.stack("backup", "rm", name, code=None)
 
 
-def copies(cluster: Cluster, host: int) -> str:
+def backups_dir(cluster: Cluster, host: int) -> str:
     return f"{cluster.lab.engine(host, 'GET', '/info')['DockerRootDir']}/stackyard-copies"
 
 
 def deploy(cluster: Cluster, file: Mapping[str, Any]) -> None:
-    """Run the services on `HOME`, with their copies on `KEEPER`."""
+    """Run the services on `HOME`, with their backups on `KEEPER`."""
     for host in (MANAGER, KEEPER):
         cluster.stack("node", "update", "--availability", "pause", f"h{host}")
     path = cluster.compose_file(file)
-    cluster.stack("deploy", "-c", path, "--resolve-image", "never", "--stable", "0", "proof")
+    cluster.stack("deploy", "-c", path, "--resolve-image", "never", "--stable", "0", "tested")
     cluster.stack("node", "update", "--availability", "active", f"h{KEEPER}")
 
 
-def proven(cluster: Cluster, name: str) -> str:
+def verified(cluster: Cluster, name: str) -> str:
     return "".join(r.get("Proven", "") for r in cluster.rows("volume", "ls") if r["Name"] == name)
 
 
-def prove(cluster: Cluster, name: str) -> str:
-    done = cluster.stack("volume", "prove", name, code=None)
-    assert ("proven: " in done.stdout + done.stderr) == (done.returncode == 0)
+def verify(cluster: Cluster, name: str) -> str:
+    done = cluster.stack("backup", "verify", name, code=None)
+    assert ("verified: " in done.stdout + done.stderr) == (done.returncode == 0)
     return done.stdout + done.stderr
 
 
-def test_a_database_is_proven_on_a_clone_and_a_damaged_file_turns_it_red(
+def test_a_database_is_verified_on_a_clone_and_a_damaged_file_turns_it_red(
     cluster: Cluster, tmp_path: Path
 ) -> None:
     def on_keeper(script: str) -> str:
@@ -86,21 +86,23 @@ def test_a_database_is_proven_on_a_clone_and_a_damaged_file_turns_it_red(
     }
     file = {
         "services": {"db": db, "other": {**lean(), "secrets": ["other"]}},
-        "volumes": {"data": {"x-stack": COPIED}, "cache": {}},
+        "volumes": {"data": {"x-stack": BACKED_UP}, "cache": {}},
         "secrets": {name: {"file": str(tmp_path / "secret")} for name in ("own", "other")},
     }
     deploy(cluster, file)
-    [live] = cluster.wait_running("proof_db", 1)
+    [live] = cluster.wait_running("tested_db", 1)
     cluster.enter(live, "touch", "/cache/live")
-    files = f"{copies(cluster, KEEPER)}/proof_data/*/files"
-    wait_for("a copy with the row", lambda: on_keeper(f"grep -s ready {files}/data/*.pid || true"))
+    files = f"{backups_dir(cluster, KEEPER)}/tested_data/*/files"
+    wait_for(
+        "a backup with the row", lambda: on_keeper(f"grep -s ready {files}/data/*.pid || true")
+    )
     wait_for("its report", lambda: "ago" in cluster.stack("volume", "ls").stdout)
 
-    said = prove(cluster, "proof_data")
-    assert "proven: all checksums are right and its service is healthy on a clone" in said
-    assert proven(cluster, "proof_data").endswith(" ago")
-    assert not on_keeper(f"find {files} -name from-the-proof")
-    assert cluster.container_ids("proof_db") == {live.id}
+    said = verify(cluster, "tested_data")
+    assert "verified: all checksums are right and its service is healthy on a clone" in said
+    assert verified(cluster, "tested_data").endswith(" ago")
+    assert not on_keeper(f"find {files} -name from-the-test")
+    assert cluster.container_ids("tested_db") == {live.id}
     assert not cluster.lab.engine(KEEPER, "GET", "/volumes")["Volumes"]
 
     # as a failing disk does it: size and time stay
@@ -108,23 +110,27 @@ def test_a_database_is_proven_on_a_clone_and_a_damaged_file_turns_it_red(
         f"for f in {files}/data/base/1/PG_VERSION; do t=$(stat -c %y $f);"
         ' printf X | dd of=$f conv=notrunc; touch -d "$t" $f; done'
     )
-    assert "is damaged: data/base/1/PG_VERSION" in prove(cluster, "proof_data")
-    assert proven(cluster, "proof_data").startswith("FAILED ")
+    assert "is damaged: data/base/1/PG_VERSION" in verify(cluster, "tested_data")
+    assert verified(cluster, "tested_data").startswith("FAILED ")
     doctor = cluster.stack("cluster", "doctor", code=1).stdout
-    assert "volume proof_data: its proof of" in doctor
-    assert cluster.metric("stackyard_volume_proof_failed", "proof_data") == [1]
-    assert cluster.metric("stackyard_volume_last_proof_timestamp_seconds", "proof_data")[0] > 0
-    assert cluster.metric("stackyard_volume_copy_max_age_seconds", "proof_data")[0] > 0
-    wait_for("a whole copy again", lambda: "proven: " in prove(cluster, "proof_data"), pause_s=3)
-    assert "its proof of" not in cluster.stack("cluster", "doctor", code=None).stdout
+    assert "volume tested_data: its restore test of" in doctor
+    assert cluster.metric("stackyard_volume_proof_failed", "tested_data") == [1]
+    assert cluster.metric("stackyard_volume_last_proof_timestamp_seconds", "tested_data")[0] > 0
+    assert cluster.metric("stackyard_volume_copy_max_age_seconds", "tested_data")[0] > 0
+    wait_for(
+        "a whole backup again", lambda: "verified: " in verify(cluster, "tested_data"), pause_s=3
+    )
+    assert "its restore test of" not in cluster.stack("cluster", "doctor", code=None).stdout
 
 
-def test_proofs_come_at_their_time_and_say_what_they_have_not_proven(cluster: Cluster) -> None:
+def test_restore_tests_come_at_their_time_and_say_what_they_have_not_verified(
+    cluster: Cluster,
+) -> None:
     def service(name: str, script: str = "true", **more: Any) -> dict[str, Any]:
         command = ["sh", "-c", f"trap exit TERM; {script}; while :; do sleep 0.2; done"]
         return {**lean(), "command": command, "volumes": [f"{name}:/data"], **more}
 
-    soon = {**COPIED, "prove_at": "@every 5s"}
+    soon = {**BACKED_UP, "verify_at": "@every 5s"}
     write = "echo text > /data/file"
     check = {"test": "! grep -qs wrong /data/restored", "interval": "1s"}
     pinned = lean(placement={"constraints": [f"node.hostname==h{HOME}"]})["deploy"]
@@ -141,7 +147,7 @@ def test_proofs_come_at_their_time_and_say_what_they_have_not_proven(cluster: Cl
         volumes[name] = {"x-stack": {**soon, "dump": f"echo {text}", "restore": restore}}
     deploy(cluster, {"services": services, "volumes": volumes})
     found = {
-        name: wait_for(name, lambda name=name: proven(cluster, f"proof_{name}"), limit_s=300)
+        name: wait_for(name, lambda name=name: verified(cluster, f"tested_{name}"), limit_s=300)
         for name in services
     }
     assert found["plain"].endswith("ago (no health check)")

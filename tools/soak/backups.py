@@ -1,6 +1,6 @@
-"""A service with two volumes that get copies, for tests, `scripts/copy-trial` and its benchmark.
+"""A service with two volumes that get backups, for tests, `scripts/soak backups` and a benchmark.
 
-The manager takes no tasks, so one worker has the data and the other the copies.
+The manager takes no tasks, so one worker has the data and the other the backups.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ VOLUMES = ("kept_first", "kept_second")
 FAULTS = ("stackd of source", "stackd of target", "stackd of leader")
 DISK_FAULTS = ("crash of source", "crash of target", "full disk of source", "full disk of target")
 
-# the second number is the first, or one behind; the file gives each round something to send
+# the second number is the first, or one behind; the file gives each run something to send
 _WRITER = (
     "trap exit TERM; i=$(cat /1/n || echo 0); while i=$((i+1)); do for d in 1 2; do"
     " echo $i > /$d/new; mv /$d/new /$d/n; done;"
@@ -59,12 +59,12 @@ class CopyTrial:
         self.source, [self.target] = task.host, set(WORKERS) - {task.host}
 
     def listed(self) -> dict[str, Any]:
-        """What the API says of the copies, by volume."""
-        copies = self.cluster.api("GET", "/stackyard/volumes")["Copies"]
-        return {one["Name"]: one for one in copies if one["Name"] in VOLUMES}
+        """What the API says of the backups, by volume."""
+        backups = self.cluster.api("GET", "/stackyard/volumes")["Copies"]
+        return {one["Name"]: one for one in backups if one["Name"] in VOLUMES}
 
     def records(self) -> list[tuple[VolumeBackup, Path]]:
-        """The whole copies on the target's disk, each with its directory."""
+        """The whole backups on the target's disk, each with its directory."""
         found = (self.docker_dir(self.target) / "stackyard-copies").glob("kept_*/[!.]*/copy.json")
         return [(msgspec.json.decode(p.read_bytes(), type=VolumeBackup), p.parent) for p in found]
 
@@ -77,10 +77,10 @@ class CopyTrial:
 
         def is_there() -> bool:
             kept = [[c for c in one["Kept"] if c["IsRenewed"]] for one in self.listed().values()]
-            new = [copy for copy, _ in self.records() if copy.taken_at > now]
+            new = [backup for backup, _ in self.records() if backup.taken_at > now]
             return [len(one) for one in kept] == [1, 1] and len(new) == len(VOLUMES)
 
-        wait_for("a copy", is_there, limit_s=limit_s)
+        wait_for("a backup", is_there, limit_s=limit_s)
 
     def check(self) -> int:
         """Check that the target has both volumes whole and of one moment; return its number."""
@@ -89,7 +89,7 @@ class CopyTrial:
             kept = self.records()
             moments = (
                 {c.volume: directory for c, directory in kept if c.same_since <= at <= c.taken_at}
-                for at in sorted((copy.taken_at for copy, _ in kept), reverse=True)
+                for at in sorted((backup.taken_at for backup, _ in kept), reverse=True)
             )
             whole = next((one for one in moments if len(one) == len(VOLUMES)), None)
             assert whole, f"no moment has both volumes: {kept}"
@@ -106,17 +106,21 @@ class CopyTrial:
         return first
 
     def suffer(self, fault: str, rng: random.Random) -> None:
-        """Cause a fault at a random moment of a round, and check the copies after it."""
+        """Cause a fault at a random moment of a run, and check the backups after it."""
         before = self.check()
         what, _, who = fault.partition(" of ")
         host = {"source": self.source, "target": self.target, "leader": MANAGER}[who]
         top = self.docker_dir(self.target) / "stackyard-copies"
         if not what.startswith("full"):
-            wait_for("a round", lambda: list(top.glob("kept_*/.new-*")), limit_s=180, pause_s=0.01)
+            wait_for(
+                "a backup run", lambda: list(top.glob("kept_*/.new-*")), limit_s=180, pause_s=0.01
+            )
             time.sleep(rng.uniform(0, 1.0))
         with self._fault(what, host):
             if what.startswith("full"):
-                wait_for("a round to fail", lambda: self.listed()[VOLUMES[0]]["Error"], limit_s=180)
+                wait_for(
+                    "a backup run to fail", lambda: self.listed()[VOLUMES[0]]["Error"], limit_s=180
+                )
             if fault not in ("crash of target", "stackd of target"):
                 self.check()
         assert self.check() >= before or what == "crash"

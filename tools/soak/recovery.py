@@ -1,7 +1,7 @@
-"""Destroys the host of services that are written to, and recovers them: `scripts/recovery-trial`.
+"""Destroys the host of services that are written to, and recovers them: `scripts/soak recovery`.
 
 The services are PostgreSQL, many small files, and one large file. They run on one worker and have
-their copies on the other. In each round their host loses its power at a random moment, never gets
+their backups on the other. In each round their host loses its power at a random moment, never gets
 its data back, and joins as a new node. The short form is an end-to-end test.
 """
 
@@ -32,7 +32,7 @@ from tools.soak.volume_clients import DB, STACK, Client, Workload
 
 LIMIT_S = 1800.0
 SLACK_S = 10.0
-"""The leader looks for due copies each second, and waits five after a round."""
+"""The leader looks for due backups each second, and waits five after a run."""
 
 
 def workloads(files: int, large_bytes: int) -> list[Workload]:
@@ -62,14 +62,14 @@ class RecoveryTrial:
         self._rng = random.Random(seed)
         self._say = say
         self._lost: dict[str, set[int]] = {volume: set() for volume in self._clients}
-        self._seen: dict[str, float] = {}  # the time of each volume's newest copy
+        self._seen: dict[str, float] = {}  # the time of each volume's newest backup
         self._took_s = dict.fromkeys(self._clients, 0.0)  # the longest that one was on its way
         self.losses_s: dict[str, list[float]] = {volume: [] for volume in self._clients}
 
     def run(self, rounds: int, every_s: int, failover_after_s: int = 0) -> None:
         """Deploy the services and play; with `failover_after_s` nobody types a command."""
         host, other = WORKERS
-        self._deploy(other, {"every": f"{every_s}s", "recover_after": f"{failover_after_s}s"})
+        self._deploy(other, {"every": f"{every_s}s", "failover_after": f"{failover_after_s}s"})
         with contextlib.ExitStack() as writing:
             for client in self._clients.values():
                 wait_for("it to start", partial(client.ask, "identity"), limit_s=LIMIT_S, pause_s=1)
@@ -78,11 +78,11 @@ class RecoveryTrial:
             self._cluster.stack("node", "update", "--availability", "active", f"h{other}")
             for number in range(1, rounds + 1):
                 since = _now_s()
-                wait_for("copies", partial(self._has_copies, since), limit_s=LIMIT_S, pause_s=0.5)
+                wait_for("backups", partial(self._has_backups, since), limit_s=LIMIT_S, pause_s=0.5)
                 moment = time.monotonic() + (wait_s := self._rng.uniform(0, 2 * every_s))
                 self._say(f"round {number}: h{host} is destroyed in {wait_s:.1f} s")
                 while time.monotonic() < moment:
-                    self._has_copies(since)
+                    self._has_backups(since)
                     time.sleep(min(0.5, max(0, moment - time.monotonic())))
                 self._lose(host, every_s, is_typed=not failover_after_s)
                 if number < rounds:
@@ -94,13 +94,13 @@ class RecoveryTrial:
             self._cluster.stack("node", "update", "--availability", "pause", f"h{host}")
         loads = [client.workload for client in self._clients.values()]
         services = {one.name: dict(one.compose()) for one in loads}
-        volumes = {one.volumes[0]: {"x-stack": {"copies": 1, **policy}} for one in loads}
+        volumes = {one.volumes[0]: {"x-stack": {"backups": 1, **policy}} for one in loads}
         file = self._cluster.compose_file({"services": services, "volumes": volumes})
         self._cluster.stack("deploy", "-c", file, "--detach", "--resolve-image", "never", STACK)
 
-    def _has_copies(self, since: float) -> bool:
-        """Whether all volumes have a copy of a later time; notes how long copies take."""
-        for volume, at in newest_copies(self._cluster).items():
+    def _has_backups(self, since: float) -> bool:
+        """Whether all volumes have a backup of a later time; notes how long backups take."""
+        for volume, at in newest_backups(self._cluster).items():
             if volume in self._clients and at > max(since, self._seen.get(volume, 0)):
                 self._seen[volume] = at
                 self._took_s[volume] = max(self._took_s[volume], _now_s() - at)
@@ -111,11 +111,11 @@ class RecoveryTrial:
         self._lab.poweroff(host)
         off_at = time.monotonic()
         self._cluster.wait_for_node(host, "down")
-        taken = newest_copies(self._cluster)
+        taken = newest_backups(self._cluster)
         for volume, client in self._clients.items():
             if is_typed:
                 wait_for("the offer", partial(self._is_offered, client, volume))
-                self._cluster.stack("volume", "recover", volume)
+                self._cluster.stack("backup", "restore", volume)
         for volume, client in self._clients.items():
             wait_for("writes", partial(client.has_written_since, off_at + 1), limit_s=LIMIT_S)
             back_s = next(at for _, at in client.acknowledged if at > off_at + 1) - lost_at
@@ -135,7 +135,7 @@ class RecoveryTrial:
             promised_s = max(every_s, took_s) + took_s + SLACK_S
             self._say(
                 f"  {volume}: {len(acknowledged) - len(lost)} writes are there, the last"
-                f" {len(lost)} ({loss_s:.1f} s) are lost; a copy took up to {took_s:.1f} s; writes"
+                f" {len(lost)} ({loss_s:.1f} s) are lost; a backup took up to {took_s:.1f} s; writes"
                 f" again after {back_s:.0f} s"
             )
             assert loss_s <= promised_s, f"{volume}: more than {promised_s:.0f} s are lost"
@@ -144,7 +144,7 @@ class RecoveryTrial:
 
     def _is_offered(self, client: Client, volume: str) -> bool:
         errors = (task.error for task in self._cluster.tasks(client.workload.service))
-        return any("the newest copy is" in one and f"recover {volume}" in one for one in errors)
+        return any("the newest backup is" in one and f"restore {volume}" in one for one in errors)
 
     def _replace(self, host: int) -> None:
         """Let a host without data, state and containers join in place of one that is off."""
@@ -165,15 +165,15 @@ class RecoveryTrial:
         self._cluster.wait_for_node(host, "ready")
 
 
-def newest_copies(cluster: Cluster) -> dict[str, float]:
-    """The Unix time of each volume's newest copy on the disks of the hosts that are on."""
+def newest_backups(cluster: Cluster) -> dict[str, float]:
+    """The Unix time of each volume's newest backup on the disks of the hosts that are on."""
     found: dict[str, float] = {}
     for host in filter(lambda one: running(one, "init"), cluster.lab.hosts()):
         top = cluster.lab.path_in(host.index, host.directory / "data/stackyard-copies")
         with contextlib.suppress(FileNotFoundError):  # replaced meanwhile
             for path in top.glob("*/[!.]*/copy.json"):
-                copy = msgspec.json.decode(path.read_bytes(), type=VolumeBackup)
-                found[copy.volume] = max(copy.taken_at / 1e9, found.get(copy.volume, 0))
+                backup = msgspec.json.decode(path.read_bytes(), type=VolumeBackup)
+                found[backup.volume] = max(backup.taken_at / 1e9, found.get(backup.volume, 0))
     return found
 
 
@@ -182,19 +182,21 @@ def _now_s() -> float:
 
 
 def command_line() -> argparse.ArgumentParser:
-    """The options of `scripts/recovery-trial`."""
+    """The options of `scripts/soak recovery`."""
     parser = argparse.ArgumentParser(
-        prog="scripts/recovery-trial",
+        prog="scripts/soak recovery",
         description="Destroy the host of PostgreSQL, many small files and one large file at random"
-        " moments, recover them from their copies, and look for every write that was acknowledged"
+        " moments, recover them from their backups, and look for every write that was acknowledged"
         " before. Needs root, and five times the large file on the disk.",
     )
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--rounds", type=int, default=10)
-    parser.add_argument("--every", type=int, default=60, help="seconds between copies")
+    parser.add_argument("--every", type=int, default=60, help="seconds between backups")
     parser.add_argument("--files", type=int, default=100_000, help="0 for none")
     parser.add_argument("--large-mb", type=int, default=2000, help="0 for none")
-    parser.add_argument("--recover-after", type=int, default=0, help="seconds; 0 for by hand")
+    parser.add_argument(
+        "--failover-after", "--recover-after", type=int, default=0, help="seconds; 0 for by hand"
+    )
     parser.add_argument("--file-system", choices=FILE_SYSTEMS, help="default: the machine's")
     parser.add_argument("--heartbeat", default="1s", help="longer on a busy machine")
     parser.add_argument("--name", default="recovery", help="of the lab")
@@ -232,9 +234,9 @@ def main() -> int:
         with _hosts(options) as cluster, ClientHost(cluster.lab).plugged_in() as machine:
             clients = [Client(cluster, machine, one) for one in loads]
             trial = RecoveryTrial(cluster, clients, options.seed, partial(print, flush=True))
-            trial.run(options.rounds, options.every, options.recover_after)
+            trial.run(options.rounds, options.every, options.failover_after)
     except (AssertionError, LabError) as error:
-        print(f"recovery-trial: seed {options.seed}: {error}", file=sys.stderr)
+        print(f"soak recovery: seed {options.seed}: {error}", file=sys.stderr)
         return 1
     losses = ", ".join(f"{name} {max(one):.1f} s" for name, one in trial.losses_s.items())
     print(f"{options.rounds} rounds in {time.monotonic() - began:.0f} s; most lost: {losses}")

@@ -31,7 +31,7 @@ def backup_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
             is_safe = bool(one.sets) and now - one.sets[0].taken_at <= one.max_age_ns
             remedy = one.home.backup_error or (
                 "wait until its node is ready and a backup has arrived; for a large volume raise"
-                " every, or `stack volume rate`"
+                " every, or `stack backup rate`"
             )
             source = state.node(one.home.node_id)
             if source and (found := len(targets(state, one.group, source))) < one.group.backups:
@@ -62,7 +62,7 @@ def backup_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
             node.shown_name,
             f"a backup of volume {backup.volume} is kept, but not renewed, as {why};"
             f" it is {age_of(backup.taken_at, now).text} old",
-            f"if nobody needs it: stack volume rm --old-copies {backup.volume}",
+            f"if nobody needs it: stack backup rm --stale {backup.volume}",
         )
 
 

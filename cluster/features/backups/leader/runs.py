@@ -176,7 +176,7 @@ class BackupRuns:
             one for one in (left_backups(state) if only_left else every) if one[1].volume == name
         ]
         if not found:
-            raise NotFound(f"volume {name} has no {'old ' * only_left}backups")
+            raise NotFound(f"volume {name} has no {'stale ' * only_left}backups")
         for node, backup in sorted(found, key=lambda one: one[0].status.state != "ready"):
             await self._order(node, "drop", backup)
         return list({node.id: node for node, _ in found}.values())

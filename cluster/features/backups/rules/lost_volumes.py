@@ -185,8 +185,8 @@ def offer_for(state: ClusterState, name: str, now: Timestamp) -> Offer | None:
     age, obstacle = age_of(newest.taken_at, now), _obstacle(state, newest)
     text = f"the newest backup is {age.text} old, on {newest.node.shown_name}"
     if obstacle:
-        return Offer(f"{text}, {obstacle}: see `stack volume recover {name}`", age.until)
-    text += f": `stack volume recover {name}` takes it"
+        return Offer(f"{text}, {obstacle}: see `stack backup restore {name}`", age.until)
+    text += f": `stack backup restore {name}` takes it"
     try:
         if (limit_s := stops_after_s(state, name)) and (
             error := homes_of(state)[name].failover_error

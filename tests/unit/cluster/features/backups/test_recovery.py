@@ -140,7 +140,7 @@ def _without_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_a_waiting_task_names_the_newest_backup_and_its_age_stays_right() -> None:
     world = World()
     world.keep("c", age_s=900)
-    offer = "; the newest backup is 4 minutes old, on b: `stack volume recover data` takes it)"
+    offer = "; the newest backup is 4 minutes old, on b: `stack backup restore data` takes it)"
     assert world.reason.endswith(offer)
     assert world.schedule().wake_at == world.clock.now() + 50 * SECOND_NS
     world.clock.advance(3 * 3600)
