@@ -27,7 +27,7 @@ from stack.compose.tree import (
     text_of,
 )
 from stack.engine.payloads import Json
-from stack.engine_api.backup_policy import BACKUPS_LABEL
+from stack.engine_api.backup_policy import BACKUPS_LABEL, FORMER_KEYS
 from stack.engine_api.well_known import EXTENSION_LABEL
 
 _LABEL: Final = f'Labels["{EXTENSION_LABEL}"]'
@@ -101,6 +101,7 @@ _WORDS: Final = {
     "allow_at": "host_ip",
     "hide_client": "x-hide-client",
     "host_ips": "host_ip",
+    **FORMER_KEYS,
 }
 """Members further down whose keys have other names."""
 

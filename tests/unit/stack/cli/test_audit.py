@@ -30,7 +30,7 @@ def change(name: str, note: str = "") -> dict[str, str]:
     return {"Deed": "updated", "Kind": "service", "Name": name, "Note": note}
 
 
-def test_an_entry_is_one_line(cli: Cli) -> None:
+def test_a_record_is_one_line(cli: Cli) -> None:
     cli.engine.audit = [entry()]
     heading, line = cli("audit").splitlines()
     assert heading.split() == [

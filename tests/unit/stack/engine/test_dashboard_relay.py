@@ -181,7 +181,7 @@ async def test_an_unauthenticated_browser_gets_a_readable_message(new_browser: B
     assert (status, text[:27]) == (401, "this browser has no access:")
 
 
-async def test_the_page_works_through_a_forwarded_port(browser: Browser) -> None:
+async def test_the_dashboard_works_through_a_forwarded_port(browser: Browser) -> None:
     """As with ``ssh -L 9000:127.0.0.1:…``."""
     async with browser.session.get(
         f"{browser.root}/nodes", headers={"Host": "localhost:9000"}
