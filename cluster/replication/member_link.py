@@ -8,6 +8,7 @@ message that cannot be delivered is dropped, and Raft sends it again.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import itertools
 import math
 from collections import deque
@@ -28,13 +29,17 @@ from cluster.replication.chunks import ChunkSizer, call_timeout_s
 from cluster.replication.driver import Driver
 from cluster.rpc import methods
 from cluster.rpc.channel import NodeChannel
-from cluster.rpc.error_status import NotConnected
+from cluster.rpc.error_status import DeadlineExceeded, NotConnected
 from cluster.rpc.messages import BatchChunk, RaftBatch
 from cluster.task_group import TaskGroup
 
 CALL_TIMEOUT_S: Final = 1.5
 SLOW_CALL_TIMEOUT_S: Final = 4.0
 """The timeout of every second attempt, as connecting takes several round trips."""
+
+BUSY_CALL_TIMEOUT_S: Final = 10.0
+"""The timeout for a member that accepts connections but did not respond in time. A failed call ends
+its connection, so with short timeouts alone no handshake with a busy member would ever finish."""
 
 BATCH_DELAY_S: Final = 0.05
 """Small messages wait this long for the previous call, so that a fast link needs fewer calls."""
@@ -148,6 +153,7 @@ class MemberLink:
         self._accepts_chunks = True
         self._numbers = itertools.count(1)
         self._failures = 0
+        self._is_busy = False  # see `BUSY_CALL_TIMEOUT_S`
         self._is_failing = False
         self._last_reply_s = 0.0
         self._overdue_at_s = math.inf
@@ -232,8 +238,8 @@ class MemberLink:
 
     async def _send_small(self, batch: tuple[Message, ...]) -> None:
         timeout_s = SLOW_CALL_TIMEOUT_S if self._failures % 2 else CALL_TIMEOUT_S
-        began_s = asyncio.get_running_loop().time()
-        if await self._call(batch, timeout_s + 2 * self._silence_s):
+        began_s, is_typical = asyncio.get_running_loop().time(), not self._is_busy
+        if await self._call(batch, timeout_s + 2 * self._silence_s) and is_typical:
             recent = self._round_trips_s
             recent.append(asyncio.get_running_loop().time() - began_s)
             self._silence_s = SILENT_ROUND_TRIPS * (min(recent) + max(recent))
@@ -243,6 +249,8 @@ class MemberLink:
         """Deliver a small batch; return whether it has arrived."""
         began_s = asyncio.get_running_loop().time()
         self._overdue_at_s = min(self._overdue_at_s, began_s + CALL_TIMEOUT_S)
+        if self._is_busy:
+            timeout_s = max(timeout_s, BUSY_CALL_TIMEOUT_S)
         channel: NodeChannel | None = None
         try:
             channel = self._connection.get()
@@ -259,10 +267,15 @@ class MemberLink:
             if not has_later_reply and (channel is None or await self._connection.drop(channel)):
                 self._record_failure(str(error))
                 self._drop_entries()
+                self._is_busy = False
+                if channel is not None and isinstance(error, DeadlineExceeded):
+                    with contextlib.suppress(NotConnected):
+                        await channel.reach()
+                        self._is_busy = self._failures > 0  # unless it has replied meanwhile
             return False
         self._last_reply_s, self._overdue_at_s = asyncio.get_running_loop().time(), math.inf
         if self._failures:
-            self._failures = 0
+            self._failures, self._is_busy = 0, False
             log.info("raft member reached", member=self._raft_id)
         if self._is_sending_whole:
             self._member.report_progress()

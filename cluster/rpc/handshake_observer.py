@@ -54,6 +54,7 @@ class HandshakeObserver:
         """Why the client was probably refused and what to do, "" if it was not."""
         self._greeted_at_s: float | None = None
         self._has_answered = False
+        self._has_closed = False
 
     def client_sent(self, data: bytes) -> None:
         """Handle data from the client."""
@@ -84,8 +85,10 @@ class HandshakeObserver:
         is_rejection = (
             self._greeted_at_s is not None and now_s - self._greeted_at_s < _REJECTED_WITHIN_S
         )
-        if is_rejection and not self._has_answered:
+        # A client that left before gRPC's response resets the connection when that arrives.
+        if is_rejection and not (self._has_answered or self._has_closed):
             self.failure = UNKNOWN_MANAGER
+        self._has_closed = True
 
     def server_closed(self) -> None:
         """Record that gRPC closed the connection."""

@@ -71,6 +71,11 @@ CHANNEL_OPTIONS: Final[Options] = (
     ("grpc.enable_http_proxy", 0),  # nodes connect directly
 )
 
+RAFT_OPTIONS: Final[Options] = tuple(
+    {**dict(CHANNEL_OPTIONS), "grpc.min_reconnect_backoff_ms": 10_000}.items()
+)
+"""For Raft's messages: `cluster.replication.member_link` decides how long a handshake may take."""
+
 SESSION_OPTIONS: Final[Options] = (
     *(
         option

@@ -6,6 +6,7 @@ import asyncio
 import random
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
 from pathlib import Path
 
 from cluster.clock import SystemClock
@@ -22,6 +23,7 @@ from cluster.rpc.channel import NodeChannel
 from cluster.rpc.methods import RAFT_BATCH_CHUNK
 from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import RpcServer
+from cluster.rpc.settings import RAFT_OPTIONS
 from cluster.store.codec import decode_snapshot, encode_snapshot
 from cluster.store.state import ClusterState
 from tests.support.identities import credentials
@@ -77,7 +79,10 @@ async def managers_over(
                 config, random.Random(raft_id), found.snapshot, found.hard, found.entries
             )
             peers = RaftPeers(
-                raft_id, "", books[raft_id], lambda addr, own=own: NodeChannel(addr, own)
+                raft_id,
+                "",
+                books[raft_id],
+                partial(NodeChannel, credentials=own, options=RAFT_OPTIONS),
             )
             driver = Driver(core, storage, peers, DriverOptions())
             peers.attach(driver)

@@ -210,6 +210,8 @@ def test_a_client_that_gives_up_waiting_is_not_refused() -> None:
     observer = HandshakeObserver()
     observer.client_sent(hello)
     observer.client_closed(2.0)  # gRPC was too busy to greet it
+    observer.server_sent(flight, 2.5)
+    observer.client_closed(2.5)  # the reset that answers the late greeting
     assert observer.failure == ""
     observer = HandshakeObserver()
     observer.client_sent(hello)
