@@ -22,21 +22,23 @@ from cluster.clock import Clock
 from cluster.daemon.state_dir import StateDir
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unauthenticated
+from cluster.features.backups import steps
 from cluster.features.backups.leader.recovery import leave_behind
 from cluster.features.backups.node.restic import Restic
 from cluster.features.backups.rules import offsite as rules
-from cluster.features.backups.rules.groups import Group, backed_up_names, desired_backups
+from cluster.features.backups.rules.groups import Group, backed_up_names, restoring_service
 from cluster.features.registry.storage.image_store import ImageStore
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S
-from cluster.features.volumes.leader.transfers import Report, Step
+from cluster.features.volumes.leader.transfers import Report
 from cluster.features.volumes.rules import companions, why_not_on
+from cluster.features.volumes.steps import TransferStep
 from cluster.locality.homes import homes_of, set_home
 from cluster.log import log
 from cluster.model.node import Node
+from cluster.model.node_step import NodeStep
 from cluster.model.offsite import CLUSTER, FEATURE, Destination, Offsite, OffsiteSnapshot, Saved
 from cluster.model.units import Timestamp
-from cluster.model.volume import VolumeStep
 from cluster.replication.backup_file import decrypt_backup, encrypt_backup
 from cluster.store.formats import use_format
 from cluster.store.state import ClusterState
@@ -165,7 +167,7 @@ class OffsiteBackups:
 
         async def check(node: Node) -> str:
             try:
-                await self._carry_out(node, VolumeStep(action="restic"), CHECK_TIMEOUT_S)
+                await self._carry_out(node, steps.CheckRestic(), CHECK_TIMEOUT_S)
             except ClusterError as error:
                 return str(error)
             return ""
@@ -231,6 +233,7 @@ class OffsiteBackups:
             is_shared = backed_up_names(self._store.view()).isdisjoint(group.names)
             async with self._volumes.rounds.frozen(group, is_shared=is_shared) as frozen:
                 for name, record in frozen.records.items():
+                    there = setting.for_node(name)
                     size = 0 if record.is_empty else max(1, record.size_bytes)
                     if not (size or is_ordered) and setting.saved.get(name, Saved()).size_bytes:
                         raise FailedPrecondition(
@@ -241,8 +244,8 @@ class OffsiteBackups:
                     new = OffsiteSnapshot(
                         at=frozen.taken_at, line=lines[name], is_dump=record.is_dump
                     )
-                    step = frozen.step(
-                        action="backup", volume=name, repository=setting.for_node(name), saved=new
+                    step = steps.SaveOffsite(
+                        volume=name, transfer_id=frozen.run_id, repository=there, snapshot=new
                     )
                     await self._carry_out(frozen.source, step, TRANSFER_TIMEOUT_S)
                     await self._note(setting, (name,), at=new.at, size_bytes=size, error="")
@@ -304,13 +307,17 @@ class OffsiteBackups:
         state = self._store.view()
         setting = rules.the_offsite(state)
 
-        async def fill(step: Step) -> None:
-            name = step(action="").volume
+        async def fill(into: TransferStep) -> None:
+            name = into.volume
             report(f"fetching snapshot {chosen[name].id[:8]} of {name} to {node.shown_name}")
             await self._admit_nodes(replace(setting, saved={}), name)
-            fetch = step(action="fetch", repository=setting.for_node(name), saved=chosen[name])
-            if desired := desired_backups(state).get(name):
-                fetch = replace(fetch, service=desired.service.spec.name)
+            fetch = steps.FetchOffsite(
+                volume=name,
+                transfer_id=into.transfer_id,
+                repository=setting.for_node(name),
+                snapshot=chosen[name],
+                service=restoring_service(state, name),
+            )
             await self._carry_out(node, fetch, TRANSFER_TIMEOUT_S)
             if is_awaited and tuple(chosen) not in rules.awaited(self._store.view()):
                 raise FailedPrecondition(f"volume {name} has got other data meanwhile")
@@ -327,7 +334,7 @@ class OffsiteBackups:
     def _restic(self, destination: Destination, name: str) -> Restic:
         return Restic(destination.repository(name), self._state_dir.tasks)
 
-    async def _carry_out(self, node: Node, step: VolumeStep, timeout_s: float) -> None:
+    async def _carry_out(self, node: Node, step: NodeStep, timeout_s: float) -> None:
         if not node.supports(FEATURE):
             raise FailedPrecondition(f"node {node.shown_name} has an older release: upgrade it")
         await self._requests.carry_out(node, step, timeout_s=timeout_s)

@@ -20,8 +20,9 @@ from cluster.ca.identity import NodeIdentity
 from cluster.clock import Clock
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import ClusterError, FailedPrecondition, Unavailable
+from cluster.features.backups import steps
 from cluster.features.backups.rules import failover
-from cluster.features.backups.rules.groups import BackupSet, desired_backups
+from cluster.features.backups.rules.groups import BackupSet, desired_backups, restoring_service
 from cluster.features.backups.rules.lost_volumes import (
     age_of,
     check_lost,
@@ -30,15 +31,15 @@ from cluster.features.backups.rules.lost_volumes import (
     users_of,
 )
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S
-from cluster.features.volumes.leader.transfers import Report, Step, VolumeTransfers
+from cluster.features.volumes.leader.transfers import Report, VolumeTransfers
 from cluster.features.volumes.rules import companions, why_not_on
+from cluster.features.volumes.steps import TransferStep
 from cluster.locality.homes import homes_of, left_volumes, set_home
 from cluster.log import log
 from cluster.model.audit import CLUSTER_ITSELF
 from cluster.model.node import Node
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import VolumeStep
 from cluster.model.volume_recovery import Lease, LeftVolume
 from cluster.orchestrator.slots import with_desired_state
 from cluster.store.audit_log import record_volume
@@ -121,18 +122,14 @@ class VolumeRecovery:
             _expect_data(tx, chosen)
             return chosen
 
-        async def fill(step: Step) -> None:
-            backup = next(one for one in chosen.backups if one.volume == step(action="").volume)
-            report(
-                f"checking and cloning the backup of {backup.volume} on {chosen.node.shown_name}"
+        async def fill(into: TransferStep) -> None:
+            volume, backup = into.volume, chosen.backups[chosen.names.index(into.volume)]
+            report(f"checking and cloning the backup of {volume} on {chosen.node.shown_name}")
+            service = restoring_service(self._store.view(), volume)
+            step = steps.RestoreBackup(
+                volume=volume, transfer_id=into.transfer_id, record=backup, service=service
             )
-            desired = desired_backups(self._store.view()).get(backup.volume)
-            take = step(
-                action="recover",
-                record=backup,
-                service=desired.service.spec.name if desired else "",
-            )
-            await self._requests.carry_out(chosen.node, take, timeout_s=TRANSFER_TIMEOUT_S)
+            await self._requests.carry_out(chosen.node, step, timeout_s=TRANSFER_TIMEOUT_S)
 
         def leave(tx: Transaction) -> None:
             check(tx, chosen)
@@ -185,7 +182,7 @@ class VolumeRecovery:
         if fate == "wait" or (fate == "set aside" and not self._may_try(left)):
             return
         if fate == "set aside":
-            step = VolumeStep(action="aside", volume=left.name, copy=left.aside)
+            step = steps.SetAside(volume=left.name, new_name=left.aside)
             await self._requests.carry_out(node, step, timeout_s=ASIDE_TIMEOUT_S)
 
         def end(tx: Transaction) -> None:
@@ -211,12 +208,12 @@ def _consequences(state: ClusterState, chosen: BackupSet, now: Timestamp) -> lis
         )
     if reason := why_not_on(state, chosen.node, chosen.names):
         said.append(f"The service cannot start on {there}, as {reason}: move the volume on.")
-    members = desired_backups(state)
+    backed_up = desired_backups(state)
     return said + [
         f"Volume {other} has no backups, and the service waits for it: load it, or begin empty with"
         f" `stack volume use {other} {there}`."
         for other in companions(state, name)[1:]
-        if other not in members
+        if other not in backed_up
     ]
 
 

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from cluster.clock import Clock
 from cluster.dispatcher.node_requests import NodeRequests, time_limit
 from cluster.errors import ClusterError, FailedPrecondition, NotLeader, Unavailable
+from cluster.features.backups import steps
 from cluster.features.backups.rules.groups import BackupSet, Group, backup_sets
 from cluster.features.backups.rules.health import backed_up_group
 from cluster.features.backups.rules.restore_tests import due_restore_test, note_restore_test
@@ -34,7 +35,7 @@ from cluster.model.restore_test import START_TIMEOUT_S, RestoreTestOrder, Restor
 from cluster.model.service import Service
 from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
-from cluster.model.volume import RestoreTest, VolumeStep
+from cluster.model.volume import RestoreTest
 from cluster.model.volume_mounts import volumes_of_slot
 from cluster.orchestrator.slot_reconciler import new_task
 from cluster.store.state import ClusterState
@@ -104,7 +105,7 @@ class RestoreTests:
             there = one.node.shown_name
             report(f"reading all files of the backup on {there}")
             for backup in one.backups:
-                step = VolumeStep(action="verify", volume=backup.volume, record=backup)
+                step = steps.VerifyChecksums(volume=backup.volume, record=backup)
                 if files := await self._requests.ask(
                     one.node, step, str, timeout_s=TRANSFER_TIMEOUT_S
                 ):
@@ -142,7 +143,7 @@ class RestoreTests:
         return min(tests, key=lambda one: ("checksums", "started", "healthy").index(one.reached))
 
     async def _ask(self, node: Node, order: RestoreTestOrder) -> RestoreTestResult:
-        data, step = msgspec.msgpack.encode(order), VolumeStep(action="prove")
+        data, step = msgspec.msgpack.encode(order), steps.RunRestoreTest()
         limit_s = 12 * START_TIMEOUT_S  # pulling, cloning and restoring too
         async with time_limit(node, limit_s), self._requests.open(node, step) as request:
             for start in range(0, len(data), _PART_BYTES):

@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections import defaultdict
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from typing import Final, NamedTuple
@@ -22,17 +22,19 @@ from msgspec.structs import replace
 from cluster.clock import Clock
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, NotFound, Unavailable
+from cluster.features.backups import steps
 from cluster.features.backups.rules import plans
 from cluster.features.backups.rules.groups import Group, left_backups
 from cluster.features.volumes.leader.pipes import NODE_TIMEOUT_S, TRANSFER_TIMEOUT_S, pipe
 from cluster.features.volumes.leader.transfers import Report
 from cluster.features.volumes.rules import common_source
+from cluster.features.volumes.steps import Freeze, KeepMirror, Push, TransferStep
 from cluster.locality.homes import check_free, homes_of
 from cluster.log import log
 from cluster.model.ids import NewId, NodeId
 from cluster.model.node import Node
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import BACKUPS_FEATURE, FrozenVolume, VolumeBackup, VolumeStep
+from cluster.model.volume import BACKUPS_FEATURE, FrozenVolume, VolumeBackup
 from cluster.store.transaction import ClusterStore
 from cluster.task_group import TaskGroup
 from stack.engine_api.backup_policy import rate_of
@@ -51,16 +53,16 @@ ATTEMPTS: Final = 3
 
 
 class Frozen(NamedTuple):
-    """Volumes at one moment on their node; `step` makes the steps that read them there."""
+    """Volumes at one moment on their node; steps with the transfer ID `run_id` read them."""
 
     source: Node
-    step: Callable[..., VolumeStep]
+    run_id: str
     taken_at: Timestamp
     records: Mapping[str, VolumeBackup]
 
 
 class BackupRuns:
-    """Carries out the runs while this manager leads."""
+    """Carries out backup runs while this manager leads."""
 
     def __init__(
         self, store: ClusterStore, requests: NodeRequests, clock: Clock, new_id: NewId
@@ -127,30 +129,27 @@ class BackupRuns:
                 raise Unavailable(f"no task has used volume {name} yet")
         policies = {name: desired.policy for name, desired in group.members.items()}
         dumps = {n: plans.dumping_task(state, group, n, source) for n in names if policies[n].dump}
-        run_id, ask = (
-            self._new_id(),
-            partial(self._requests.ask, source, timeout_s=TRANSFER_TIMEOUT_S),
-        )
-        step = partial(VolumeStep, copy=run_id, is_mirrored=True)
+        run_id = self._new_id()
+        ask = partial(self._requests.ask, source, timeout_s=TRANSFER_TIMEOUT_S)
         async with AsyncExitStack() as begun:
             for name in names:
-                keep_s = 2 * group.every_ns / SECOND_NS + NODE_TIMEOUT_S
+                mirror: TransferStep = KeepMirror(volume=name, transfer_id=run_id)
                 if is_shared and name not in dumps:
                     self._mirrored[name] = source.id
-                    mirror = step(action="lend", volume=name, keep_s=keep_s)
-                else:
-                    mirror = step(action="mirror", volume=name)
+                    keep_s = 2 * group.every_ns / SECOND_NS + NODE_TIMEOUT_S
+                    mirror = steps.LendMirror(volume=name, transfer_id=run_id, keep_s=keep_s)
                 await begun.enter_async_context(self._requests.begun(source, mirror))
             taken_at = plans.next_moment(self._store.view(), group, self._clock.now())
             for name, task_id in dumps.items():
-                dump = step(action="dump", volume=name, task_id=task_id)
-                await ask(replace(dump, command=policies[name].dump), int)
+                command = policies[name].dump
+                dump = steps.Dump(volume=name, transfer_id=run_id, task_id=task_id, command=command)
+                await ask(dump, int)
             if files := tuple(name for name in names if name not in dumps):
                 limit_s = max(policies[name].max_pause_s for name in files)
-                await ask(step(action="freeze", volumes=files, pause_s=limit_s), float)
+                await ask(Freeze(volumes=files, transfer_id=run_id, pause_s=limit_s), float)
             records = {}
             for name in names:
-                found = await ask(step(action="describe", volume=name), FrozenVolume)
+                found = await ask(steps.Describe(volume=name, transfer_id=run_id), FrozenVolume)
                 record = VolumeBackup(
                     volume=name,
                     id=run_id,
@@ -162,7 +161,7 @@ class BackupRuns:
                 )
                 accept = partial(plans.accept, before=homes[name], frozen=found, backup=record)
                 records[name] = await self._store.update(accept)
-            yield Frozen(source, step, taken_at, records)
+            yield Frozen(source, run_id, taken_at, records)
 
     async def remove(self, name: str, *, only_left: bool) -> list[Node]:
         """Remove the backups of a volume, or those that no run renews; return their nodes.
@@ -178,7 +177,7 @@ class BackupRuns:
         if not found:
             raise NotFound(f"volume {name} has no {'stale ' * only_left}backups")
         for node, backup in sorted(found, key=lambda one: one[0].status.state != "ready"):
-            await self._order(node, "drop", backup)
+            await self._drop(node, backup)
         return list({node.id: node for node, _ in found}.values())
 
     async def _run_due(self, group: Group) -> None:
@@ -233,7 +232,7 @@ class BackupRuns:
                 errors.clear()
             for node, backup in plans.surplus(self._store.view(), group, kept):
                 if backup.taken_at < frozen.taken_at:
-                    await self._order(node, "drop", backup)
+                    await self._drop(node, backup)
         except ClusterError as error:
             errors.append(error)
         if text := plans.error_text(errors):
@@ -243,42 +242,42 @@ class BackupRuns:
     async def _deliver(self, group: Group, frozen: Frozen, node: Node) -> set[str]:
         """Give a node backups of all volumes; return them as `plans.surplus` takes them."""
         await self._store.update(lambda tx: plans.add_keeper(tx, group, node.id))
-        state, made = self._store.view(), []
+        made: list[steps.RenewBackup | steps.PublishBackup] = []
+        state, run_id = self._store.view(), frozen.run_id
         node = state.node(node.id) or node
-        async with self._requests.begun(node, frozen.step(action="expect", volumes=group.names)):
+        expect = steps.ExpectBackups(volumes=group.names, transfer_id=run_id)
+        async with self._requests.begun(node, expect):
             for name, record in frozen.records.items():
-                had = [
-                    one for one in plans.current_backups(state, node, name) if not one.is_damaged
-                ]
-                if had and (had[-1].digest, had[-1].generation) == (
-                    record.digest,
-                    record.generation,
-                ):
-                    same = replace(had[-1], taken_at=record.taken_at, source=record.source)
-                    made.append(("renew", same))
+                had = plans.basis_on(state, node, name)
+                if had and (had.digest, had.generation) == (record.digest, record.generation):
+                    same = replace(had, taken_at=record.taken_at, source=record.source)
+                    made.append(steps.RenewBackup(volume=name, transfer_id=had.id, record=same))
                 else:
-                    basis = tuple(one.id for one in had[-1:])
-                    made.append(("publish", await self._send(frozen, node, record, basis)))
-            for action, record in made:
-                await self._order(node, action, record)
-        return {f"{record.volume}/{record.id}" for _, record in made}
+                    sent = await self._send(frozen.source, node, record, (had.id,) if had else ())
+                    made.append(steps.PublishBackup(volume=name, transfer_id=run_id, record=sent))
+            for step in made:
+                await self._requests.carry_out(node, step, timeout_s=NODE_TIMEOUT_S)
+        return {f"{step.volume}/{step.record.id}" for step in made}
 
     async def _send(
-        self, frozen: Frozen, node: Node, record: VolumeBackup, basis: tuple[str, ...]
+        self, source: Node, node: Node, record: VolumeBackup, basis: tuple[str, ...]
     ) -> VolumeBackup:
+        name, run_id = record.volume, record.id
         for attempt in range(ATTEMPTS if basis else 1):
-            step = partial(frozen.step, volume=record.volume, attempt=attempt)
-            take = step(action="copy", record=record, replaces=basis * (attempt < ATTEMPTS - 1))
-            ends = (frozen.source, step(action="push")), (node, take)
-            sent = await pipe(self._requests, *ends, self._pace)
-            log.info("backup sent", volume=record.volume, node=node.shown_name, **sent._asdict())
-            sums = replace(take, action="sums")
-            if (
-                await self._requests.ask(node, sums, str, timeout_s=TRANSFER_TIMEOUT_S)
-                == record.digest
-            ):
+            base = basis * (attempt < ATTEMPTS - 1)
+            push = Push(volume=name, transfer_id=run_id, is_mirrored=True, attempt=attempt)
+            receive = steps.ReceiveBackup(
+                volume=name, transfer_id=run_id, record=record, replaces=base, attempt=attempt
+            )
+            sent = await pipe(self._requests, (source, push), (node, receive), self._pace)
+            log.info("backup sent", volume=name, node=node.shown_name, **sent._asdict())
+            sums = steps.SumBackup(
+                volume=name, transfer_id=run_id, record=record, replaces=base, attempt=attempt
+            )
+            digest = await self._requests.ask(node, sums, str, timeout_s=TRANSFER_TIMEOUT_S)
+            if digest == record.digest:
                 return replace(record, is_relayed=sent.is_relayed)
-        raise FailedPrecondition(f"the backup of {record.volume} on {node.shown_name} differs")
+        raise FailedPrecondition(f"the backup of {name} on {node.shown_name} differs")
 
     async def _pace(self, size_bytes: int) -> None:
         cluster, now_s = self._store.view().cluster, self._clock.monotonic_s()
@@ -286,12 +285,12 @@ class BackupRuns:
         self._sent_until_s = max(self._sent_until_s, now_s - 0.1) + size_bytes / rate
         await asyncio.sleep(max(0.0, self._sent_until_s - now_s))
 
-    async def _order(self, node: Node, action: str, backup: VolumeBackup) -> None:
-        step = VolumeStep(action=action, volume=backup.volume, copy=backup.id, record=backup)
+    async def _drop(self, node: Node, backup: VolumeBackup) -> None:
+        step = steps.DropBackup(volume=backup.volume, transfer_id=backup.id, record=backup)
         await self._requests.carry_out(node, step, timeout_s=NODE_TIMEOUT_S)
 
     async def _unmirror(self, name: str, node_id: NodeId) -> None:
         if node := self._store.view().node(node_id):
             with contextlib.suppress(ClusterError):  # it goes by itself, later
-                step = VolumeStep(action="unmirror", volume=name)
+                step = steps.RemoveMirror(volume=name)
                 await self._requests.carry_out(node, step, timeout_s=NODE_TIMEOUT_S)

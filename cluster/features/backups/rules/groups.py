@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from cluster.features.volumes.rules import needs_of_slots
 from cluster.locality.homes import homes_of
 from cluster.model.container import Mount
 from cluster.model.ids import VOLUME_NAME, NodeId
@@ -23,7 +24,7 @@ from cluster.model.service import Service, ServiceSpec
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import VolumeBackup, VolumeHome
-from cluster.model.volume_mounts import is_bound, mounted_volumes, volumes_of_slot
+from cluster.model.volume_mounts import is_bound, mounted_volumes
 from cluster.store.formats import use_format
 from cluster.store.state import ClusterState
 from cluster.store.table import Table
@@ -119,11 +120,10 @@ def _groups(services: Table[Service]) -> Sequence[Group]:
     return [Group({name: members[name] for name in names}) for names in sorted(sets)]
 
 
-def needs_of_slots(service: Service) -> Iterator[set[str]]:
-    """Yield the volumes that bind each task of a service."""
-    is_single = service.spec.replicas <= 1
-    for slot in range(1, max(1, service.spec.replicas) + 1):
-        yield {v.name for v in volumes_of_slot(service, slot) if is_single or v.is_of_slot}
+def restoring_service(state: ClusterState, name: str) -> str:
+    """Return the name of the service that reads a dump of a volume, "" if none has a policy."""
+    desired = desired_backups(state).get(name)
+    return desired.service.spec.name if desired else ""
 
 
 def policy_of(mount: Mount) -> BackupPolicy:

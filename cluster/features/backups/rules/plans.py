@@ -181,6 +181,11 @@ def current_backups(state: ClusterState, node: Node, name: str) -> list[VolumeBa
     return sorted(found, key=lambda backup: backup.taken_at)
 
 
+def basis_on(state: ClusterState, node: Node, name: str) -> VolumeBackup | None:
+    """Return the backup on a node that the next one builds on: the newest that is not damaged."""
+    return next((b for b in reversed(current_backups(state, node, name)) if not b.is_damaged), None)
+
+
 def surplus(
     state: ClusterState, group: Group, kept: Mapping[NodeId, set[str]]
 ) -> Iterator[tuple[Node, VolumeBackup]]:

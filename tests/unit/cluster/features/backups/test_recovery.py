@@ -19,12 +19,13 @@ from cluster.locality.homes import forget_home, homes_of, set_home
 from cluster.model.container import ContainerSpec, Mount, VolumeOptions
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
+from cluster.model.node_step import NodeStep
 from cluster.model.service import Service
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import FEATURE as VOLUMES
-from cluster.model.volume import NodeVolume, VolumeBackup, VolumeHome, VolumeStep
+from cluster.model.volume import NodeVolume, VolumeBackup, VolumeHome
 from cluster.model.volume_recovery import FEATURE, Lease
 from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from cluster.scheduler.schedule import PENDING_TASKS, Scheduler
@@ -67,18 +68,18 @@ class World:
         self.mark("a", "down")
         self.keep("b", age_s=250)
         self.steps: list[tuple[str, str, str]] = []
-        self.on_step: Callable[[VolumeStep], object] = lambda _: None
+        self.on_step: Callable[[NodeStep], object] = lambda _: None
         self.started: list[str] = []
         transfers = VolumeTransfers(self.store, self, self.clock, counting_ids())  # type: ignore[arg-type]
         self.recovery = VolumeRecovery(self.store, self, transfers, self.clock)  # type: ignore[arg-type]
 
-    async def carry_out(self, node: Node, step: VolumeStep, *, timeout_s: float) -> bytes:
+    async def carry_out(self, node: Node, step: NodeStep, *, timeout_s: float) -> bytes:
         self.steps.append((node.id, step.action, step.volume))
         self.on_step(step)
         return b""
 
     @contextlib.asynccontextmanager
-    async def begun(self, node: Node, step: VolumeStep) -> AsyncIterator[None]:
+    async def begun(self, node: Node, step: NodeStep) -> AsyncIterator[None]:
         yield
 
     def node(self, name: str) -> Node:

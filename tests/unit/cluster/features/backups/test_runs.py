@@ -27,6 +27,7 @@ from cluster.features.backups.findings import backup_findings
 from cluster.features.backups.leader import runs
 from cluster.features.backups.leader.runs import BackupRuns
 from cluster.features.backups.node.checksums import damaged_files
+from cluster.features.backups.node.steps import BackupSteps
 from cluster.features.backups.rules import plans
 from cluster.features.backups.rules.groups import (
     MOST_OF_VOLUME,
@@ -35,12 +36,15 @@ from cluster.features.backups.rules.groups import (
     groups_of,
     with_backups,
 )
+from cluster.features.backups.steps import Dump
 from cluster.features.volumes.node.direct_links import DirectLinks
-from cluster.features.volumes.node.steps import VolumeSteps
+from cluster.features.volumes.node.handlers import plain
+from cluster.features.volumes.steps import Push
 from cluster.locality.homes import forget_home, homes_of, set_home
 from cluster.model.container import ContainerSpec, Mount, VolumeOptions
 from cluster.model.container_request import FEATURE as CONTAINERS
 from cluster.model.ids import NodeId
+from cluster.model.node_step import NodeStep
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import (
@@ -54,7 +58,6 @@ from cluster.model.volume import (
     VolumeBackup,
     VolumeHold,
     VolumeHome,
-    VolumeStep,
 )
 from cluster.rpc.bounded_stream import BoundedStream
 from cluster.rpc.channel import NodeChannel
@@ -103,7 +106,9 @@ class Lab:
         self.store.put(replace(made, volumes=volumes))
         node, identity = FakeNode(name, directory, self.store), credentials(name, "worker")
         node.links = DirectLinks(node.carry_out, lambda: identity, partial(str, address))
-        node.lines = NodeLines(lambda to: NodeChannel(to, identity), Mock(), node.links.carry_out)
+        node.lines = NodeLines(
+            lambda to: NodeChannel(to, identity), Mock(), node.links.carry_out, node.steps.kinds
+        )
         return node
 
     async def order_line(self, node_id: NodeId) -> None:
@@ -124,7 +129,7 @@ class Lab:
 
     async def report(self) -> None:
         for node in self.nodes.values():
-            backups, state = await node.steps.directories.list(), self.store.view()
+            backups, state = await node.backups.directories.list(), self.store.view()
             self.store.put(with_backups(state, state.node(node.id), backups))
 
     async def back_up(self) -> str:
@@ -237,7 +242,7 @@ async def test_a_whole_moment_remains_wherever_a_run_ends(
     node, seen = lab.nodes.get(who, lab.b), []
     running = asyncio.ensure_future(lab.back_up())
 
-    def die(step: VolumeStep) -> None:
+    def die(step: NodeStep) -> None:
         seen.append(step.action)
         if seen.count(action) == count and step.action == action:
             node.breaks = action
@@ -314,7 +319,7 @@ async def test_a_damaged_backup_is_sent_anew(lab: Lab) -> None:
     file.write_bytes(bytes(2 * MIB))
     os.utime(file, ns=(times.st_atime_ns, times.st_mtime_ns))
     assert damaged_files(file.parent, file.parent.with_name("checksums")) == ["file"]
-    await lab.nodes[node].steps.directories.write(replace(backup, is_damaged=True))
+    await lab.nodes[node].backups.directories.write(replace(backup, is_damaged=True))
     await lab.report()
     assert await lab.back_up() == ""
     assert lab.newest() == lab.present()
@@ -331,7 +336,7 @@ async def test_a_link_needs_the_ticket_and_the_certificate_that_the_leader_has_p
     lab: Lab,
 ) -> None:
     said: BoundedStream[bytes] = BoundedStream(10)
-    step = VolumeStep(action="sizes", link=LISTEN)
+    step = Push(volume="data", transfer_id="t", link=LISTEN)
     listening = asyncio.ensure_future(lab.b.links.carry_out(step, BoundedStream(1), said.put))
     certificate, ticket = (await anext(said))[1:].decode().split()
     address = lab.store.view().node(NodeId("b")).address
@@ -468,8 +473,8 @@ async def test_a_new_dump_command_enters_no_container_of_other_settings(lab: Lab
 
 @pytest.mark.parametrize("kind", ["plain", "link", "pipe", "link beside it"])
 async def test_only_one_plain_file_is_kept_as_a_dump(lab: Lab, kind: str) -> None:
-    async def dump(step: VolumeStep, *_: object) -> int:
-        files = lab.a.steps._mirrors[step.copy, step.volume].files
+    async def dump(step: Dump) -> int:
+        files = lab.a.steps.mirrors[step.transfer_id, step.volume].files
         files.mkdir(parents=True)
         if kind == "link":
             (files / "dump").symlink_to(lab.b.engine.root)
@@ -483,7 +488,7 @@ async def test_only_one_plain_file_is_kept_as_a_dump(lab: Lab, kind: str) -> Non
 
     lab.ask(backups=1, dump=("dump",), restore=("restore",))
     lab.store.put(make_task("t", lab.group.members["data"].service, node="a"))
-    lab.a.steps.actions["dump"] = dump
+    lab.a.steps.handle(plain(Dump, dump))
     error = await lab.back_up()
     assert ("is not one plain file" in error, len(lab.backups())) == (
         (False, 1) if kind == "plain" else (True, 0)
@@ -491,9 +496,10 @@ async def test_only_one_plain_file_is_kept_as_a_dump(lab: Lab, kind: str) -> Non
 
 
 async def test_a_node_that_forbids_exec_runs_no_dump(lab: Lab, tmp_path: Path) -> None:
-    steps = VolumeSteps(lab.a.engine, tmp_path, frozenset({"exec"}))
+    BackupSteps(lab.a.steps, lab.a.engine, tmp_path, frozenset({"exec"}))
+    step = Dump(volume="data", transfer_id="t", task_id="t", command=("dump",))
     with pytest.raises(PermissionDenied, match="--forbid exec"):
-        await steps.actions["dump"](VolumeStep(action="dump"), Mock(), Mock())
+        await lab.a.steps.carry_out(step, Mock(), Mock())
 
 
 async def test_runs_of_one_stack_that_never_end_leave_room_for_others(
