@@ -393,7 +393,7 @@ def _anchors(page: Path) -> set[str]:
 @pytest.mark.parametrize("page", _pages(), ids=_name)
 def test_paths_in_backticks_exist(page: Path) -> None:
     """A path in backticks below a known top directory must be there."""
-    tops = "stack|cluster|docs|tests|scripts|compose_examples"
+    tops = "stack|cluster|docs|tests|tools|scripts|compose_examples"
     named = re.findall(rf"`((?:{tops})/[\w./-]+)`", page.read_text())
     missing = sorted({path for path in named if not (ROOT / path).exists()})
     assert not missing, f"{_name(page)}: these paths do not exist: {missing}"
