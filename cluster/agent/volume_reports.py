@@ -57,10 +57,10 @@ class VolumeReports:
         self,
         session: Session,
         volumes: Volumes,
-        copies: Callable[[], Awaitable[tuple[VolumeBackup, ...]]],
+        backups: Callable[[], Awaitable[tuple[VolumeBackup, ...]]],
     ) -> None:
-        """Report `volumes`, and the `copies` of those of other nodes, through `session`."""
-        self._copies = copies
+        """Report `volumes`, and the `backups` of those of other nodes, through `session`."""
+        self._backups = backups
         self._session = session
         self._volumes = volumes
         self._session_id = ""
@@ -76,7 +76,7 @@ class VolumeReports:
             self._has_new_session.set()
 
     def report_soon(self) -> None:
-        """Report, as the copies have changed."""
+        """Report, as the backups have changed."""
         self._is_due.set()
 
     async def run(self) -> None:
@@ -109,8 +109,8 @@ class VolumeReports:
             self._is_due.clear()
             removed = tuple(sorted(self._removed))
             try:
-                volumes, copies = await self._volumes.list(), await self._copies()
-                request = VolumesReport(volumes=volumes, removed=removed, backups=copies)
+                volumes, backups = await self._volumes.list(), await self._backups()
+                request = VolumesReport(volumes=volumes, removed=removed, backups=backups)
                 await self._session.call(methods.REPORT_VOLUMES, request, timeout_s=CALL_TIMEOUT_S)
             except ClusterError as error:
                 self._is_due.set()

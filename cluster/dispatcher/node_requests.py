@@ -6,7 +6,7 @@ orders. Over the line it orders the node to fetch each request, for which the no
 its own. So data goes from the node to this manager directly, neither through the leader nor through
 the log. A request for a container outlives a change of the leader; a step on a volume does not.
 
-Little data is kept in memory: a slow client slows the node, and the other way round. Whatever ends
+Little data is kept in memory: a slow client slows the node, and the reverse. Whatever ends
 on one side, the client, the node or the connection, ends the request on the other.
 """
 

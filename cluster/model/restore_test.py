@@ -1,4 +1,4 @@
-"""What the leader and a node tell each other when they prove the copy of a volume.
+"""What the leader and a node tell each other in a restore test of a backup.
 
 The stored result is a `cluster.model.volume.RestoreTest`.
 """
@@ -29,7 +29,7 @@ class RestoreTestOrder(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
 
 class RestoreTestResult(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """How far the container got, or why the copy is not proven."""
+    """How far the container got, or why the test has failed."""
 
     reached: Literal["nothing", "started", "healthy"] = "nothing"
     error: str = ""

@@ -22,7 +22,7 @@ FEATURE: Final = "volumes"
 """What a node reports if it accepts steps on its volumes."""
 
 BACKUPS_FEATURE: Final = "copies"
-"""What a node reports if it makes and keeps copies."""
+"""What a node reports if it makes and keeps backups."""
 
 DUMP_FILE: Final = "dump"
 
@@ -60,10 +60,10 @@ class NodeVolume(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
 
 class VolumeHold(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """Keeps tasks from using a volume while its data is copied; `reason` is for users.
+    """Keeps tasks from using a volume while its data is transferred; `reason` is for users.
 
     Tasks on `node_id` are stopped, which need not be the volume's home. With `is_new` the volume
-    has no home unless the copy succeeds.
+    has no home unless the transfer succeeds.
     """
 
     id: str
@@ -78,14 +78,14 @@ class VolumeHold(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
 
 class VolumeBackup(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """A whole copy of a volume that a node keeps: the data from `same_since` to `taken_at`.
+    """A complete backup of a volume that a node keeps: the data from `same_since` to `taken_at`.
 
-    The leader lets `taken_at` only grow, whatever its clock does. Volumes of one round get the
+    The leader lets `taken_at` only grow, whatever its clock does. Volumes of one run get the
     same. `digest` is that of `cluster.features.backups.node.checksums`.
     """
 
     volume: str
-    id: str  # of the round that has made it
+    id: str  # of the backup run that has made it
     generation: _Number = 0  # as in the volume's home at that time
     taken_at: _Time = Timestamp(0)
     same_since: _Time = Timestamp(0)
@@ -95,7 +95,7 @@ class VolumeBackup(ObjectStruct, frozen=True, kw_only=True, gc=False):
     digest: str = ""
     is_empty: bool = False
     is_dump: bool = False  # its only file is `DUMP_FILE`
-    is_damaged: bool = False  # the next round takes nothing from it
+    is_damaged: bool = False  # the next backup run takes nothing from it
     is_relayed: bool = False  # it came through the leader, as the nodes cannot reach each other
 
 
@@ -109,17 +109,17 @@ class FrozenVolume(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
 
 class RestoreTest(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """The last proof of a volume's copies; from `worked_at` on, the last one that worked."""
+    """The last restore test of a volume; from `worked_at` on, the last one that worked."""
 
     at: Timestamp = Timestamp(0)
     error: str = ""
     worked_at: Timestamp = Timestamp(0)
     reached: Literal["checksums", "started", "healthy"] = "checksums"
-    note: str = ""  # what it has not proven
+    note: str = ""  # what it has not verified
 
     @property
     def summary(self) -> str:
-        """What was proven, and what was not."""
+        """What was verified, and what was not."""
         healthy = " and its service is healthy on a clone" if self.reached == "healthy" else ""
         return f"all checksums are right{healthy}{self.note and f'; {self.note}'}"
 
@@ -135,15 +135,13 @@ class VolumeHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
     node_id: NodeId
     node_name: str  # for users, after the node was removed
     may_create: bool = False
-    is_awaited: bool = False  # on no node: a restored cluster fetches it from elsewhere
+    is_awaited: bool = False  # on no node: a restored cluster fetches it from off-site
     hold: VolumeHold | None = None
     former_nodes: tuple[NodeId, ...] = msgspec.field(default=(), name="copies")
-    generation: int = (
-        0  # when this data was first copied; see `cluster.features.backups.rules.groups`
-    )
+    generation: int = 0  # when this data was first backed up; tells it from replaced data
     mark: str = ""  # tells the volume's directory from one that was made anew
-    origin: VolumeBackup | None = None  # the copy that the data was recovered from
-    keepers: tuple[NodeId, ...] = ()  # the nodes that copies were sent to
+    origin: VolumeBackup | None = None  # the backup that the data was restored from
+    keepers: tuple[NodeId, ...] = ()  # the nodes that backups were sent to
     backup_error: str = msgspec.field(default="", name="copy_error")  # of the last backup run
     # Why the failover has not happened, until the node is back.
     failover_error: str = msgspec.field(default="", name="recovery_error")
@@ -217,7 +215,7 @@ def is_own(driver: str, options: Mapping[str, str] | None) -> bool:
 
 
 class VolumeJob(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """How far a copy of a volume is: its steps so far, and why it failed."""
+    """The progress of a job on a volume: its steps so far, and why it failed."""
 
     steps: tuple[str, ...] = ()
     error: str = ""

@@ -1,4 +1,4 @@
-"""Values of the recovery of volumes from copies; `cluster.features.backups.leader.recovery` does it."""
+"""The stored values and constants of failover, and of restoring volumes from backups."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from cluster.model.ids import NodeId
 from cluster.model.spec_struct import ObjectStruct
 
 FEATURE: Final = "recovery"
-"""What a node reports if it keeps to leases, takes copies for volumes, and sets volumes aside."""
+"""What a node reports if it keeps to leases, restores backups, and sets volumes aside."""
 
 ASIDE_LABEL: Final = "com.stackyard.aside"
 """Of a volume that was set aside; the value is its former name."""

@@ -1,4 +1,4 @@
-"""Data stays with its service when that moves; `scripts/volume-trial` does the same for longer."""
+"""Data stays with its service when that moves; `scripts/soak volumes` does the same for longer."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def test_a_database_keeps_its_rows_while_its_volume_moves(cluster: Cluster, tmp_
     wait_for("the copies to be gone", lambda: states() == ["data"])
 
 
-def test_an_incomplete_copy_is_never_used_and_a_new_service_does_not_interrupt_the_move(
+def test_an_incomplete_transfer_is_never_used_and_a_new_service_does_not_interrupt_the_move(
     cluster: Cluster, tmp_path: Path
 ) -> None:
     volume = {**lean(), "volumes": ["data:/data"]}

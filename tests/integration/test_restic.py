@@ -82,7 +82,7 @@ def bucket(tmp_path: Path) -> Iterator[tuple[Destination, subprocess.Popen[bytes
             server.kill()
 
 
-def generation(second: int, line: int = 1) -> OffsiteSnapshot:
+def snapshot(second: int, line: int = 1) -> OffsiteSnapshot:
     return OffsiteSnapshot(at=Timestamp((1_700_000_000 + second) * SECOND_NS), line=Timestamp(line))
 
 
@@ -98,8 +98,8 @@ async def test_a_directory_comes_back_from_another_host_as_it_was(
         there = Destination(url=url, password=PASSWORD, credentials=given)
         restic = Restic(there, tmp_path / "state")
         await restic.create()
-        await restic.save(data, generation(0), {"more": b"text"})
-        [saved] = await restic.generations()
+        await restic.save(data, snapshot(0), {"more": b"text"})
+        [saved] = await restic.snapshots()
         await restic.fetch(saved, back)
         (forged := tmp_path / "forged").mkdir()
         with pytest.raises(FailedPrecondition, match="is no dump"):
@@ -122,21 +122,21 @@ async def test_a_killed_run_blocks_nothing_and_only_the_own_line_is_forgotten(
     directory.mkdir()
     restic = Restic(Destination(url=str(directory), password=PASSWORD), tmp_path / "state")
     await restic.create()
-    await restic.save(data, generation(9, line=1))
+    await restic.save(data, snapshot(9, line=1))
     with (data / "endless").open("wb") as file:
         file.truncate(1 << 40)
     async with TaskGroup() as group:
-        saving = group.create_task(restic.save(data, generation(1, line=2)))
+        saving = group.create_task(restic.save(data, snapshot(1, line=2)))
         while not list(directory.glob(f"locks/{'?' * 64}")):
             await asyncio.sleep(0.05)
         saving.cancel()
     (data / "endless").unlink()
     assert list(directory.glob("locks/*"))
     for second in (2, 3):
-        await restic.save(data, generation(second, line=2))
+        await restic.save(data, snapshot(second, line=2))
     await restic.forget(Timestamp(2), {"last": 1}, prunes=True)
-    left = [replace(one, id="") for one in await restic.generations()]
-    assert left == [generation(9, line=1), generation(3, line=2)]
+    left = [replace(one, id="") for one in await restic.snapshots()]
+    assert left == [snapshot(9, line=1), snapshot(3, line=2)]
 
 
 async def test_a_bucket_that_falls_silent_during_an_upload_is_given_up(
@@ -163,13 +163,13 @@ async def test_a_bucket_that_falls_silent_during_an_upload_is_given_up(
     async with TaskGroup() as group:
         group.create_task(fall_silent())
         with pytest.raises(FailedPrecondition, match="has stopped responding"):
-            await restic.save(data, generation(0))
+            await restic.save(data, snapshot(0))
     server.send_signal(signal.SIGCONT)
     monkeypatch.setattr("cluster.features.backups.node.restic.STALL_S", 300.0)
     (data / "larger").unlink()
-    await restic.save(data, generation(1))
-    await restic.save(data, generation(2, line=1 << 70))  # as a node that lies might
-    assert [replace(one, id="") for one in await restic.generations()] == [generation(1)]
+    await restic.save(data, snapshot(1))
+    await restic.save(data, snapshot(2, line=1 << 70))  # as a node that lies might
+    assert [replace(one, id="") for one in await restic.snapshots()] == [snapshot(1)]
 
 
 async def test_each_fault_of_a_destination_is_named(
@@ -182,7 +182,7 @@ async def test_each_fault_of_a_destination_is_named(
     with pytest.raises(Unauthenticated, match="the password is wrong"):
         await Restic(replace(there, password="another"), state).open()
     with pytest.raises(FailedPrecondition, match="no space left on device"):
-        await Restic(there, state).save(data, generation(0))
+        await Restic(there, state).save(data, snapshot(0))
     keys = {"AWS_ACCESS_KEY_ID": "the-id", "AWS_SECRET_ACCESS_KEY": "the-key"}
     closed = replace(there, url=f"s3:http://127.0.0.1:{free_port()}/bucket", credentials=keys)
     with pytest.raises(FailedPrecondition, match="connection refused"):

@@ -1,4 +1,4 @@
-"""The services of the volume trial, and clients that write to them from outside of the cluster.
+"""The services of the soak test of volumes, and clients that write to them from outside of the cluster.
 
 `scripts/bench/moves` uses them too. The servers other than PostgreSQL are in `volume_programs`.
 """

@@ -1,4 +1,4 @@
-"""Seeded faults for services with volumes on three hosts: `scripts/volume-trial --minutes`.
+"""Seeded faults for services with volumes on three hosts: `scripts/soak volumes --minutes`.
 
 A round is one fault, or a move or drain with a fault in it. It ends when the cluster is whole again
 and all services take writes. Then the data is compared with what was acknowledged, and each container

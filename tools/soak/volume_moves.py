@@ -2,7 +2,7 @@
 
 Each row that the database has acknowledged must be there in the end, whatever happened, and it must
 never have been a new, empty database. The short form is an end-to-end test, the long one is
-`scripts/volume-trial`.
+`scripts/soak volumes`.
 """
 
 from __future__ import annotations

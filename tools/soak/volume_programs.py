@@ -1,4 +1,4 @@
-"""The servers that run in the containers of the volume trial; this file is their whole program.
+"""The servers that run in the containers of the soak test of volumes; this file is their whole program.
 
     objects DIRECTORY       an object store that renames, exchanges and removes directories at each write
     journal NAME DIRECTORY… appends each number to a file in each directory, in their order

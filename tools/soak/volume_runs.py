@@ -1,4 +1,4 @@
-"""Records when and where the containers of the volume trial ran, as their engines tell it."""
+"""Records when and where the containers of the soak test of volumes ran, as their engines tell it."""
 
 from __future__ import annotations
 

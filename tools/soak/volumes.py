@@ -1,4 +1,4 @@
-"""The command `scripts/volume-trial`: faults for services with volumes, and a search for their data."""
+"""The command `scripts/soak volumes`: faults for services with volumes, and a search for their data."""
 
 from __future__ import annotations
 
@@ -19,19 +19,19 @@ from tools.soak.volume_moves import VolumeTrial
 
 
 def main() -> int:
-    """Run the trial; one line for each step."""
+    """Run the soak test; one line for each step."""
     options = command_line().parse_args()
     try:
         return run_steps(options) if options.minutes is None else run_faults(options)
     except (AssertionError, LabError) as error:
-        print(f"volume-trial: seed {options.seed}: {error}", file=sys.stderr)
+        print(f"soak volumes: seed {options.seed}: {error}", file=sys.stderr)
         return 1
 
 
 def command_line() -> argparse.ArgumentParser:
-    """The options of `scripts/volume-trial`."""
+    """The options of `scripts/soak volumes`."""
     parser = argparse.ArgumentParser(
-        prog="scripts/volume-trial",
+        prog="scripts/soak volumes",
         description="Move the volume of a PostgreSQL that is written to, drain its node, cut its"
         " power, kill moves at random moments, and look for every acknowledged row. Needs root.",
     )
@@ -42,7 +42,7 @@ def command_line() -> argparse.ArgumentParser:
     parser.add_argument("--subnet", default="10.84.0.0/24", help="of the lab")
     parser.add_argument("--engine", help="releases of Docker, as for scripts/lab")
     long = parser.add_argument_group(
-        "the long trial",
+        "the long soak test",
         "PostgreSQL, an object store and two services that share one of two volumes are written to"
         " under random faults. Exit code 1 if an acknowledged write is lost, a volume is new or has"
         " two writers, a command fails or the cluster does not recover, or a container ends for"
@@ -79,7 +79,7 @@ def some_of(known: Sequence[str]) -> Callable[[str], list[str]]:
 
 
 def run_steps(options: argparse.Namespace) -> int:
-    """The short trial: a fixed series of steps with a database."""
+    """The short soak test: a fixed series of steps with a database."""
     began = time.monotonic()
     with three_hosts(options.name, options.subnet, options.engine) as cluster:
         cluster.restore()
@@ -91,7 +91,7 @@ def run_steps(options: argparse.Namespace) -> int:
 
 
 def run_faults(options: argparse.Namespace) -> int:
-    """The long trial; the logs of the hosts are kept."""
+    """The long soak test; the logs of the hosts are kept."""
 
     def say(text: str) -> None:
         print(time.strftime("%T", time.gmtime()), text, flush=True)

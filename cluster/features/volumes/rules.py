@@ -1,4 +1,4 @@
-"""Decides for `volume_copies` which volumes move together, where to, and if they fit; pure."""
+"""Plans moves of volumes: which ones move together, to which node, and whether they fit there."""
 
 from __future__ import annotations
 
@@ -24,6 +24,7 @@ from cluster.scheduler.filters import Pipeline
 from cluster.scheduler.node_load import NodeLoad
 from cluster.scheduler.requirements import requirements_of
 from cluster.store.state import ClusterState, carried_key
+from stack.engine_api.wording import format_size
 
 _SHOWN: Final = 600  # characters of reasons
 
@@ -202,7 +203,8 @@ def lack_of_room(needed_bytes: int, target: Measures) -> str:
     room_bytes = target.room_bytes + sum(target.sizes.values())
     if needed_bytes <= room_bytes:
         return ""
-    return f"{_shown(needed_bytes)} are needed, and its disk has room for {_shown(room_bytes)}"
+    needed, room = format_size(needed_bytes), format_size(room_bytes)
+    return f"{needed} are needed, and its disk has room for {room}"
 
 
 def check_mirror(node: Node, source: Measures, otherwise: str) -> None:
@@ -214,8 +216,8 @@ def check_mirror(node: Node, source: Measures, otherwise: str) -> None:
     needed_bytes = sum(source.sizes.values())
     if not source.can_clone and needed_bytes > source.room_bytes:
         raise FailedPrecondition(
-            f"a mirror of {', '.join(source.sizes)} needs {_shown(needed_bytes)} on"
-            f" {node.shown_name}, whose disk has room for {_shown(source.room_bytes)}",
+            f"a mirror of {', '.join(source.sizes)} needs {format_size(needed_bytes)} on"
+            f" {node.shown_name}, whose disk has room for {format_size(source.room_bytes)}",
             f"free some, or use --no-mirror, with which {otherwise}",
         )
 
@@ -308,12 +310,8 @@ def _scheduling(
     return ""
 
 
-def _shown(size_bytes: int) -> str:
-    return f"{size_bytes / 1e6:,.0f} MB"
-
-
 def _other_data(state: ClusterState, node: Node, name: str) -> str:
-    """Return why a copy would overwrite data on a node, "" if it has none or an old copy."""
+    """Return why a move would overwrite data on a node, "" if it has none or an old copy."""
     home = homes_of(state).get(name)
     if home is not None and node.id in home.former_nodes:
         return ""

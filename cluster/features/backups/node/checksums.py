@@ -1,8 +1,8 @@
-"""Lists all that a copy keeps of the files of a volume, with the SHA-256 of their contents.
+"""Lists all that a backup keeps of the files of a volume, with the SHA-256 of their contents.
 
-Both ends of a transfer make the list, and a copy counts only if the digests of the two are equal.
+Both ends of a transfer make the list, and a backup counts only if the digests of the two are equal.
 Each reads only the files that have changed since its last list. The receiver keeps its list beside
-the copy, so that damage can be found later.
+the backup, so that damage can be found later.
 """
 
 from __future__ import annotations
@@ -43,8 +43,8 @@ class Listing(NamedTuple):
 def list_files(root: Path, known: Known, *, is_written: bool = False) -> Listing:
     """Return the list of a directory that stands still; files are read unless they are `known`.
 
-    In a mirror, files are written in place: it `is_written`, and their change times tell. In copies
-    a new content is a new file, and each new link sets the change time.
+    In a mirror, files are written in place: it `is_written`, and their change times tell. In
+    backups a new content is a new file, and each new link sets the change time.
     """
     files, sums, size_bytes = {}, dict[bytes, bytes](), 0
     with closed_directory(root) as directory:

@@ -1,7 +1,7 @@
-"""Makes a private clone of a copy of a volume, to which a container may write.
+"""Makes a private clone of a backup of a volume, to which a container may write.
 
-Copies on a node may share files by hard links, so none of them is ever used in place: a database
-would write into all. A clone shares no file with its copy; on XFS and btrfs it shares the blocks.
+Backups on a node may share files by hard links, so none of them is ever used in place: a database
+would write into all. A clone shares no file with its backup; on XFS and btrfs it shares the blocks.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from cluster.errors import FailedPrecondition
 from cluster.features.volumes.node.child_process import ChildProcess
 from cluster.features.volumes.node.files import ENVIRONMENT, disk_usage, in_thread, room_at
 from cluster.features.volumes.node.mirror import can_clone
+from stack.engine_api.wording import format_size
 
 _CP = ("cp", "--archive", "--reflink=auto", "--no-target-directory", "--")
 
@@ -27,8 +28,8 @@ async def clone_tree(source: Path, target: Path) -> None:
         needed, room = await in_thread(lambda: (disk_usage(source), room_at(target.parent)))
         if needed > room:
             raise FailedPrecondition(
-                f"a clone of the copy needs {needed / 1e6:,.0f} MB, and the disk has room for"
-                f" {room / 1e6:,.0f} MB: free some"
+                f"a clone of the backup needs {format_size(needed)}, and the disk has room for"
+                f" {format_size(room)}: free some"
             )
     with open(os.memfd_create("messages"), "rb") as errors:  # noqa: PTH123, ASYNC230 - in memory
         process = ChildProcess((*_CP, str(source), str(target)), errors, env=ENVIRONMENT)
@@ -40,4 +41,4 @@ async def clone_tree(source: Path, target: Path) -> None:
             await process.wait()
         if status:
             said = " ".join(os.pread(errors.fileno(), 300, 0).decode(errors="replace").split())
-            raise FailedPrecondition(f"the copy cannot be cloned: {said or status}")
+            raise FailedPrecondition(f"the backup cannot be cloned: {said or status}")

@@ -1,13 +1,12 @@
-"""Keeps the copies that this node has of other nodes' volumes, where no engine knows of them.
+"""Stores the backups that this node keeps of other nodes' volumes, out of the engine's sight.
 
-    DOCKER_ROOT/stackyard-copies/VOLUME/ID/files/       as in the volume
-                                          /checksums    see
-                                          `cluster.features.backups.node.checksums` /copy.json    a
-                                          `VolumeBackup`
+    DOCKER_ROOT/stackyard-copies/VOLUME/ID/files/      as in the volume
+                                          /checksums   see `checksums`
+                                          /copy.json   a `VolumeBackup`
 
-A copy grows under a name that begins with a dot and gets its ID by a rename, and one that goes is
-renamed first: a directory without a dot is whole. Its files are never written again. Those that
-have not changed are hard links to the copy before, until that is removed.
+A backup is received under a name that begins with a dot and gets its ID by a rename, and one that
+is removed is renamed first: a directory without a dot is complete. Its files are never written
+again. Those that have not changed are hard links to the previous backup, until that is removed.
 """
 
 from __future__ import annotations
@@ -34,49 +33,49 @@ _RECORD: Final = "copy.json"
 
 
 class BackupDirectories:
-    """The copies on one node.
+    """The backups on one node.
 
-    Whoever reads or changes the copies of a volume holds its lock in `locks`, and does so briefly:
-    the next copy waits for it. `on_change` has them reported to the leader.
+    Whoever reads or changes the backups of a volume holds its lock in `locks`, and does so briefly:
+    the next backup waits for it. `on_change` has them reported to the leader.
     """
 
     def __init__(self, engine: Engine) -> None:
-        """Keep them on the disk of `engine`, so that a copy can become a volume by a rename."""
+        """Keep them on the disk of `engine`, so that a backup can become a volume by a rename."""
         self._engine = engine
         self.locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         self.on_change: Callable[[], None] = lambda: None
 
     async def top(self) -> Path:
-        """Return the directory of all copies, which need not exist."""
+        """Return the directory of all backups, which need not exist."""
         return Path((await self._engine.info())["DockerRootDir"], "stackyard-copies")
 
-    async def directory(self, volume: str, copy_id: str = "") -> Path:
-        """Return the directory of a copy, or that of all copies of a volume.
+    async def directory(self, volume: str, backup_id: str = "") -> Path:
+        """Return the directory of a backup, or that of all backups of a volume.
 
         Raises:
             InvalidArgument: these are no names.
         """
-        if not (VOLUME_NAME.fullmatch(volume) and VOLUME_NAME.fullmatch(copy_id or volume)):
-            raise InvalidArgument(f"{volume!r} and {copy_id!r} do not name a copy")
-        return await self.top() / volume / copy_id
+        if not (VOLUME_NAME.fullmatch(volume) and VOLUME_NAME.fullmatch(backup_id or volume)):
+            raise InvalidArgument(f"{volume!r} and {backup_id!r} do not name a backup")
+        return await self.top() / volume / backup_id
 
     async def list(self, volume: str = "*") -> tuple[VolumeBackup, ...]:
-        """Return the whole copies, of each volume the oldest first."""
+        """Return the complete backups, of each volume the oldest first."""
         return await in_thread(_records, await self.top(), volume)
 
-    async def write(self, copy: VolumeBackup) -> None:
-        """Replace the record of a whole copy."""
-        await in_thread(_write, await self.directory(copy.volume, copy.id), copy)
+    async def write(self, backup: VolumeBackup) -> None:
+        """Replace the record of a complete backup."""
+        await in_thread(_write, await self.directory(backup.volume, backup.id), backup)
         self.on_change()
 
-    async def publish(self, grown: Path, copy: VolumeBackup) -> None:
-        """Make a whole copy of a directory with files and checksums."""
-        await in_thread(_publish, grown, copy)
+    async def publish(self, incoming: Path, backup: VolumeBackup) -> None:
+        """Make a complete backup of a directory with files and checksums."""
+        await in_thread(_publish, incoming, backup)
         self.on_change()
 
-    async def remove(self, copy: VolumeBackup) -> None:
-        """Remove a copy, or what is left of it."""
-        directory = await self.directory(copy.volume, copy.id)
+    async def remove(self, backup: VolumeBackup) -> None:
+        """Remove a backup, or what is left of it."""
+        directory = await self.directory(backup.volume, backup.id)
         try:
             await in_thread(_remove, directory)
         finally:
@@ -93,25 +92,25 @@ def _records(top: Path, volume: str) -> tuple[VolumeBackup, ...]:
     found = []
     for path in top.glob(f"{volume}/[!.]*/{_RECORD}"):
         try:
-            copy = msgspec.json.decode(path.read_bytes(), type=VolumeBackup)
+            backup = msgspec.json.decode(path.read_bytes(), type=VolumeBackup)
         except FileNotFoundError:  # removed meanwhile
             continue
         except (OSError, msgspec.DecodeError) as error:
-            log.warning("cannot read the record of a copy", path=str(path), error=str(error))
+            log.warning("cannot read the record of a backup", path=str(path), error=str(error))
             continue
-        if path.parent == top / copy.volume / copy.id and path.with_name(FILES).is_dir():
-            found.append(copy)
+        if path.parent == top / backup.volume / backup.id and path.with_name(FILES).is_dir():
+            found.append(backup)
     return tuple(sorted(found, key=lambda one: (one.volume, one.generation, one.taken_at)))
 
 
-def _write(directory: Path, copy: VolumeBackup) -> None:
-    replace_file(directory / _RECORD, [msgspec.json.encode(copy)])
+def _write(directory: Path, backup: VolumeBackup) -> None:
+    replace_file(directory / _RECORD, [msgspec.json.encode(backup)])
 
 
-def _publish(grown: Path, copy: VolumeBackup) -> None:
-    _write(grown, copy)
-    write_out(grown)
-    write_out(grown.rename(grown.with_name(copy.id)))
+def _publish(incoming: Path, backup: VolumeBackup) -> None:
+    _write(incoming, backup)
+    write_out(incoming)
+    write_out(incoming.rename(incoming.with_name(backup.id)))
 
 
 def _remove(directory: Path) -> None:

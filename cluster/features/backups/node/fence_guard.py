@@ -1,6 +1,6 @@
 """Kills a container whose lease has run out, whatever has become of ``stackd`` and the engine.
 
-`volume_fences` runs this file as a program, with the file of the lease. That has the container's
+`fences` runs this file as a program, with the file of the lease. That has the container's
 ID, and the end of the lease on the clock that counts from the boot: nobody can set that, and it
 goes on while the host sleeps. The program returns at once, and its child guards as long as the file
 exists. Processes are found by their control groups, which are named after the container.

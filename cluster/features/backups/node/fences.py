@@ -1,4 +1,4 @@
-"""Lets containers whose volumes have `recover_after` run only while the leader renews their leases.
+"""Fences volumes with `failover_after`: their containers run only while the node holds a lease.
 
 A lease lasts for that time from the moment at which this node has *asked* for it, so it ends before
 the leader thinks so (`cluster.features.backups.leader.recovery`). No such container starts without
@@ -76,7 +76,7 @@ class VolumeFences:
             self._write(task.id, self._add(task, container_id), asked_s)
             await asyncio.to_thread(self._guard, task.id)
         except (ClusterError, OSError, subprocess.SubprocessError) as error:
-            raise Unavailable(f"waiting for a lease, as recover_after is set: {error}") from error
+            raise Unavailable(f"waiting for a lease, as failover_after is set: {error}") from error
 
     def follow(self, task: Task, container: ObservedContainer | None) -> None:
         """Keep a lease while a container runs; an earlier release may have started it without."""
@@ -95,7 +95,7 @@ class VolumeFences:
         if not (self._directory / f"{task.id}~killed").exists():
             return ""
         limit_s = min(limits_of(task).values(), default=0)
-        return f"its node has stopped it after {limit_s}s without a manager (recover_after)"
+        return f"its node has stopped it after {limit_s}s without a manager (failover_after)"
 
     def end(self, task_id: TaskId) -> None:
         """End the lease, and so the guard, of a container that has ended."""

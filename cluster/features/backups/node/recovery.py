@@ -1,6 +1,6 @@
-"""The steps of a recovery on a node: takes a copy for a volume, and sets a volume aside.
+"""Restores a volume from a backup on this node, and sets aside the outdated data of a lost node.
 
-`volume_steps` calls them for `cluster.features.backups.leader.recovery`.
+`steps` calls these functions when `cluster.features.backups.leader.recovery` orders it.
 """
 
 from __future__ import annotations
@@ -20,19 +20,20 @@ from cluster.features.backups.node.dumps import stage_dump
 from cluster.features.backups.steps import RestoreBackup
 from cluster.features.volumes.node.files import exchange, in_thread, write_out
 from cluster.model.volume_recovery import ASIDE_LABEL
+from stack.engine_api.wording import name_some
 
 
 async def take_backup(directories: BackupDirectories, step: RestoreBackup, staged: Path) -> None:
-    """Fill an empty directory with a clone of the step's copy, and check every file of that.
+    """Fill an empty directory with a clone of the step's backup, and check every file of that.
 
     Raises:
-        NotFound: the copy is gone.
+        NotFound: the backup is gone.
         FailedPrecondition: it is damaged, or does not fit.
     """
     async with directories.locks[step.volume]:
         kept = [one for one in await directories.list(step.volume) if one.id == step.record.id]
         if not kept:
-            raise NotFound(f"the copy of volume {step.volume} is gone", RUN_AGAIN)
+            raise NotFound(f"the backup of volume {step.volume} is gone", RUN_AGAIN)
         directory = await directories.directory(step.volume, kept[0].id)
         await clone_tree(directory / FILES, staged)
         if names := await in_thread(damaged_files, staged, directory / CHECKSUMS):
@@ -40,11 +41,11 @@ async def take_backup(directories: BackupDirectories, step: RestoreBackup, stage
                 raise FailedPrecondition(f"{names[0]!r} is not cloned as it is: check the disk")
             with contextlib.suppress(OSError):
                 await directories.write(replace(kept[0], is_damaged=True))
-            more = f" and {len(names) - 1} more" * (len(names) > 1)
+            damaged = name_some((repr(name[:200]) for name in names), 1)
             raise FailedPrecondition(
-                f"the copy of volume {step.volume} is damaged ({names[0][:200]!r}{more}), and"
+                f"the backup of volume {step.volume} is damaged ({damaged}), and"
                 " nothing was changed",
-                f"{RUN_AGAIN}, which names other copies",
+                f"{RUN_AGAIN}, which names other backups",
             )
     if kept[0].is_dump:
         await in_thread(stage_dump, staged, step.service)

@@ -1,4 +1,4 @@
-"""Runs restic on one repository, for nodes (`volume_steps`) and for the leader.
+"""Runs restic on one repository of off-site backups, for nodes and for the leader.
 
 It runs in a `closed_host`: whoever can write to a repository decides which paths are restored. The
 secrets are in files of that namespace, which is in memory, and in the environment.
@@ -119,17 +119,19 @@ class Restic:
         """Remove the locks of killed runs; the leader has only one run for each repository."""
         await self._run("unlock", "--remove-all", timeout_s=OPEN_TIMEOUT_S)
 
-    async def generations(self) -> list[OffsiteSnapshot]:
-        """Return all generations, the one that counts as the newest last; raises as `open`."""
+    async def snapshots(self) -> list[OffsiteSnapshot]:
+        """Return all snapshots, the one that counts as the newest last; raises as `open`."""
         await self.open()
         listed = await self._run("snapshots", "--json", "--no-lock")
         try:
-            found = map(_generation, msgspec.json.decode(listed, type=list[_Snapshot]))
+            found = map(_parsed, msgspec.json.decode(listed, type=list[_Snapshot]))
             # a node may have written any numbers, also such that no message holds
             valid = (one for one in found if all(0 <= n < 1 << 63 for n in (one.line, one.at)))
             return sorted(valid, key=lambda one: (one.line, one.at))
         except ValueError as error:
-            raise self._error(f"its list of generations is invalid: {error}") from None
+            raise self._error(f"its list of snapshots is invalid: {error}") from None
+
+    generations = snapshots  # transitional
 
     async def save(
         self,
@@ -138,7 +140,7 @@ class Restic:
         files: Mapping[str, bytes] = {},
         but: Sequence[str] = (),
     ) -> None:
-        """Add a generation with a directory, `but` for some patterns, and with further `files`."""
+        """Add a snapshot with a directory, `but` for some patterns, and with further `files`."""
         check_mounts(directory)
         await self.unlock()
         time = datetime.fromtimestamp(new.at // SECOND_NS, UTC).strftime("%F %T")
@@ -149,33 +151,33 @@ class Restic:
                 f"--tag={tags}", *(f"--exclude={DIRECTORY}/{one}" for one in but), DIRECTORY,
                 *(f"/{name}" for name in files), directory=directory, files=files,
             )  # fmt: skip
-        except _Incomplete:  # restic has saved the rest, which must not count as a generation
-            for one in await self.generations():
+        except _Incomplete:  # restic has saved the rest, which must not count as a snapshot
+            for one in await self.snapshots():
                 if (one.line, one.at) == (new.line, new.at - new.at % SECOND_NS):
                     await self._run("forget", "--quiet", one.id)
             raise
 
     async def forget(self, line: Timestamp, keep: Mapping[str, int], *, prunes: bool) -> None:
-        """Remove the generations of a line that no rule keeps; `prunes` frees their room."""
+        """Remove the snapshots of a line that no rule keeps; `prunes` frees their room."""
         rules = (f"--keep-{rule}={count}" for rule, count in {"last": 1, **keep}.items())
         await self._run("forget", "--quiet", f"--tag=line={line}", *rules, *["--prune"] * prunes)
 
-    async def fetch(self, generation: OffsiteSnapshot, directory: Path) -> None:
-        """Fill an empty directory with that of a generation, and write it to the disk."""
+    async def fetch(self, snapshot: OffsiteSnapshot, directory: Path) -> None:
+        """Fill an empty directory with that of a snapshot, and write it to the disk."""
         await self.open()
         has_holes = b"--sparse" in await self._run("restore", "--help")  # since restic 0.15
         await self._run(
             "restore", "--quiet", "--no-lock", "--target=/", f"--include={DIRECTORY}",
-            *["--sparse"] * has_holes, "--", generation.id, directory=directory, is_writable=True,
+            *["--sparse"] * has_holes, "--", snapshot.id, directory=directory, is_writable=True,
         )  # fmt: skip
-        if generation.is_dump:
+        if snapshot.is_dump:
             await in_thread(check_dump, directory)
         await in_thread(remove_devices, directory)
         await in_thread(write_out, directory)
 
-    async def read(self, generation: str, name: str) -> bytes:
-        """Return one of the further files of a generation."""
-        return await self._run("dump", "--quiet", "--no-lock", "--", generation, f"/{name}")
+    async def read(self, snapshot: str, name: str) -> bytes:
+        """Return one of the further files of a snapshot."""
+        return await self._run("dump", "--quiet", "--no-lock", "--", snapshot, f"/{name}")
 
     async def _run(
         self,
@@ -298,7 +300,7 @@ def _text(errors: IO[bytes]) -> str:
     return os.pread(errors.fileno(), _MOST_MESSAGE_BYTES, 0).decode(errors="replace")
 
 
-def _generation(snapshot: _Snapshot) -> OffsiteSnapshot:
+def _parsed(snapshot: _Snapshot) -> OffsiteSnapshot:
     tags = dict(tag.partition("=")[::2] for tag in snapshot.tags or ())
     return OffsiteSnapshot(
         id=snapshot.id,

@@ -1,6 +1,6 @@
-"""Proves the copies on this node, as `cluster.features.backups.leader.restore_tests` orders.
+"""Runs restore tests of the backups on this node, as the leader orders.
 
-"verify" reads every file of a copy. "prove" starts a service's container on clones, which are
+A test reads every file of a backup, and then starts the service's container on clones, which are
 anonymous volumes and go with it. That container is made like a task's, so ``--forbid`` holds for
 it, and what a killed process has left is removed as a leftover.
 """
@@ -39,6 +39,7 @@ from cluster.model.service import NetworkAttachmentConfig, TaskExtensions
 from cluster.model.task import Task
 from cluster.model.volume import DUMP_FILE, VolumeBackup
 from stack.engine_api.extensions import ContainerExtensions, Hook
+from stack.engine_api.wording import name_some
 
 STEADY_S: Final = 10.0
 """A container without a health check must not fail for so long."""
@@ -48,7 +49,7 @@ _NAMED_FILES: Final = 3
 
 
 class RestoreTests:
-    """The proofs of one node; `running` are the IDs of their tasks."""
+    """The restore tests of one node; `running` are the IDs of their tasks."""
 
     def __init__(self, node: NodeParts) -> None:
         """Make containers as those of the tasks of `node`."""
@@ -57,26 +58,27 @@ class RestoreTests:
         self.running: set[TaskId] = set()
 
     def actions(self, directories: BackupDirectories) -> list[Action]:
-        """Return the steps for the copies in `directories`."""
+        """Return the steps for the backups in `directories`."""
         return [
             plain(VerifyChecksums, lambda step: self._verify(directories, step)),
             streaming(RunRestoreTest, lambda _, data, _send: self._run_test(directories, data)),
         ]
 
     async def _verify(self, directories: BackupDirectories, step: VerifyChecksums) -> str:
-        """Return what is damaged in the newest copy of a volume, "" if nothing is."""
+        """Return what is damaged in the newest backup of a volume, "" if nothing is."""
         async with directories.locks[step.volume]:
-            copy = (await _newest(directories, {step.volume: step.record.generation}))[step.volume]
-            directory = await directories.directory(copy.volume, copy.id)
+            backup = (await _newest(directories, {step.volume: step.record.generation}))[
+                step.volume
+            ]
+            directory = await directories.directory(backup.volume, backup.id)
             try:
                 names = await in_thread(damaged_files, directory / FILES, directory / CHECKSUMS)
             except OSError as error:
                 names = [f"a file that cannot be read ({error.strerror})"]
             if not names:
                 return ""
-            await directories.write(replace(copy, is_damaged=True))
-        more = len(names) - _NAMED_FILES
-        return ", ".join(names[:_NAMED_FILES]) + (f" and {more} more" if more > 0 else "")
+            await directories.write(replace(backup, is_damaged=True))
+        return name_some(names, _NAMED_FILES)
 
     async def _run_test(
         self, directories: BackupDirectories, received: AsyncIterator[bytes]
@@ -84,7 +86,7 @@ class RestoreTests:
         """Start the container of a `RestoreTestOrder` on clones of the backups, and remove it.
 
         Raises:
-            Unavailable: nothing is known about the copies; try again.
+            Unavailable: nothing is known about the backups; try again.
         """
         order = msgspec.msgpack.decode(
             b"".join([part async for part in received]), type=RestoreTestOrder
@@ -124,9 +126,9 @@ class RestoreTests:
                 for volume in sorted(order.generations):
                     await locked.enter_async_context(directories.locks[volume])
                 sources = {}
-                for volume, copy in (await _newest(directories, order.generations)).items():
-                    files = await directories.directory(volume, copy.id) / FILES
-                    if copy.is_dump:  # it stays readable when a round replaces it
+                for volume, backup in (await _newest(directories, order.generations)).items():
+                    files = await directories.directory(volume, backup.id) / FILES
+                    if backup.is_dump:  # it stays readable when a backup run replaces it
                         dump = _within(files, DUMP_FILE).open("rb")
                         dumps[volume] = opened.enter_context(dump)
                     else:
@@ -136,7 +138,9 @@ class RestoreTests:
             has_check = await self._wait_ready(controller)
             for volume, dump in dumps.items():
                 if not order.restore.get(volume):
-                    raise FailedPrecondition(f"the copy of {volume} is a dump, and has no restore")
+                    raise FailedPrecondition(
+                        f"the backup of {volume} is a dump, but x-stack.restore is not set"
+                    )
                 payload = exec_payload(Hook(command=order.restore[volume]))
                 code, output = await self._engine.execute(name, payload, chunks_of(dump))
                 if code:
@@ -187,7 +191,7 @@ class RestoreTests:
 
 
 class _OrderSource:
-    """The `TaskSource` of a proof: only what has come with its order."""
+    """The `TaskSource` of a restore test: only what has come with its order."""
 
     def __init__(self, order: RestoreTestOrder) -> None:
         self._order = order
@@ -245,7 +249,7 @@ def _harmless(mount: Mount) -> Mount | None:
 async def _newest(
     directories: BackupDirectories, generations: Mapping[str, int]
 ) -> dict[str, VolumeBackup]:
-    """Return the copies of the newest moment that this node has of all these volumes."""
+    """Return the backups of the newest moment that this node has of all these volumes."""
     kept = [
         one for one in await directories.list() if generations.get(one.volume) == one.generation
     ]
@@ -253,12 +257,12 @@ async def _newest(
         shown = {one.volume: one for one in kept if one.same_since <= moment <= one.taken_at}
         if len(shown) == len(generations):
             return shown
-    raise Unavailable(f"it has no copy of {', '.join(generations)} any more")
+    raise Unavailable(f"it has no backup of {', '.join(generations)} any more")
 
 
 def _within(files: Path, name: str) -> Path:
-    """Return a path in a copy; its links were made by a container, and may lead anywhere."""
+    """Return a path in a backup; its links were made by a container, and may lead anywhere."""
     path = Path(os.path.realpath(files / name.replace("\0", "")))  # `resolve` raises in a loop
     if not path.is_relative_to(files.resolve()) or not path.exists():
-        raise FailedPrecondition(f"the copy does not have {name}")
+        raise FailedPrecondition(f"the backup does not have {name}")
     return path

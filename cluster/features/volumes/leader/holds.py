@@ -1,4 +1,4 @@
-"""Stops the tasks that use a volume while its data is copied.
+"""Stops the tasks that use a volume while its data is transferred.
 
 `cluster.locality.homes` records these holds. The reconcilers of services replace the tasks as
 those on a drained node, and the scheduler keeps the replacements waiting until the hold ends.

@@ -1,12 +1,12 @@
-"""Copies the data of volumes to another node, to a client as archives, or from such an archive.
+"""Moves volumes to another node, saves them as archives, and loads them from archives.
 
-The data stays whole on the node where it is until a copy is complete. That node keeps a mirror of
-each volume, and all that is slow reads the mirror. The copy grows beside the volume of the other
-node, where no container sees it, and then takes its place in one step. Only after that does one log
-entry make the other node the home of all volumes of a move. Until that entry they are held: tasks
-that use them are stopped for the end of the copy, and others do not start. A new leader ends all
-holds, and nodes remove what a copy needed when its requests end. So whatever dies while volumes are
-copied, their services continue with one whole side, and the command can be run again.
+The data stays intact on its node until a transfer is complete. That node keeps a mirror of each
+volume, and all slow work reads the mirror. The target node receives the data in a staging directory
+that no container sees, which then replaces the volume's data in one step. Only after that does one
+log entry make the target the home of all volumes of a move. Until then they are held: tasks that
+use them are stopped for the last pass, and others do not start. A new leader ends all holds, and
+nodes clean up when the requests of a transfer end. So whatever dies during a transfer, services
+continue with one complete side, and the command can be run again.
 """
 
 from __future__ import annotations
@@ -73,12 +73,12 @@ Report = Callable[[str], None]
 
 
 class VolumeTransfers:
-    """Carries out copies on the leader."""
+    """Carries out transfers on the leader."""
 
     def __init__(
         self, store: ClusterStore, requests: NodeRequests, clock: Clock, new_id: NewId
     ) -> None:
-        """Copy between the nodes in `store` by `requests`."""
+        """Transfer between the nodes in `store` by `requests`."""
         self._store = store
         self._requests = requests
         self._clock = clock
@@ -87,7 +87,7 @@ class VolumeTransfers:
     async def move(
         self, name: str, target: Node | None, report: Report, *, is_mirrored: bool
     ) -> None:
-        """Copy a volume and its companions to another node, and let their services continue there.
+        """Move a volume and its companions to another node, and let their services continue there.
 
         Args:
             name: the volume.
@@ -96,7 +96,7 @@ class VolumeTransfers:
             is_mirrored: the sources keep mirrors; otherwise all is read while the services stop.
 
         Raises:
-            FailedPrecondition: the volumes cannot be moved there, or a copy differs.
+            FailedPrecondition: the volumes cannot be moved there, or the received data differs.
             Unavailable: a node or the leader went away; the data stayed where it was.
         """
         move = await self._choose(name, target, is_mirrored=is_mirrored)
@@ -357,7 +357,7 @@ class VolumeTransfers:
         ):
             return await data.result() == await copied.result()
 
-    # -- parts of all copies -----------------------------------------------------------------
+    # -- parts of all transfers --------------------------------------------------------------
 
     async def _measure(
         self, node: Node, names: tuple[str, ...], *, is_move: bool = False
@@ -446,4 +446,4 @@ def _settle(tx: Transaction, names: Sequence[str], hold_id: str, node: Node) -> 
     """End a hold, and make a node the home of all its volumes."""
     for name in names:
         if not release_volume(tx, name, hold_id, node):
-            raise Unavailable("another leader has ended the copy: run it again")
+            raise Unavailable("another leader has ended the transfer", RUN_AGAIN)

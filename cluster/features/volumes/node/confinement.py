@@ -94,9 +94,9 @@ def check_mounts(directory: Path) -> None:
 def closed_host(
     directory: Path, *, is_writable: bool, extras: Extras | None = None
 ) -> Iterator[int]:
-    """Yield a mount namespace in which a program sees no data but that of `directory`, at `DIRECTORY`.
+    """Yield a mount namespace whose only data is that of `directory`, at `DIRECTORY`.
 
-    The other end of a copy decides which paths tar and rsync open.
+    The other end of a transfer decides which paths tar and rsync open.
 
     Raises:
         FailedPrecondition: as for `closed_directory`.

@@ -1,4 +1,4 @@
-"""Finds the containers that use volumes, and pauses them for `volume_steps`.
+"""Finds the containers that use volumes, and pauses them while a snapshot is taken.
 
 A process of its own, `pause_guard`, ends each pause.  In case that dies with ``stackd``, a file
 names the containers for the next start.

@@ -1,4 +1,4 @@
-"""Measures, compares, exchanges and removes the directories of volumes and of their copies.
+"""Measures, compares, exchanges and removes the directories of volumes and of their mirrors.
 
 Everything here reads through `closed_directory`, as links in a volume may lead anywhere.
 """
@@ -113,7 +113,7 @@ def room_at(directory: Path) -> int:
 
 
 def mark_of(directory: Path) -> str:
-    """Return what tells a directory from an earlier one of its name, or from one on another disk."""
+    """Return what tells a directory from an earlier one of its name, or one on another disk."""
     descriptor, version = os.open(directory, os.O_RDONLY | os.O_DIRECTORY), bytearray(8)
     try:
         with contextlib.suppress(OSError):  # numbers of inodes are used again, with a new version
@@ -124,7 +124,7 @@ def mark_of(directory: Path) -> str:
 
 
 def digest(root: Path) -> str:
-    """Return a digest of all that a copy keeps of the files below `root`, but their contents."""
+    """Return a digest of the names and metadata of the files below `root`, not their contents."""
     total = hashlib.blake2b()
     with closed_directory(root) as directory:
         for *_, facts in walk(os.fsencode(path_of(directory))):
@@ -133,7 +133,7 @@ def digest(root: Path) -> str:
 
 
 def walk(os_root: bytes) -> Iterator[tuple[bytes, bytes, os.stat_result, bytes]]:
-    """Yield the files in a `closed_directory` in order: name, path, status, and what a copy keeps."""
+    """Yield the files in a `closed_directory` in order: name, path, status, and kept metadata."""
     linked: dict[tuple[int, int], bytes] = {}
     waiting = [b"."]
     while waiting:

@@ -1,11 +1,11 @@
-"""Keeps a copy of a volume on the same disk, and brings it up to date quickly.
+"""Keeps a mirror of a volume, a local snapshot on the same disk, and updates it quickly.
 
-`volume_steps` updates it while containers run, and once more while they are paused or stopped: then
-it is a frozen copy.  Files are cloned where the file system can.  Otherwise an update reads the
+`steps` updates it while containers run, and once more while they are paused or stopped: then
+it is consistent.  Files are cloned where the file system can.  Otherwise an update reads the
 files that may have changed, and writes the blocks that differ.
 
-For a move the mirror notes those blocks, and `apply_patches` writes them into the copy on the other
-node.  rsync does all the rest, but would read each such file three times more to find them.
+For a move the mirror notes those blocks, and `apply_patches` writes them into the data on the
+target node.  rsync does all the rest, but would read each such file three times more to find them.
 """
 
 from __future__ import annotations
@@ -417,7 +417,7 @@ def _both(root: Path, directory: Path) -> Iterator[tuple[bytes, bytes]]:
 
 def _check_wanted(is_removed: Event) -> None:
     if is_removed.is_set():
-        raise Unavailable("the copy has ended")
+        raise Unavailable("the transfer has ended")
 
 
 def _mapped_inodes() -> set[int]:

@@ -1,4 +1,4 @@
-"""Runs tar for archives of volumes, and rsync for copies between nodes.
+"""Runs tar for archives of volumes, and rsync for transfers between nodes.
 
 Both keep owners, modes, times, links, extended attributes, ACLs and holes, and both run in a
 `closed_host`.  Archives are as `stack.engine_api.volume_archive` describes.  The two ends of rsync
@@ -25,8 +25,8 @@ from stack.engine_api.volume_archive import ArchiveReader, ArchiveWriter, Damage
 Send = Callable[[bytes], Awaitable[None]]
 
 _TAR: Final = (
-    "tar", f"--directory={DIRECTORY}", "--file=-", "--numeric-owner", "--xattrs", "--xattrs-include=*",
-    "--acls",
+    "tar", f"--directory={DIRECTORY}", "--file=-", "--numeric-owner", "--xattrs",
+    "--xattrs-include=*", "--acls",
 )  # fmt: skip
 _CHANGED_MEANWHILE: Final = 1
 _FAILED: Final = 2

@@ -15,12 +15,13 @@ from cluster.features.backups.node.checksums import list_files, write_listing
 from cluster.features.backups.node.directories import CHECKSUMS, FILES, BackupDirectories
 from cluster.features.backups.node.dumps import stage_dump
 from cluster.features.backups.node.recovery import set_aside, take_backup
-from cluster.model.volume import VolumeBackup, VolumeStep
+from cluster.features.backups.steps import RestoreBackup
+from cluster.model.volume import VolumeBackup
 from tests.support.volume_trees import digest, fill
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
 
-STEP = VolumeStep(action="recover", volume="data", record=VolumeBackup(volume="data", id="one"))
+STEP = RestoreBackup(volume="data", transfer_id="t", record=VolumeBackup(volume="data", id="one"))
 
 
 class FakeEngine:
@@ -56,7 +57,7 @@ async def directories(tmp_path: Path) -> BackupDirectories:
     return directories
 
 
-async def test_a_clone_has_all_of_its_copy_and_shares_no_file(
+async def test_a_clone_has_all_of_its_backup_and_shares_no_file(
     directories: BackupDirectories, tmp_path: Path
 ) -> None:
     await take_backup(directories, STEP, tmp_path / "staged")
@@ -65,7 +66,7 @@ async def test_a_clone_has_all_of_its_copy_and_shares_no_file(
     assert (tmp_path / "before").read_text() == "with the copy before"
 
 
-async def test_a_copy_with_one_other_byte_is_refused_and_marked(
+async def test_a_backup_with_one_other_byte_is_refused_and_marked(
     directories: BackupDirectories, tmp_path: Path
 ) -> None:
     status = (tmp_path / "before").stat()

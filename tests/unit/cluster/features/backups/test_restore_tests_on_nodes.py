@@ -16,7 +16,7 @@ from stack.engine_api.extensions import ContainerExtensions, Device, Hook
 from tests.support.builders import make_service, make_task
 
 
-def test_a_proof_reaches_neither_networks_nor_the_node_nor_live_data(tmp_path: Path) -> None:
+def test_a_restore_test_reaches_neither_networks_nor_the_node_nor_live_data(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(str(tmp_path / "s"))
@@ -46,7 +46,7 @@ def test_a_proof_reaches_neither_networks_nor_the_node_nor_live_data(tmp_path: P
 
 
 @pytest.mark.parametrize("name", ["out", "loop", "missing", "../beside"])
-def test_a_subpath_never_leads_out_of_a_copy(tmp_path: Path, name: str) -> None:
+def test_a_subpath_never_leads_out_of_a_backup(tmp_path: Path, name: str) -> None:
     files = tmp_path / "files"
     for directory in (files, files / "inside", tmp_path / "beside"):
         directory.mkdir()

@@ -92,7 +92,7 @@ def test_a_mirror_has_all_kinds_of_files_and_attributes(root):
     assert disk_usage(mirror.files) < MIB, "holes stay holes"
     mirror.remove()
     assert list(root.parent.iterdir()) == [root]
-    with pytest.raises(Unavailable, match="the copy has ended"):
+    with pytest.raises(Unavailable, match="the transfer has ended"):
         mirror.update(is_quiet=True)
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import io
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -194,7 +195,7 @@ async def test_a_move_from_or_to_an_outdated_node_is_rejected(lab: Lab) -> None:
     assert not (await lab.finished(lab.control.move("data", lab.node("b")))).error
 
 
-async def test_a_volume_has_only_one_copy_in_progress(lab: Lab) -> None:
+async def test_a_volume_has_only_one_transfer_in_progress(lab: Lab) -> None:
     job_id = lab.control.move("data", lab.node("b"))
     assert lab.control.move("data", lab.node("b")) == job_id, "who lost the first joins it"
     with pytest.raises(FailedPrecondition, match="volume data is being copied"):
@@ -228,7 +229,7 @@ async def test_a_volume_in_use_by_a_plain_container_is_not_moved(lab: Lab) -> No
     assert lab.home.node_id == "a"
 
 
-async def test_a_container_that_ended_on_a_full_disk_prevents_no_copy(lab: Lab) -> None:
+async def test_a_container_that_ended_on_a_full_disk_prevents_no_transfer(lab: Lab) -> None:
     lab.a.engine.run("1")
     lab.a.engine.users[0]["TrueState"] = "exited"  # the engine could not update its list
     assert await lab.save()
@@ -254,7 +255,7 @@ async def test_a_saved_archive_can_be_loaded(lab: Lab) -> None:
     assert digest(lab.a.data()) == before
 
 
-async def test_a_filesystem_mounted_at_the_target_is_reported_before_the_copy(lab: Lab) -> None:
+async def test_a_filesystem_mounted_at_the_target_is_reported_before_the_transfer(lab: Lab) -> None:
     await lab.b.engine.create_volume("data", {})
     subprocess.run(("mount", "-t", "tmpfs", "disk", lab.b.data()), check=True)
     try:
@@ -298,7 +299,7 @@ async def test_a_new_leader_ends_the_holds_of_its_predecessor(tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("action", ["stage", "digest"])
-async def test_a_copy_is_cleaned_up_when_its_leader_stops(tmp_path: Path, action: str) -> None:
+async def test_a_transfer_is_cleaned_up_when_its_leader_stops(tmp_path: Path, action: str) -> None:
     lab = Lab(tmp_path)
     async with running(lab):
         lab.control.move("data", lab.node("b"))
@@ -354,7 +355,7 @@ async def test_repeated_chunks_of_an_upload_count_once_and_a_missing_one_ends_it
     assert digest(lab.a.data()) == before
 
 
-async def test_a_copy_is_aborted_when_its_client_stalls(
+async def test_a_transfer_is_aborted_when_its_client_stalls(
     lab: Lab, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(volume_copies, "CLIENT_TIMEOUT_S", 0.1)
@@ -368,6 +369,23 @@ async def test_a_copy_is_aborted_when_its_client_stalls(
             await asyncio.sleep(0.01)
     job = await lab.finished(lab.control.load("data", lab.node("a")))
     assert job.error == "the other end of the transfer does not continue"
+
+
+async def test_the_hint_of_a_nodes_error_reaches_the_leader_apart_from_its_text(lab: Lab) -> None:
+    step = Freeze(volumes=("data",), transfer_id="ended")
+    with pytest.raises(FailedPrecondition) as raised:
+        await lab.requests.carry_out(lab.node("a"), step, timeout_s=60)
+    text, hint = "node a: the connection to the leader was lost", "run the command again"
+    assert (raised.value.text, raised.value.hint) == (text, hint)
+    assert str(raised.value) == f"{text}: {hint}"
+
+
+async def test_a_node_refuses_an_action_that_it_does_not_know(lab: Lab) -> None:
+    class Shrink(NodeStep, frozen=True, tag="shrink"):
+        pass
+
+    with pytest.raises(FailedPrecondition, match="this stackd cannot shrink volumes: upgrade it"):
+        await lab.requests.carry_out(lab.node("a"), Shrink(), timeout_s=60)
 
 
 async def test_an_order_for_a_node_that_is_down_fails_at_once(lab: Lab) -> None:
@@ -560,7 +578,7 @@ async def test_what_changes_until_the_service_stops_arrives(lab: Lab, is_mirrore
     assert ("mirror" in lab.a.actions) == is_mirrored
 
 
-async def test_a_copy_that_differs_is_made_again(lab: Lab) -> None:
+async def test_a_transfer_that_differs_is_made_again(lab: Lab) -> None:
     def spoil(step: NodeStep) -> None:
         if step.action == "digest" and "clean" not in lab.b.actions:
             next(lab.b.data().parent.glob(f"{_STAGED}*/file")).write_text("spoiled")
@@ -648,12 +666,14 @@ def small_disk(node: FakeNode, room_mib: int) -> Iterator[None]:
 async def test_a_volume_goes_only_where_it_fits(lab: Lab) -> None:
     with small_disk(lab.b, 2):
         job = await lab.move()
-        assert job.error.endswith("to b: 3 MB are needed, and its disk has room for 2 MB")
+        assert re.search(
+            r"to b: 3 MB are needed, and its disk has room for 2[.0-9]* MB$", job.error
+        )
         assert "b: 3 MB are needed" in (await lab.finished(lab.control.move("data", None))).error
         assert (job.steps, list(lab.b.engine.root.iterdir())) == ((), [])
 
 
-async def test_a_copy_that_outgrows_the_disk_ends_and_is_removed(lab: Lab) -> None:
+async def test_a_transfer_that_outgrows_the_disk_ends_and_is_removed(lab: Lab) -> None:
     def grow(step: NodeStep) -> None:
         if step.action == "mirror":
             (lab.a.data() / "large").write_bytes(os.urandom(60 * MIB))
@@ -673,7 +693,9 @@ async def test_a_copy_that_outgrows_the_disk_ends_and_is_removed(lab: Lab) -> No
 
 
 async def test_without_room_for_a_mirror_the_other_way_is_offered(lab: Lab) -> None:
-    text = "a mirror of data needs 3 MB on a, whose disk has room for 1 MB: .* use --no-mirror"
+    text = (
+        "a mirror of data needs 3 MB on a, whose disk has room for 1[.0-9]* MB: .* use --no-mirror"
+    )
     with small_disk(lab.a, 4):
         with pytest.raises(FailedPrecondition, match=text):
             await lab.save()
@@ -682,7 +704,7 @@ async def test_without_room_for_a_mirror_the_other_way_is_offered(lab: Lab) -> N
         assert not (await lab.move(is_mirrored=False)).error
 
 
-async def test_nothing_is_stopped_or_stored_for_a_copy_on_an_outdated_node(lab: Lab) -> None:
+async def test_nothing_is_stopped_or_stored_for_a_transfer_on_an_outdated_node(lab: Lab) -> None:
     old = replace(make_node("a", features=(CONTAINERS,)), volumes=lab.node("a").volumes)
     lab.store.put(old)
     before = lab.store.view().cluster
