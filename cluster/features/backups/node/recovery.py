@@ -20,7 +20,11 @@ from cluster.features.backups.node.dumps import stage_dump
 from cluster.features.backups.steps import RestoreBackup
 from cluster.features.volumes.node.files import exchange, in_thread, write_out
 from cluster.model.volume_recovery import ASIDE_LABEL
+<<<<<<< HEAD
 from stack.engine_api.wording import name_some
+=======
+from stack.engine_api.well_known import TASK_ID_LABEL
+>>>>>>> b2ecea45 (Free the name of a volume that is set aside, also on a busy node)
 
 
 async def take_backup(directories: BackupDirectories, step: RestoreBackup, staged: Path) -> None:
@@ -58,6 +62,7 @@ async def set_aside(
 
     Raises:
         OSError: the volume has a disk of its own.
+        FailedPrecondition: the container of a task is still being removed; try again.
     """
     try:
         root = Path((await engine.volume(name))["Mountpoint"])
@@ -65,8 +70,16 @@ async def set_aside(
         return
     await engine.create_volume(aside, {ASIDE_LABEL: name})
     await in_thread(_hand_over, root, Path((await engine.volume(aside))["Mountpoint"]))
-    with contextlib.suppress(FailedPrecondition):  # an ended container keeps it, without the data
+    users = await engine.list_containers({"volume": [name]})
+    of_tasks = [one for one in users if TASK_ID_LABEL in (one.get("Labels") or ())]
+    for one in of_tasks:  # `remove` spares those that never started, as their tasks may yet
+        if one["State"] == "created" and any(m.get("Name") == name for m in one["Mounts"] or ()):
+            await engine.remove_ended(one["Id"])
+    try:
         await remove(name)
+    except FailedPrecondition:
+        if users == of_tasks:  # else a container of the user keeps the name, without the data
+            raise
 
 
 def _hand_over(root: Path, aside: Path) -> None:

@@ -217,6 +217,22 @@ async def test_the_old_volume_is_used_by_no_task_and_set_aside_when_its_task_has
     assert world.steps.count(("a", "aside", "data")) == 1
 
 
+async def test_setting_aside_is_repeated_until_the_node_has_done_it() -> None:
+    def refuse(step: NodeStep) -> None:
+        raise FailedPrecondition("volume is in use")
+
+    world = World()
+    await world.recover()
+    await world.store.update(lambda tx: tx.delete(world.old_task))
+    world.mark("a", "ready")
+    world.on_step = refuse
+    async with world.leading():
+        world.on_step = lambda _: None
+        for _ in range(3):
+            await world.wait(volume_recovery.RETRY_S + 1)
+    assert world.steps.count(("a", "aside", "data")) == 2
+
+
 async def test_the_leader_waits_longer_than_a_lease_and_each_new_one_begins_anew() -> None:
     world = World(failover_after_s=100)
     world.clock.advance(1000)  # it is down for long, by the wall clock

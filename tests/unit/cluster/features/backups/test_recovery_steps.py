@@ -16,7 +16,9 @@ from cluster.features.backups.node.directories import CHECKSUMS, FILES, BackupDi
 from cluster.features.backups.node.dumps import stage_dump
 from cluster.features.backups.node.recovery import set_aside, take_backup
 from cluster.features.backups.steps import RestoreBackup
+from cluster.features.volumes.node.steps import VolumeSteps
 from cluster.model.volume import VolumeBackup
+from stack.engine_api.well_known import TASK_ID_LABEL
 from tests.support.volume_trees import digest, fill
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
@@ -29,6 +31,8 @@ class FakeEngine:
 
     def __init__(self, root: Path) -> None:
         self.root = root
+        self.socket = root / "engine.sock"
+        self.containers: list[dict[str, Any]] = []  # all have the volume "data"
 
     async def info(self) -> dict[str, Any]:
         return {"DockerRootDir": str(self.root)}
@@ -40,6 +44,22 @@ class FakeEngine:
 
     async def create_volume(self, name: str, labels: object) -> None:
         (self.root / name).mkdir(exist_ok=True)
+
+    async def remove_volume(self, name: str) -> None:
+        if self.containers:
+            raise FailedPrecondition("volume is in use")
+        shutil.rmtree(self.root / name)
+
+    async def list_containers(self, filters: dict[str, list[str]]) -> list[dict[str, Any]]:
+        return [c for c in self.containers if c["Labels"].keys() >= set(filters.get("label", ()))]
+
+    async def inspect(self, container: str) -> dict[str, Any]:
+        return {"State": {"Status": self.containers[0]["State"]}}
+
+    async def remove(self, container: str) -> None:
+        self.containers.clear()
+
+    remove_ended = remove
 
 
 @pytest.fixture
@@ -102,3 +122,37 @@ def test_no_link_beside_a_dump_is_followed(tmp_path: Path) -> None:
     with contextlib.suppress(FailedPrecondition):
         stage_dump(tmp_path / "staged", "db")
     assert (tmp_path / "of the host").read_text() == "as it was"
+
+
+def volume_with_container(root: Path, state: str, *labels: str) -> Any:
+    engine, mounts = FakeEngine(root), [{"Name": "data"}]
+    engine.containers.append(
+        {"Id": "c", "State": state, "Labels": dict.fromkeys(labels, "t"), "Mounts": mounts}
+    )
+    (root / "data").mkdir()
+    (root / "data/file").write_text("newer")
+    return engine
+
+
+async def test_setting_aside_fails_while_the_agent_removes_the_container_of_a_task(
+    tmp_path: Path,
+) -> None:
+    """The leader repeats a step that fails, and forgets the volume after one that succeeds."""
+    engine = volume_with_container(tmp_path, "removing", TASK_ID_LABEL)
+    remove = VolumeSteps(engine, tmp_path).remove
+    with pytest.raises(FailedPrecondition, match="in use"):
+        await set_aside(engine, "data", "aside", remove)
+    engine.containers.clear()
+    await set_aside(engine, "data", "aside", remove)
+    assert [path.name for path in tmp_path.rglob("*")] == ["aside", "file"]
+
+
+@pytest.mark.parametrize("state", ["created", "exited"])
+@pytest.mark.parametrize("labels", [(), (TASK_ID_LABEL,)])
+async def test_only_a_container_of_the_user_keeps_the_old_name(
+    tmp_path: Path, state: str, labels: tuple[str, ...]
+) -> None:
+    engine = volume_with_container(tmp_path, state, *labels)
+    await set_aside(engine, "data", "aside", VolumeSteps(engine, tmp_path).remove)
+    assert (tmp_path / "data").exists() == (not labels)
+    assert (tmp_path / "aside/file").read_text() == "newer"
