@@ -188,6 +188,9 @@ REFUSED = [
     web("x-stack.http[1]", "is there twice", "x-stack: {http: [a.test, A.test.]} #!"),
     web("x-stack.http", "virtual address", "x-stack: {http: a.test} #!\nnetwork_mode: host"),
     web("x-stack.schedule", "is no schedule: bad hour", 'x-stack: {schedule: "0 25 * * *"} #!'),
+    volume("x-stack.backups", "9 is not between", "x-stack:\n      every: 1h\n      backups: 9 #!"),
+    volume("x-stack.copies", "9 is not between", "x-stack:\n      every: 1h\n      copies: 9 #!"),
+    volume("x-stack.prove_at", "is no schedule", "x-stack:\n      backups: 1\n      prove_at: soon #!"),
     volume("x-stack.every", "1s is not between", "x-stack: {backups: 1, every: 1s} #!"),
     volume("x-stack", "scratch volume has no data", "x-stack: {backups: 1, scratch: true} #!"),
 ]
