@@ -1,6 +1,6 @@
 """Sends as much as a deploy token may, to fill a manager's memory.
 
-`scripts/memory-trial` runs it as a program in the host of a manager with little memory, and a unit
+`scripts/soak memory` runs it as a program in the host of a manager with little memory, and a unit
 test runs a short part of it. It has one token and one address, both of a manager that the test
 itself has started.
 """

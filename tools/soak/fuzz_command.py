@@ -22,7 +22,7 @@ def main() -> int:
     """Try all targets in turn until the time is over; print and count what fails."""
     parser = argparse.ArgumentParser(
         prog="scripts/fuzz",
-        description="Give random input to whatever reads texts of strangers, tokens and users. A"
+        description="Give random input to whatever reads texts of unauthenticated clients, tokens and users. A"
         " finding is an undocumented error, a second of processor time or too much memory for one"
         " case, or a result that is not read as the same again.",
     )

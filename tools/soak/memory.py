@@ -1,4 +1,4 @@
-"""The command `scripts/memory-trial`: sends all that a deploy token may to a small manager."""
+"""The command `scripts/soak memory`: sends all that a deploy token may to a small manager."""
 
 from __future__ import annotations
 
@@ -98,7 +98,7 @@ class Memory:
 def main() -> int:
     """Run the trial; one line for each step."""
     parser = argparse.ArgumentParser(
-        prog="scripts/memory-trial",
+        prog="scripts/soak memory",
         description="Let the holder of a deploy token send all it may to a manager with little"
         " memory, while an administrator asks and deploys. Needs root.",
     )
@@ -159,10 +159,10 @@ def _try(lab: Lab, directory: Path, options: argparse.Namespace) -> int:
         f"peak {memory.peak_mib} MiB; slowest of {administrator.answers}: {slowest_s:.1f} s, {what}"
     )
     if running(host, "stackd") != pid:
-        print("memory-trial: the manager has ended", file=sys.stderr)
+        print("soak memory: the manager has ended", file=sys.stderr)
         return 1
     for failure in administrator.failures:
-        print(f"memory-trial: {failure}", file=sys.stderr)
+        print(f"soak memory: {failure}", file=sys.stderr)
     return 1 if administrator.failures or flood.returncode else 0
 
 

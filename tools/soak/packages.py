@@ -75,7 +75,7 @@ echo "$(getconf GNU_LIBC_VERSION), $(nft --version), $(dockerd --version)"
 def main() -> int:
     """Run the trials; the exit code says whether all have passed."""
     parser = argparse.ArgumentParser(
-        "scripts/package-trial",
+        "scripts/soak packages",
         description=__doc__,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
