@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import argparse
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -20,6 +21,8 @@ from pathlib import Path
 from tests.support.random_cases import ALL_CASES
 
 ROOT = Path(__file__).parents[2]
+JAVASCRIPT = ("cluster", "tests")
+SHELL = (".ci", "cluster", "compose_examples", "packaging", "scripts", "stack", "tests", "tools")
 MOST_WORKERS = 16
 """Each comes to need 100 MB of its own."""
 
@@ -58,6 +61,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     static = [
         Part("format", ["ruff", "format", "--check", ".", *programs], "run scripts/format"),
         Part("lint", ["ruff", "check", "-q", ".", *programs], "scripts/format fixes a part of it"),
+        Part("shell", ["shellcheck", *shell_scripts()], "fix what shellcheck names above"),
+        Part("js", ["oxlint", *JAVASCRIPT], "fix what oxlint names above"),
         Part("types", ["mypy", "--no-error-summary"], "fix what mypy names above"),
         Part(
             "imports",
@@ -88,6 +93,19 @@ def python_programs() -> list[str]:
         for path in files
         if path.is_file() and not path.suffix and b"python" in path.read_bytes().split(b"\n")[0]
     )
+
+
+def shell_scripts() -> list[str]:
+    """Return the shell scripts, which are known by their ending or their first line."""
+
+    def is_script(path: Path) -> bool:
+        if path.suffix:
+            return path.suffix == ".sh"
+        with path.open("rb") as file:
+            return bool(re.match(rb"#!.*\b(ba)?sh\b", file.readline(100)))
+
+    files = (path for top in SHELL for path in (ROOT / top).rglob("*") if path.is_file())
+    return sorted(path.relative_to(ROOT).as_posix() for path in files if is_script(path))
 
 
 def check(static: Sequence[Part], tests: Part) -> int:

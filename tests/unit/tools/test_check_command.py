@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from tools.checks.check_command import Part, check
+from tools.checks.check_command import Part, check, shell_scripts
 
 
 def part(name: str, program: str) -> Part:
@@ -31,3 +31,9 @@ def test_failed_tests_are_a_failure(capfd: pytest.CaptureFixture[str]) -> None:
 def test_without_failures_the_exit_code_is_0(capfd: pytest.CaptureFixture[str]) -> None:
     assert check([part("format", "")], part("tests", "")) == 0
     assert "failed" not in capfd.readouterr().out
+
+
+def test_shell_scripts_are_found_by_their_ending_or_their_first_line() -> None:
+    found = set(shell_scripts())
+    assert found >= {".ci/run", "packaging/debian/postinst", "scripts/soak", "stack/hosts/steps.sh"}
+    assert "scripts/package" not in found  # it is Python
