@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from tools.lab.cluster import HOSTS, Cluster, three_hosts
+from tools.lab.warm_commands import WarmCommands
 
 Measure = Callable[[str], AbstractContextManager[None]]
 
@@ -38,6 +39,15 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     if lines:
         terminalreporter.section("measured in the lab")
         terminalreporter.write_line("\n".join(lines))
+
+
+@pytest.fixture(scope="session", autouse=True)
+def warm_commands() -> Iterator[None]:
+    """Have `Cluster.stack` fork its commands, of which a run has thousands."""
+    with contextlib.closing(WarmCommands()) as commands:
+        Cluster.warm_commands = commands
+        yield
+        Cluster.warm_commands = None
 
 
 @pytest.fixture(scope="session")

@@ -13,22 +13,27 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, ClassVar, TypeVar
 from urllib.parse import quote
 
 from tools.lab.engine import image_archive, swarm_role
 from tools.lab.host import ROOT, LabError, environment, in_parallel, run, running
 from tools.lab.lab import Lab
+from tools.lab.warm_commands import WarmCommands
 from tools.lab.warm_start import WarmStarts
 
 LIMIT_S = 180.0
 """How long anything may take. Generous: what it took is measured, and not judged here."""
+
+COMMAND_LIMIT_S = 3 * LIMIT_S
 
 PAUSE_S = 0.1
 PAUSE_SHARE = 0.1
 MOST_PAUSE_S = 0.5
 """Between two looks, so that looking does not take the hosts' time: the longer something takes, the
 less often it is looked at. So what is measured is right to a tenth."""
+
+MOST_PAUSE_AFTER_SLOW_LOOK_S = 1.0
 
 MANAGER = 1
 WORKERS = (2, 3)
@@ -83,6 +88,7 @@ def wait_for(
     deadline = began + limit_s
     seen: object = None
     while True:
+        looked = time.monotonic()
         try:
             found = look()
         except (OSError, LabError, http.client.HTTPException) as error:
@@ -94,7 +100,10 @@ def wait_for(
         if time.monotonic() > deadline:
             raise AssertionError(f"waited {limit_s:.0f} s for {what}; last seen: {seen!r}")
         waited_s = time.monotonic() - began
-        time.sleep(max(pause_s, min(waited_s * PAUSE_SHARE, MOST_PAUSE_S)))
+        # A look that starts programs is slow and costly; it gets at most half of the time.
+        look_s = min(time.monotonic() - looked, MOST_PAUSE_AFTER_SLOW_LOOK_S)
+        least_s = max(pause_s, look_s) if pause_s >= PAUSE_S else pause_s
+        time.sleep(max(least_s, min(waited_s * PAUSE_SHARE, MOST_PAUSE_S)))
 
 
 class Cluster:
@@ -104,7 +113,10 @@ class Cluster:
         lab: where the hosts are.
         hosts: their indexes.
         asked: the host that is asked unless another is named.
+        warm_commands: runs `stack` for all clusters of a test run; benchmarks start the program.
     """
+
+    warm_commands: ClassVar[WarmCommands | None] = None
 
     def __init__(self, lab: Lab, directory: Path, hosts: Sequence[int] = HOSTS) -> None:
         """Take a lab, whether it is up or not.
@@ -262,7 +274,11 @@ class Cluster:
         """Run `stack` against a host's stackd and check its exit code, unless that is None."""
         program = str(ROOT / ".venv/bin/stack")
         target = f"unix://{self.lab.host(host or self.asked).stackd_socket}"
-        return self._run([program, "-H", target, *arguments], code, env or {})
+        command = [program, "-H", target, *map(os.fspath, arguments)]
+        warm = self.warm_commands
+        if warm and warm.can_run(command, {**environment(), **(env or {})}):
+            return _checked(warm.run(command, COMMAND_LIMIT_S), code)
+        return self._run(command, code, env or {})
 
     def docker(
         self, *arguments: str, host: int | None = None, code: int | None = 0, stdin: str = ""
@@ -282,13 +298,10 @@ class Cluster:
             text=True,
             cwd=ROOT,
             env={**environment(), **env},
-            timeout=3 * LIMIT_S,
+            timeout=COMMAND_LIMIT_S,
             check=False,
         )
-        if code is not None:
-            said = f"{' '.join(command)}\n{done.stdout}\n{done.stderr}"
-            assert done.returncode == code, f"exit code {done.returncode}, not {code}: {said}"
-        return done
+        return _checked(done, code)
 
     def rows(self, *arguments: str, host: int | None = None) -> list[dict[str, Any]]:
         """What a listing of `stack` prints with --format json."""
@@ -494,6 +507,15 @@ class Cluster:
             {name: sorted(t.id for t in self.tasks(name)) for name in services},
             sorted(self.container_ids()),
         )
+
+
+def _checked(
+    done: subprocess.CompletedProcess[str], code: int | None
+) -> subprocess.CompletedProcess[str]:
+    if code is not None:
+        said = f"{' '.join(done.args)}\n{done.stdout}\n{done.stderr}"
+        assert done.returncode == code, f"exit code {done.returncode}, not {code}: {said}"
+    return done
 
 
 def idle(**deploy: Any) -> dict[str, Any]:
