@@ -213,7 +213,7 @@ _ACTIONS = (
 _TOKENS_SHOWN = (
     "unit/cluster/api/test_token_access.py::test_a_token_is_shown_only_when_it_is_created"
 )
-_COPIES = "e2e/test_identity.py::test_a_cluster_is_restored_from_its_backup_on_another_host"
+_CLUSTER_BACKUP = "e2e/test_identity.py::test_a_cluster_is_restored_from_its_backup_on_another_host"
 
 _IMAGES = "unit/cluster/api/routes/test_pushed_images.py::test_a_pushed_image_is_pinned_by_its_name"
 _BLOBS = "unit/cluster/api/routes/test_pushed_images.py::test_an_interrupted_push_is_continued"
@@ -296,8 +296,8 @@ OWN_OPERATIONS: dict[str, str] = {
     ),
     "POST /stackyard/tasks/{id}/restart": "unit/cluster/api/test_viewers.py::test_a_task_is_restarted_only_by_callers_who_may_deploy_it",
     "GET /stackyard/audit": "unit/cluster/api/test_audit.py::test_the_log_is_filtered_by_stack_time_and_number",
-    "POST /stackyard/backup": _COPIES,
-    "POST /stackyard/restore": _COPIES,
+    "POST /stackyard/backup": _CLUSTER_BACKUP,
+    "POST /stackyard/restore": _CLUSTER_BACKUP,
     "GET /stackyard/elsewhere": _ELSEWHERE,
     "POST /stackyard/elsewhere": _ELSEWHERE,
     "DELETE /stackyard/elsewhere": _ELSEWHERE,
@@ -317,7 +317,7 @@ OWN_OPERATIONS: dict[str, str] = {
     "GET /stackyard/changes": "unit/cluster/api/test_changes.py::test_the_first_response_is_complete_and_later_ones_are_differences",
     "GET /stackyard/usage": "unit/cluster/api/routes/test_usage.py::test_the_newest_samples_are_listed_by_node_and_task",
     "GET /stackyard/usage/history": "unit/cluster/api/routes/test_usage.py::test_a_history_has_a_value_or_null_for_each_time",
-    "GET /stackyard/entry": "e2e/test_entry.py::test_names_are_served_and_keep_their_certificates_when_the_entrys_node_is_lost",
+    "GET /stackyard/entry": "e2e/test_proxy.py::test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_lost",
     "POST /stackyard/diagnosis": "e2e/network/test_doctor.py::test_closed_ports_are_found_between_the_affected_nodes",
 }  # fmt: skip
 """The other operations that are served here, the project's own among them."""

@@ -18,8 +18,10 @@ from cluster.api.server import ApiServer
 from cluster.clock import SystemClock
 from tests.compat.memory_node import MemoryNode, counting_ids
 from tests.support.small_image import busybox_archive
+from tools.lab.boot import PRIVATE_DIRECTORIES
 from tools.lab.docker_release import releases, search_path, store_options
 from tools.lab.host import LabError
+from tools.lab.programs import missing_tool
 
 IMAGE = "busybox:latest"
 _START_S = 60
@@ -77,12 +79,21 @@ class DockerCli:
         return process.returncode, out.decode(), err.decode()
 
 
+_OWN_DIRECTORIES = f"""
+mount -t tmpfs -o mode=755 tmpfs /run
+{PRIVATE_DIRECTORIES}
+shift 2
+exec "$@"
+"""
+"""Runs an engine so that it leaves nothing on the machine."""
+
+
 @pytest.fixture(scope="session")
 def engine_socket() -> Iterator[Path]:
     """The socket of a Docker Engine that has the image `IMAGE`; $STACKYARD_LAB_ENGINE is its release."""
     for program in ("dockerd", "docker", "nsenter", "ip"):
         if shutil.which(program) is None:
-            pytest.skip(f"needs {program}")
+            missing_tool(f"needs {program}")
     if os.geteuid() != 0:
         pytest.skip("needs root")
     release = releases()[0]
@@ -103,6 +114,8 @@ def engine_socket() -> Iterator[Path]:
                 [
                     "nsenter",
                     f"--net=/run/netns/{namespace}",
+                    *("unshare", "--mount", "--propagation", "slave"),
+                    *("sh", "-ec", _OWN_DIRECTORIES, "sh", namespace, str(base)),
                     "dockerd",
                     f"--data-root={base}/data",
                     f"--exec-root={base}/run",

@@ -145,12 +145,12 @@ async def test_our_client_works_over_tls(docker: DockerCli, port: int, client_fi
 async def test_clients_without_a_valid_certificate_are_refused(
     port: int, client_files: Path, tmp_path: Path
 ) -> None:
-    strangers = TestAuthority("another").fill(tmp_path / "stranger")
-    (strangers / "ca.pem").write_bytes((client_files / "ca.pem").read_bytes())
+    foreign_files = TestAuthority("another").fill(tmp_path / "foreign")
+    (foreign_files / "ca.pem").write_bytes((client_files / "ca.pem").read_bytes())
     nobody = tmp_path / "nobody"
     nobody.mkdir()
     (nobody / "ca.pem").write_bytes((client_files / "ca.pem").read_bytes())
-    for directory in (strangers, nobody):
+    for directory in (foreign_files, nobody):
         refused = DockerCli(tmp_path / "none", tmp_path, with_tls(port, directory))
         assert "tls: " in await refused("version", rc=1)
     plain = DockerCli(tmp_path / "none", tmp_path, {"DOCKER_HOST": f"tcp://{ADDRESS}:{port}"})
@@ -189,13 +189,13 @@ async def open_port(
 async def test_with_accepted_tokens_clients_without_credentials_are_refused(
     open_port: int, client_files: Path, tmp_path: Path
 ) -> None:
-    strangers = TestAuthority("another").fill(tmp_path / "stranger")
+    foreign_files = TestAuthority("another").fill(tmp_path / "foreign")
     nobody = tmp_path / "nobody"
     nobody.mkdir()
-    for directory in (strangers, nobody):
+    for directory in (foreign_files, nobody):
         (directory / "ca.pem").write_bytes((client_files / "ca.pem").read_bytes())
-    stranger = DockerCli(tmp_path / "none", tmp_path, with_tls(open_port, strangers))
-    assert "tls: " in await stranger("version", rc=1)
+    foreign_client = DockerCli(tmp_path / "none", tmp_path, with_tls(open_port, foreign_files))
+    assert "tls: " in await foreign_client("version", rc=1)
     docker = DockerCli(tmp_path / "none", tmp_path, with_tls(open_port, nobody))
     assert "needs a deploy token" in await docker("ps", rc=1)
     assert "needs a deploy token" in await docker("run", "--rm", "-i", IMAGE, "true", rc=125)

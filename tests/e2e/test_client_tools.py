@@ -14,13 +14,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import pytest
-
 from tests.support.free_port import free_port
 from tools.lab.client_host import ClientHost
 from tools.lab.cluster import HOSTS, MANAGER, Cluster, wait_for
 from tools.lab.host import environment
-from tools.lab.programs import tool
+from tools.lab.programs import missing_tool, tool
 
 SCRIPTS = Path(__file__).parent / "client_scripts"
 IMAGE = "stackyard/test:1"
@@ -71,6 +69,7 @@ def test_an_ansible_playbook_is_idempotent(cluster: Cluster, tmp_path: Path) -> 
         "PYTHONPATH": str(directory),
         "ANSIBLE_COLLECTIONS_PATH": str(directory),
         "ANSIBLE_HOME": str(tmp_path / "ansible"),
+        "ANSIBLE_REMOTE_TEMP": str(tmp_path / "ansible/remote"),  # by default in root's real home
         "ANSIBLE_STDOUT_CALLBACK": "ansible.builtin.default",
         "ANSIBLE_NOCOLOR": "1",
         "LC_ALL": "C.UTF-8",
@@ -99,7 +98,7 @@ def test_python_on_whales_works(cluster: Cluster, tmp_path: Path) -> None:
 
 def test_dockerode_works(cluster: Cluster, tmp_path: Path) -> None:
     if shutil.which("node") is None:
-        pytest.skip("needs node (Debian: nodejs)")
+        missing_tool("needs node (Debian: nodejs)")
     modules = tool("dockerode") / "node_modules"
     command: list[str | Path] = ["node", SCRIPTS / "dockerode.js"]
     command += [str(cluster.lab.host(MANAGER).stackd_socket), IMAGE]

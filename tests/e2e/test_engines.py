@@ -16,6 +16,7 @@ from tests.support.small_image import SMALL, import_small
 from tools.lab.cluster import HOSTS, Cluster, idle, three_hosts, wait_for
 from tools.lab.docker_release import search_path
 from tools.lab.host import NETNS, LabError
+from tools.lab.programs import missing_tool
 
 NAME, SUBNET = "engines-e2e", "10.78.2.0/24"
 OLD, NEW = 1, 2  # hosts; both are managers
@@ -36,7 +37,7 @@ def mixed() -> Iterator[Cluster]:
     try:
         search_path("28")
     except LabError as error:
-        pytest.skip(str(error))
+        missing_tool(str(error))
     with three_hosts(NAME, SUBNET, "machine,28,28") as cluster:
         cluster.restore()
         cluster.docker("node", "promote", "h2", "h3")

@@ -59,8 +59,8 @@ def test_both_clients_work_over_ssh(cluster: Cluster, login: Login) -> None:
 
 
 def test_errors_of_ssh_are_explained(cluster: Cluster, login: Login, tmp_path: Path) -> None:
-    stranger = login.url.replace("root@", "nobody-here@")
-    assert "Permission denied (publickey)" in login("stack", "ls", code=1, url=stranger)
+    outsider = login.url.replace("root@", "nobody-here@")
+    assert "Permission denied (publickey)" in login("stack", "ls", code=1, url=outsider)
     nowhere = login("stack", "ls", code=1, url=f"{login.url}/nothing.sock")
     assert "cannot connect to unix:///nothing.sock: No such file or directory" in nowhere
     with ssh_server(tmp_path / "bare", {"PATH": SYSTEM}) as url:

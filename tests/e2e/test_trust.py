@@ -300,8 +300,8 @@ def _(stage: Stage, trial: Trial) -> None:
     trial.fails("read what else the managers send", VARIABLE.encode() not in heard)
     theirs = credentials("m2", "manager", root="theirs")
     own_root = stage.credentials(NEAR).root_ca_pem
-    stranger = msgspec.structs.replace(theirs, root_ca_pem=own_root)
-    trial.calls(stage.allowed(stranger), frozenset())
+    outsider = msgspec.structs.replace(theirs, root_ca_pem=own_root)
+    trial.calls(stage.allowed(outsider), frozenset())
 
 
 @party("TCP 2377, or the API with `--accept-tokens`, without credentials")

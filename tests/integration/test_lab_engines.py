@@ -10,6 +10,7 @@ from tools.lab.docker_release import VARIABLE, releases, search_path
 from tools.lab.engine import image_archive
 from tools.lab.host import ROOT, LabError
 from tools.lab.lab import Lab
+from tools.lab.programs import missing_tool
 
 CONTAINERD = ["driver-type", "io.containerd.snapshotter.v1"]
 
@@ -19,7 +20,7 @@ def lab() -> Iterator[Lab]:
     try:
         search_path("28")
     except LabError as error:
-        pytest.skip(str(error))
+        missing_tool(str(error))
     with Lab("engines-test", subnet="10.78.1.0/24", engine="28,machine") as lab:
         lab.up(2)
         yield lab

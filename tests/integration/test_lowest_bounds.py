@@ -9,11 +9,11 @@ import tomllib
 from importlib.metadata import version
 from pathlib import Path
 
-import pytest
 from packaging.requirements import Requirement
 from packaging.version import Version
 
 from tools.lab.host import ROOT
+from tools.lab.programs import missing_tool
 
 TESTS = {
     "grpcio": "cluster/rpc/test_server.py::test_a_closed_channel_ends_its_streams",
@@ -52,10 +52,11 @@ def test_the_lowest_allowed_releases_work(tmp_path: Path) -> None:
 
     pins = [f"{name}=={bound}" for name, bound in bounds.items() if Version(version(name)) != bound]
     if pins:
-        options = ("--no-deps", "--only-binary", ":all:", "--target", environment["PYTHONPATH"])
+        options = ("--no-deps", "--no-cache-dir", "--only-binary", ":all:")
+        options += ("--target", environment["PYTHONPATH"])
         fetched = python("-m", "pip", "install", *options, *pins)
         if fetched.returncode and "(from versions: none)" in fetched.stderr:
-            pytest.skip("the package index cannot be reached")
+            missing_tool("the package index cannot be reached")
         assert fetched.returncode == 0, fetched.stderr
     show = "import importlib.metadata as m, sys; print(*map(m.version, sys.argv[1:]))"
     assert [*map(Version, python("-c", show, *bounds).stdout.split())] == [*bounds.values()]

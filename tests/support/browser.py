@@ -110,7 +110,12 @@ def chromium(place: Sequence[str] = ()) -> Iterator[Browser]:
         start.chmod(0o755)
         browser = playwright.chromium.launch(
             executable_path=start,
-            env={**os.environ, **_environment(directory)},
+            env={
+                **os.environ,
+                **_environment(directory),
+                "HOME": scratch,
+                "XDG_DATA_HOME": scratch,
+            },
             args=["--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage"],
         )
         with contextlib.closing(browser):

@@ -12,6 +12,13 @@ from tests.support.free_port import free_port
 
 READY_S = 60.0
 
+# sshd needs /run/sshd, and records logins in /var/log: neither is to be the machine's.
+_OWN_DIRECTORIES = """
+for place in /run /var/log; do mount -t tmpfs -o mode=755 tmpfs $place; done
+mkdir -m 755 /run/sshd
+exec "$@"
+"""
+
 
 @contextmanager
 def ssh_server(directory: Path, environment: Mapping[str, str]) -> Iterator[str]:
@@ -31,12 +38,12 @@ def ssh_server(directory: Path, environment: Mapping[str, str]) -> Iterator[str]
         subprocess.run(make, check=True)
     (directory / "authorized").write_text((directory / "key.pub").read_text())
     port = free_port()
-    _write_server_settings(directory, port, environment)
+    _write_server_settings(directory, port, {"HOME": str(directory), **environment})
     _write_client(directory, port)
-    Path("/run/sshd").mkdir(mode=0o755, exist_ok=True)  # where it shuts itself in
     sshd = subprocess.check_output(["sh", "-c", "command -v sshd"], text=True).strip()
     log = directory / "sshd.log"
-    command = [sshd, "-D", "-f", str(directory / "sshd_config"), "-E", str(log)]
+    command = ["unshare", "--mount", "--propagation", "slave", "sh", "-ec", _OWN_DIRECTORIES, "sh"]
+    command += [sshd, "-D", "-f", str(directory / "sshd_config"), "-E", str(log)]
     with subprocess.Popen(command) as server:
         try:
             limit = time.monotonic() + READY_S

@@ -1,7 +1,8 @@
 """The parts in which the tests on real engines run side by side, and the engine of each.
 
 Each part is a pytest process with hosts of its own. A file that is new runs in the part that has no
-list, until it is named here. The order is that in which they start: the longest first.
+list, until it is named here. They start in this order, the longest first, so that no long part is
+left to run alone at the end. `scripts/test` prints how long each took.
 """
 
 from __future__ import annotations
@@ -38,18 +39,7 @@ class Part:
 
 PARTS = (
     Part("rest", "20.10"),
-    Part("upgrade", "20.10", ("tests/e2e/test_cluster_upgrade.py",), is_in_order=True),
-    Part("hosts", "20.10", ("tests/e2e/test_node_add.py",), is_in_order=True),
-    Part(
-        "copies",
-        "20.10",
-        (
-            "tests/e2e/test_backups.py",
-            "tests/e2e/test_offsite_backups.py",
-            "tests/e2e/test_restore_tests.py",
-            "tests/e2e/test_recovery.py",
-        ),
-    ),
+    Part("networks", "20.10", ("tests/e2e/network",)),
     Part(
         "both-engines",
         "28,20.10",
@@ -66,18 +56,18 @@ PARTS = (
             "tests/e2e/test_updates.py",
         ),
     ),
+    Part("upgrade", "20.10", ("tests/e2e/test_cluster_upgrade.py",), is_in_order=True),
+    Part("hosts", "20.10", ("tests/e2e/test_node_add.py",), is_in_order=True),
     Part(
-        "nodes",
-        "28",
+        "backups",
+        "20.10",
         (
-            "tests/e2e/test_healing.py",
-            "tests/e2e/test_identity.py",
-            "tests/e2e/test_membership.py",
-            "tests/e2e/test_nodes.py",
-            "tests/e2e/test_rotation.py",
+            "tests/e2e/test_backups.py",
+            "tests/e2e/test_offsite_backups.py",
+            "tests/e2e/test_restore_tests.py",
+            "tests/e2e/test_recovery.py",
         ),
     ),
-    Part("networks", "20.10", ("tests/e2e/network",)),
     Part(
         "recordings",
         "20.10",
@@ -89,7 +79,19 @@ PARTS = (
             "tests/e2e/test_typed_commands.py",
         ),
     ),
+    Part("one-engine", "28", ("tests/compat", *ONE_ENGINE)),
     Part("managers", "28", ("tests/e2e/managers",)),
+    Part(
+        "nodes",
+        "28",
+        (
+            "tests/e2e/test_healing.py",
+            "tests/e2e/test_identity.py",
+            "tests/e2e/test_membership.py",
+            "tests/e2e/test_nodes.py",
+            "tests/e2e/test_rotation.py",
+        ),
+    ),
     Part(
         "stacks",
         "20.10",
@@ -100,9 +102,18 @@ PARTS = (
             "tests/e2e/test_stacks.py",
         ),
     ),
-    Part("one-engine", "28", ("tests/compat", *ONE_ENGINE)),
     Part(
-        "entry",
+        "releases",
+        "20.10",
+        (
+            "tests/e2e/test_encryption_upgrade.py",
+            "tests/e2e/test_feature_upgrade.py",
+            "tests/e2e/test_upgrade.py",
+        ),
+    ),
+    Part("data-plane", "28", ("tests/integration/network",)),
+    Part(
+        "proxy",
         "20.10",
         (
             "tests/e2e/test_proxy.py",
@@ -110,7 +121,6 @@ PARTS = (
             "tests/e2e/test_cron_jobs.py",
         ),
     ),
-    Part("data-plane", "28", ("tests/integration/network",)),
     Part("engines", "28,20.10", ("tests/e2e/test_engines.py",)),
 )
 

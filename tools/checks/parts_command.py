@@ -21,12 +21,16 @@ from threading import Lock
 from tools.checks.engine_parts import PARTS, Part, files_of
 from tools.checks.outcome_log import TestRecord, read_outcomes
 from tools.checks.part_results import PartResult, Run
+from tools.checks.stray_files import watched_paths
 from tools.lab.host import ROOT, LabError
 from tools.lab.image_store import keep_images
 from tools.lab.lab import Lab
+from tools.lab.programs import REQUIRE_TOOLS
 
 RESULTS = ROOT / ".lab/results"
-AT_ONCE = (os.cpu_count() or 1) + 4
+AT_ONCE = (os.cpu_count() or 1) + 5
+"""A part keeps about a quarter of a core busy, and waits for the rest of the time."""
+EARLIER_NAMES = {"copies": "backups", "entry": "proxy"}
 SLOWEST = 10
 FAILURE_LINES = 80
 IMAGES = ("hello", "guestbook")
@@ -50,6 +54,7 @@ class Pytest:
             **os.environ,
             "STACKYARD_LAB": str(ROOT / ".lab" / f"of-{result.part.name}"),
             "STACKYARD_LAB_ENGINE": result.part.engine,
+            REQUIRE_TOOLS: "1",
         }
         environment.pop("PYTHONDONTWRITEBYTECODE", None)  # parts would compile the same modules
         began = time.monotonic()
@@ -92,6 +97,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("parts", metavar="PART", nargs="*", help=", ".join(names))
     parser.add_argument("--at-once", type=int, default=AT_ONCE, help="parts side by side")
     options = parser.parse_args(arguments)
+    options.parts = [EARLIER_NAMES.get(name, name) for name in options.parts]
     if unknown := set(options.parts) - set(names):
         parser.error(f"no such part: {', '.join(sorted(unknown))}; there are {', '.join(names)}")
     parts = [part for part in PARTS if part.name in (options.parts or names)]
@@ -100,10 +106,14 @@ def main(arguments: Sequence[str] | None = None) -> int:
     # A shell may have started this in the background with SIGINT ignored, which pytest would inherit.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    before = watched_paths()
     prepare_images({name for part in parts for name in part.engine.split(",")})
     with contextlib.closing(Pytest()) as pytest:
         results = run_parts(pytest, parts, at_once=max(1, options.at_once))
-    return print_summary(results)
+    code = print_summary(results)
+    stray = sorted(map(str, watched_paths() - before))
+    print_list("Failed: the tests created these paths outside the checkout", stray)
+    return 1 if stray else code
 
 
 def prepare_images(releases: Iterable[str]) -> None:

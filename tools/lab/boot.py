@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import shlex
 import time
 from collections.abc import Iterable
 from pathlib import Path
 
 from tools.lab.host import (
     NETNS,
+    ROOT,
     Host,
     LabError,
     home_cgroup,
@@ -65,10 +67,28 @@ def boot(host: Host, hosts: Iterable[Host], name_server: str) -> None:
     raise LabError(f"{host.name} did not boot: {tail(host.log('init'))}")
 
 
+# Whatever their options say, containerd creates /opt/containerd, and Docker's swarm mode writes below
+# /var/lib/docker. So these places get a layer that ends with the mount namespace, which must have a
+# /run of its own. The checkout and $2, the engine's directory, stay as they are if they lie there.
+PRIVATE_DIRECTORIES = f"""\
+for place in /opt /var/lib; do
+    [ -d $place ] || continue
+    layer=/run/layers$place
+    mkdir -p $layer/upper $layer/work $layer/below
+    mount --rbind $place $layer/below
+    mount -t overlay lab -o lowerdir=$place,upperdir=$layer/upper,workdir=$layer/work $place
+    for kept in {shlex.quote(str(ROOT))} "$2"; do
+        case $kept in $place/*) mount --rbind "$layer/below${{kept#$place}}" "$kept" ;; esac
+    done
+    mount --make-rprivate $layer/below
+    umount -l $layer/below
+done
+"""
+
 # $1 name, $2 directory. A fresh /sys shows this network namespace; what is mounted below the old one is
 # carried over. /etc is a layer over the machine's, so that a host can change it for itself. Forwarding,
 # which the namespace has from the machine, is off as after any start.
-INIT = """\
+INIT = f"""\
 set -eu
 hostname "$1"
 echo 0 >/proc/sys/net/ipv4/ip_forward
@@ -83,6 +103,7 @@ mount -t overlay lab-etc -o lowerdir=/etc,upperdir=/run/etc/upper,workdir=/run/e
 rm -f /etc/resolv.conf /etc/hosts
 cp "$2/resolv.conf" "$2/hosts" /etc/
 echo "$1" >/etc/hostname
+{PRIVATE_DIRECTORIES}
 mkdir -p /etc/docker
 mount --bind "$2/docker" /etc/docker
 if [ -e "$2/disk.img" ]; then

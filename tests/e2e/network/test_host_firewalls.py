@@ -1,4 +1,4 @@
-"""The doctor compares published ports with the real ufw and firewalld, and a stranger checks it."""
+"""The doctor compares published ports with the real ufw and firewalld, and an outside client checks it."""
 
 from __future__ import annotations
 
@@ -23,19 +23,19 @@ def port(published: int, **more: object) -> dict[str, object]:
 
 
 @pytest.fixture
-def stranger(cluster: Cluster) -> Iterator[ClientHost]:
+def outsider(cluster: Cluster) -> Iterator[ClientHost]:
     client = ClientHost(cluster.lab)
     with client.plugged_in():
         yield client
 
 
-def test_the_doctor_names_exactly_the_ports_that_a_stranger_reaches_past_a_firewall(
-    cluster: Cluster, stranger: ClientHost
+def test_the_doctor_names_exactly_the_ports_that_an_outsider_reaches_past_a_firewall(
+    cluster: Cluster, outsider: ClientHost
 ) -> None:
     def reached(host: int) -> set[int]:
         knock = f"timeout 3 bash -c 'read line </dev/tcp/{cluster.address(host)}/$0' $p && echo $p"
         script = f"for p in $(seq {BYPASSING} {BESIDE_INGRESS}); do ({knock}) & done; wait"
-        return set(map(int, stranger.run("sh", "-c", script).stdout.split()))
+        return set(map(int, outsider.run("sh", "-c", script).stdout.split()))
 
     only_ours = {"x-allow": "cluster"}
     web = server(

@@ -204,7 +204,7 @@ def test_only_nodes_can_send_to_the_tunnels_over_ipv6(ipv6: Cluster) -> None:
         return int(ipv6.lab.netd(1, "GET", "/counters")["refused_tunnel_packets"])
 
     before = refused()
-    ipv6.lab.enter(OUTSIDER, "bash", "-c", f"echo stranger >/dev/udp/{ipv6.address(1)}/4789")
+    ipv6.lab.enter(OUTSIDER, "bash", "-c", f"echo outsider >/dev/udp/{ipv6.address(1)}/4789")
     wait_for("the packet to be counted", lambda: refused() == before + 1)
 
 

@@ -116,10 +116,10 @@ def test_names_resolve_to_tasks_on_all_hosts_in_rotation(cluster: Cluster) -> No
 def test_stacks_cannot_resolve_each_others_names(cluster: Cluster) -> None:
     cluster.deploy("shop", shop(1))
     cluster.deploy("far", {"other": idle()})
-    [stranger] = cluster.wait_running("far_other", 1)
+    [outsider] = cluster.wait_running("far_other", 1)
     cluster.wait_running("shop_web", 1)
-    assert resolve(cluster, stranger, "web") == ["unknown"]
-    assert resolve(cluster, stranger, "shop_web") == ["unknown"]
+    assert resolve(cluster, outsider, "web") == ["unknown"]
+    assert resolve(cluster, outsider, "shop_web") == ["unknown"]
 
 
 def test_names_follow_scaling_and_killed_tasks(cluster: Cluster) -> None:
