@@ -20,11 +20,8 @@ from cluster.features.backups.node.dumps import stage_dump
 from cluster.features.backups.steps import RestoreBackup
 from cluster.features.volumes.node.files import exchange, in_thread, write_out
 from cluster.model.volume_recovery import ASIDE_LABEL
-<<<<<<< HEAD
-from stack.engine_api.wording import name_some
-=======
 from stack.engine_api.well_known import TASK_ID_LABEL
->>>>>>> b2ecea45 (Free the name of a volume that is set aside, also on a busy node)
+from stack.engine_api.wording import name_some
 
 
 async def take_backup(directories: BackupDirectories, step: RestoreBackup, staged: Path) -> None:
