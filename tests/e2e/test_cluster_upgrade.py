@@ -28,17 +28,22 @@ STACK = str(Path(sys.executable).with_name("stack"))
 MANAGERS, HOSTS = (1, 2, 3), (1, 2, 3, 4)
 PASSPHRASE = {"STACK_BACKUP_PASSPHRASE": "long enough"}
 CONTAINERS = "docker inspect -f '{{.Id}} {{.State.StartedAt}}' $(docker ps -aq) | sort"
-# The front asks the back by name for each request.
+POLL_PAUSE_S = 1.0  # each look starts programs on a host
+# The front looks up the back by name for each request. Names are not answered while stack-netd
+# restarts, and the resolver's default of two queries, 5 s apart, would assert that this takes less
+# than 5 s. With `dns_opt` it waits as long as the client does; a wrong answer still fails at once.
+# The back takes its time, since each request starts several processes.
 SHOP = f"""
 services:
   front:
     image: {SMALL}
     command: [busybox, nc, -ll, -p, "8000", -e, busybox, nc, back, "8000"]
     ports: ["8080:8000"]
+    dns_opt: ["timeout:4", "attempts:5"]
     deploy: {{mode: global}}
   back:
     image: {SMALL}
-    command: [busybox, nc, -ll, -p, "8000", -e, sh, -c, "echo hello; read line; echo $$line"]
+    command: [busybox, nc, -ll, -p, "8000", -e, sh, -c, "echo hello; read line; busybox usleep 50000; echo $$line"]
     deploy: {{replicas: 2}}
   db:
     image: {SMALL}
@@ -88,15 +93,16 @@ class Site:
         wait_for(
             "the port on all hosts",
             lambda: all(hosts.run(1, ask, check=False) == "hello\nx\n" for ask in asks),
+            pause_s=POLL_PAUSE_S,
         )
 
     def _install(self, host: int) -> None:
-        self.hosts.install(host, "docker.io", "nftables", "rsync")
         self.hosts.path_in(host, "/root/image.tar").write_bytes(busybox_archive())
         self.hosts.path_in(host, "/root/old.tar.gz").write_bytes(self.old.read_bytes())
         self.hosts.run(
             host,
-            f"docker import /root/image.tar {SMALL}; mkdir /opt/stackyard;"
+            "systemctl -q enable --now docker;"
+            f" docker import /root/image.tar {SMALL}; mkdir /opt/stackyard;"
             " tar -xzf /root/old.tar.gz -C /opt/stackyard --strip-components=1;"
             " /opt/stackyard/bin/stackd install --log-level info",
         )
@@ -123,7 +129,11 @@ class Site:
         return list(json.loads(said or "[]"))
 
     def wait_until_well(self) -> None:
-        wait_for("all nodes", lambda: [n["Status"] for n in self.nodes()] == ["Ready"] * len(HOSTS))
+        wait_for(
+            "all nodes",
+            lambda: [n["Status"] for n in self.nodes()] == ["Ready"] * len(HOSTS),
+            pause_s=POLL_PAUSE_S,
+        )
 
     def having(self, package: Path) -> list[str]:
         nodes = self.nodes()
@@ -145,16 +155,19 @@ class Site:
         with load(self.hosts.argv_on_laptop(*probe("load", 8080, *addresses))) as requests:
             yield
         print(f"{requests.good} requests, {requests.bad} lost")
-        assert not requests.bad, "\n".join(requests.errors)
+        assert not requests.bad, "\n".join([*requests.errors, self._errors_of_the_front()])
         assert requests.good > 10
         assert state() == before
+
+    def _errors_of_the_front(self) -> str:
+        return self.hosts.run(1, "stack service logs -t --tail 5 shop_front 2>&1", check=False)
 
 
 @pytest.fixture(scope="module")
 def site() -> Iterator[Site]:
     with Lab("cluster-upgrade", subnet="10.93.0.0/24") as lab:
         lab.down()  # what a run that was killed has left
-        made = Site(SshHosts(lab))
+        made = Site(SshHosts(lab, keeps_engine=True))
         made.set_up()
         yield made
 

@@ -58,8 +58,10 @@ echo 'APT::Sandbox::User "root";' >/etc/apt/apt.conf.d/lab
 echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/lab
 rm -f /var/lib/man-db/auto-update /etc/apt/apt.conf.d/*packagekit
 cp "$(command -v nft)" /lab-nft
-dpkg --purge --force-depends docker.io containerd runc tini nftables rsync wireguard-go restic
-groupdel docker || true
+if {is_bare}; then
+    dpkg --purge --force-depends docker.io containerd runc tini nftables rsync wireguard-go restic
+    groupdel docker || true
+fi
 rm -rf /etc/systemd/system/*.wants /etc/docker /opt/containerd /var/lib/containerd
 dpkg --install {repository}/sudo_*.deb
 for user in admin cloud guest; do useradd -m -s /bin/bash -p '*' $user; done
@@ -96,9 +98,14 @@ _OF_THE_SYSTEM = re.compile(
 class SshHosts:
     """The hosts of a lab that have nothing but sshd, and the laptop."""
 
-    def __init__(self, lab: Lab) -> None:
-        """Take hold of them; they may be up already."""
+    def __init__(self, lab: Lab, *, keeps_engine: bool = False) -> None:
+        """Take hold of them; they may be up already.
+
+        With `keeps_engine`, new hosts keep this machine's Docker Engine, not started, and its other
+        programs. That saves removing and installing them where a test is not about that.
+        """
         self.lab = lab
+        self._keeps_engine = keeps_engine
         self.laptop = lab.host(_LAPTOP)
         self.home = self.laptop.directory
         """Of the laptop's user: `.ssh/config` and `.ssh/known_hosts` are there."""
@@ -128,6 +135,7 @@ class SshHosts:
         prepare = _PREPARE.format(
             path=_PATH,
             name=host.name,
+            is_bare="false" if self._keeps_engine else "true",
             name_server=self.lab.switch.name_server,
             repository=REPOSITORY.resolve(),
             password=shlex.quote(PASSWORD),
