@@ -25,7 +25,7 @@ def joins_ingress(state: ClusterState, template: TaskSpec, endpoint: EndpointSpe
 
     So are those with IPv6 and only ports in mode host, if ``stack-netd`` can publish these: the
     engine's proxy would hide their IPv6 clients. Tasks with internal networks only stay out, as
-    the ingress network leads to the outside. The entry reaches services there.
+    the ingress network leads to the outside. The reverse proxy reaches services there.
     """
     if template.extensions is not None and template.extensions.has_http:
         return True

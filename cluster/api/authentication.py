@@ -1,6 +1,6 @@
 """Identifies a request's caller by its connection, and slows clients that fail to authenticate.
 
-It also reads the deploy token from the header or the page's cookie; `request_handler` verifies it.
+It also reads the token from the header or the dashboard's cookie; `request_handler` verifies it.
 A client on the unix socket or with a client certificate is an administrator. A deploy token only
 restricts: a request that carries one has the token's rights, on such a connection too.
 
@@ -59,7 +59,7 @@ class Origin(NamedTuple):
 class Caller(NamedTuple):
     """The sender of a request: a name for logs, and the token that restricts it, if any.
 
-    `is_page` restricts it further, to what the page can do.
+    `is_page` restricts it further, to what the dashboard can do.
     """
 
     name: str

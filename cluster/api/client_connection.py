@@ -193,7 +193,7 @@ class ClientConnection(asyncio.Protocol):
             return False
         has_token = head.field(b"authorization").lower().startswith(b"bearer")
         if has_token or cookie_value(head.field(b"cookie").decode("latin-1"), COOKIE):
-            return False  # the server checks what a deploy token and the page may do
+            return False  # the server checks what a deploy token and the dashboard may do
         method, path, _ = _request_line(head)
         if not path or not self._settings.is_relayed(method, path):
             return False

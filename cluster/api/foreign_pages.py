@@ -4,7 +4,7 @@ A browser shows its client certificate to a server whichever page makes it send 
 reaches the ports that only its machine reaches. A page cannot read responses of another server, but
 it could change things there, and talk to containers over WebSockets. `request_handler` therefore
 checks each request that only its connection authenticates, and `client_connection` each upgrade
-before it relays it. The page's own sessions have stricter rules (`page_session`).
+before it relays it. The dashboard's sessions have stricter rules (`page_session`).
 
 Only browsers send the header fields that are checked. Programs such as docker-py send an ``Origin``
 with a WebSocket, which names the server itself. Proxies pass on what browsers say, and may change
@@ -22,7 +22,7 @@ from urllib.parse import urlsplit
 
 from cluster.errors import PermissionDenied
 
-_ELSEWHERE: Final = ("cross-site", "same-site")
+_OTHER_SITES: Final = ("cross-site", "same-site")
 _OF_BROWSERS: Final = ("Origin", "Sec-Fetch-Site", "Accept-Language")
 _OF_PROXIES: Final = ("X-Forwarded-For", "Forwarded", "Via")
 _HTTP_PORT: Final = 80
@@ -43,7 +43,7 @@ def check_page(field: Callable[[str], str], transport: Any, *, has_effect: bool)
     if not has_effect and not is_upgrade:
         return
     if site:
-        if site in _ELSEWHERE:
+        if site in _OTHER_SITES:
             raise PermissionDenied("the request comes from another page")
         return  # also behind a proxy, whose own page has another Origin
     # Over plain HTTP browsers do not send Sec-Fetch-Site, and Chromium never does for WebSockets.

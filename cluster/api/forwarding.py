@@ -89,7 +89,7 @@ async def query_leader(node: LocalNode, request: ApiRequest, caller: Caller) -> 
 async def _forwarded(request: ApiRequest, caller: Caller) -> ForwardRequest:
     http = request.http
     headers = [(str(n), v) for n, v in http.headers.items() if n.lower() in _FORWARDED_HEADERS]
-    if caller.token is not None:  # from the header, or from the cookie of the page
+    if caller.token is not None:  # from the header, or from the cookie of the dashboard
         headers.append(("Authorization", f"Bearer {token_of(http)}"))
     if caller.is_page:
         headers.append((PAGE_HEADER, "1"))

@@ -1,8 +1,8 @@
-"""Serves the files of the web page that ``stack ui`` opens, to everybody who reaches the API.
+"""Serves the files of the dashboard (``stack dashboard``), to everybody who reaches the API.
 
-They hold no data: the page fetches that through the API, with the rights of its user. The files are
-read once, when the server starts, into a table by their paths. Nothing else below ``/ui/`` is ever
-opened, and all files are of the same release, also while a new one is installed.
+They hold no data: the dashboard fetches that through the API, with the rights of its user. The
+files are read once, when the server starts, into a table by their paths. Nothing else below
+``/ui/`` is ever opened, and all files are of the same release, also while a new one is installed.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from aiohttp import web
 from cluster.api.error_response import message_response
 
 ROOT: Final = "/ui/"
-"""Where the page is."""
+"""Where the dashboard is."""
 
 SESSION: Final = "/ui/session"
 """The one path below it that is no file (`cluster.api.routes.page`)."""
@@ -44,11 +44,11 @@ SECURITY_HEADERS: Final[Mapping[str, str]] = {
     "Cross-Origin-Resource-Policy": "same-origin",
     "Permissions-Policy": "camera=(), geolocation=(), microphone=(), payment=(), usb=()",
 }
-"""What the page may do in a browser: load its own files and use the API it came from."""
+"""What the dashboard may do in a browser: load its own files and use the API it came from."""
 
 
 def is_page_file(path: str) -> bool:
-    """Whether a path is one of the page's files, which need no credentials, not of its session."""
+    """Whether a path is a file of the dashboard, which needs no credentials, not its session."""
     return path == ROOT.rstrip("/") or (path.startswith(ROOT) and path != SESSION)
 
 
@@ -67,7 +67,7 @@ class PageFile:
 
 
 class PageFiles:
-    """The files of the page by their paths below ``/ui/``."""
+    """The files of the dashboard by their paths below ``/ui/``."""
 
     def __init__(self, directory: Path = _DIRECTORY) -> None:
         self._files = {
@@ -79,7 +79,7 @@ class PageFiles:
     def answer(self, http: web.BaseRequest) -> web.Response:
         """Return a file, or a 404 for any path that is not in the table."""
         if http.method not in {"GET", "HEAD"}:
-            return message_response(405, "the files of the page can only be read")
+            return message_response(405, "the files of the dashboard can only be read")
         path = http.rel_url.raw_path
         if path == ROOT.rstrip("/"):
             return web.Response(status=308, headers={"Location": ROOT})

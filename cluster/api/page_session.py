@@ -1,15 +1,15 @@
-"""Recognizes requests of the cluster's web page, and refuses those that other websites forge.
+"""Recognizes requests of the dashboard, and refuses those that other websites forge.
 
-A request is the page's in two cases:
+A request is the dashboard's in two cases:
 
-- `stack ui` relays it and marks it with `PAGE_HEADER`. That command protects itself.
+- `stack dashboard` relays it and marks it with `PAGE_HEADER`. That command protects itself.
 - It carries a token in a cookie, which a sign-in over TLS has set. The cookie is the session: it
   ends when the token does, on every manager at once, and no manager has to remember it.
 
 Browsers send cookies by themselves, also when another page makes them send a request. So a cookie
-counts only if the browser says that the page itself is asking, and a change needs a second token,
-which only the page can read (`csrf_token`). Requests with an ``Authorization`` header are not the
-page's, since no browser adds that header by itself.
+counts only if the browser says that the dashboard itself is asking, and a change needs a second
+token, which only the dashboard can read (`csrf_token`). Requests with an ``Authorization`` header
+are not the dashboard's, since no browser adds that header by itself.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _ATTRIBUTES: Final = "Path=/; Secure; HttpOnly; SameSite=Strict"
 
 
 def is_page(http: web.BaseRequest) -> bool:
-    """Whether a request comes from the page."""
+    """Whether a request comes from the dashboard."""
     return PAGE_HEADER in http.headers or bool(token_of_cookie(http))
 
 
@@ -44,7 +44,7 @@ def token_of_cookie(http: web.BaseRequest) -> str:
 
 
 def check_sender(http: web.BaseRequest, token: str, *, has_effect: bool) -> None:
-    """Check that the page has sent a request with a token in its cookie, and no other page.
+    """Check that a request with a token in its cookie comes from the dashboard itself.
 
     `has_effect` says whether the request does more than read, as `routing` knows.
 
@@ -61,7 +61,7 @@ def check_origin(http: web.BaseRequest, *, has_effect: bool) -> None:
     """Check by what the browser says that a request comes from a page of this server.
 
     Raises:
-        PermissionDenied: it comes from elsewhere.
+        PermissionDenied: it comes from another site.
     """
     site, origin = http.headers.get("Sec-Fetch-Site"), http.headers.get("Origin")
     if site is not None:

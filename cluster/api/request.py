@@ -18,7 +18,7 @@ from stack.engine_api.well_known import LEASE_HEADER
 
 MAX_BODY_BYTES: Final = 16 << 20
 
-_FOR_STRANGERS: Final[Mapping[str, str]] = {"Api-Version": str(LEAST_OFFERED)}
+_FOR_UNAUTHENTICATED: Final[Mapping[str, str]] = {"Api-Version": str(LEAST_OFFERED)}
 """Without it ``docker`` would show an error about versions, and not that it needs a token."""
 
 
@@ -39,7 +39,7 @@ class ApiRequest:
         self.query: Mapping[str, str] = http.query
         self.parameters: Mapping[str, str] = {}
         self.has_new_body = False
-        self.headers = _FOR_STRANGERS
+        self.headers = _FOR_UNAUTHENTICATED
         self.memory: RequestMemory | None = None
         self._body: bytes | None = None
 

@@ -16,7 +16,7 @@ Requests with a deploy token are stricter: all but those for the engine go to th
 alone knows the latest tokens, and are refused unless the route is open to them. A response that
 takes long, such as a log, is cut off when the token ends.
 
-The web page and read-only tokens may send what a route opens to them (`routing.PageAccess`), and
+The dashboard and read-only tokens may send what a route opens to them (`routing.PageAccess`), and
 get responses without values of variables and contents of configs. Any manager answers what they
 read.
 
@@ -220,7 +220,7 @@ class RequestHandler:
             await self._context.node.ensure_current()
             token = self._authenticate(text)
         except Unauthenticated as error:
-            if text or "Sec-Fetch-Site" not in http.headers:  # the page asks before the sign-in
+            if text or "Sec-Fetch-Site" not in http.headers:  # it is asked before the sign-in
                 await self._failures.record(origin_of(http).place, str(error))
             raise
         unauthenticated = http.transport and http.transport.get_extra_info(UNAUTHENTICATED_CLIENT)
@@ -229,7 +229,7 @@ class RequestHandler:
         return Caller(f"token {token.name}", token, origin_of(http), is_page=is_page(http))
 
     async def _change_session(self, request: ApiRequest) -> web.StreamResponse:
-        """Sign a user of the page in or out, who needs no credentials for that."""
+        """Sign a user of the dashboard in or out, who needs no credentials for that."""
         check_origin(request.http, has_effect=True)
         if request.method == "DELETE":
             return page.signed_out()
@@ -241,7 +241,7 @@ class RequestHandler:
             await self._failures.record(origin_of(request.http).place, str(error))
             raise
         caller = Caller(f"token {token.name}", token, origin_of(request.http), is_page=True)
-        log.info("signed in to the page", token=token.name, origin=caller.origin.place)
+        log.info("signed in to the dashboard", token=token.name, origin=caller.origin.place)
         return page.signed_in(caller, text)
 
     async def _answer(self, request: ApiRequest, caller: Caller) -> web.StreamResponse:
@@ -251,7 +251,7 @@ class RequestHandler:
         match = ROUTES.find(request.method, request.path)
         if caller.is_page and (match is None or match.route.page == "never"):
             raise PermissionDenied(
-                f"the page may not send {request.method} {request.path[:80]}: use the command line"
+                f"the dashboard may not send {request.method} {request.path[:80]}: use `stack`"
             )
         engine = await self._context.engine.newest_version()
         if engine is not None and engine < (request.named_version or engine):

@@ -2,11 +2,11 @@
 
 `routes` declares the rows beside their handlers, and `request_handler` looks them up for each
 request. A row says whose path it is, what the audit log calls a request, and whether a deploy token
-or the web page may send it. What a row leaves out is the strict choice: a route is closed to both
+or the dashboard may send it. What a row leaves out is the strict choice: a route is closed to both
 until it says otherwise, and one that writes must name its action in the audit log.
 
 A route with such a name has an effect, whatever its method, and `RouteTable.has_effect` is what all
-guards ask: against pages from elsewhere, for the page's sessions, and for read-only tokens.
+guards ask: against pages of other sites, for the dashboard's sessions, and for read-only tokens.
 
 A path that belongs to the cluster but is not in the table is "page not found", as is a wrong
 method; every other path belongs to the local engine.
@@ -39,8 +39,8 @@ the handler itself checks the token against the current state.
 """
 
 PageAccess = Literal["never", "look", "act"]
-"""Whether the page may send a request: never; to look at something, and then a read-only token may,
-too; or to change something, if its user may.
+"""Whether the dashboard may send a request: never; to look at something, and then a read-only token
+may, too; or to change something, if its user may.
 
 The server takes values and contents out of what "look" returns (`stack.engine_api.redaction`).
 """

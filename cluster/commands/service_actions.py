@@ -1,6 +1,6 @@
 """Changes one thing about a service or task, for clients that do not see its whole spec.
 
-The web page gets specs without values of variables, so it cannot send a changed one back. The
+The dashboard gets specs without values of variables, so it cannot send a changed one back. The
 functions for services return the spec that `services.update_service` is to store.
 """
 

@@ -226,7 +226,7 @@ def _check_entry_ports(state: ClusterState, run: Run, token: DeployToken) -> Non
         ):
             raise denied(
                 token,
-                f"give {run.name} port {port.published_port}, which is the entry's",
+                f"give {run.name} port {port.published_port}, which is the reverse proxy's",
                 "use x-stack.http, or let an administrator make a token with --allow ports",
             ).at(f"EndpointSpec.Ports[{number}]")
 

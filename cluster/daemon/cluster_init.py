@@ -92,7 +92,7 @@ def restore_cluster(
 
     The former managers are removed and shut out: one that still runs must not act as a manager of
     this cluster. Workers stay as nodes that are down, and return if they find a
-    manager at a known address. Until then their tasks run elsewhere.
+    manager at a known address. Until then their tasks run on other nodes.
 
     What was revoked since the backup must not become valid again unnoticed. So the root CA is
     replaced, and of the former one only certificates that the backup lists are accepted. Join

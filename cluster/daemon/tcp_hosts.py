@@ -69,7 +69,7 @@ def tcp_endpoints(
         return (*(_plain(*_address(host, PLAIN_PORT)) for host in hosts), *plain)
     if authority is None or certificate is None or key is None:
         raise InvalidArgument(
-            f"{'--host' if hosts else '--metrics'}: needs {', '.join(missing)}: clients prove "
+            f"{'--host' if hosts else '--metrics'}: needs {', '.join(missing)}: clients identify "
             "themselves by certificates "
             + ("(--insecure-tcp serves without on 127.0.0.1)" if hosts else "(http:// needs none)")
         )

@@ -65,11 +65,11 @@ def unused_images(
     found = []
     for image in map(_local_image, listed):
         origins = () if has_containerd_store else {repository(one) for one in image.digests}
-        is_elsewhere = bool(image.tags or image.digests) and all(
+        is_in_registry = bool(image.tags or image.digests) and all(
             "@" in name or repository(name) in origins or was_pulled(name, image.id)
             for name in image.tags
         )
-        if is_elsewhere and image.id not in in_containers and keys.isdisjoint(image.keys):
+        if is_in_registry and image.id not in in_containers and keys.isdisjoint(image.keys):
             found.append(image)
     return found
 

@@ -118,8 +118,8 @@ def _without_empty(value: Any) -> Any:
     """Return a spec as plain data without its empty maps, lists and strings; None if it is empty.
 
     The names in references to secrets and configs are left out: the ID identifies them, and the
-    name may have moved to another version. So is the policy of copies, which is the leader's,
-    except `recover_after`: a container has its lease from its start.
+    name may have moved to another version. So is the backup policy, which is the leader's,
+    except `failover_after`: a container has its lease from its start.
     """
     match value:
         case dict():

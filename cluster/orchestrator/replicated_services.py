@@ -93,16 +93,16 @@ def _surplus(
         return []
     labels = (service.spec.task_template.placement or Placement()).spread_over
     placed: list[tuple[Slot, tuple[str, ...]]] = []
-    elsewhere: list[Slot] = []
+    unplaced: list[Slot] = []
     for slot in slots:
         running = slot.running
         if running is None or reconciler.is_lost(running):
-            elsewhere.append(slot)
+            unplaced.append(slot)
             continue
         node = state.node(running.node_id)
         values = (attribute(node, label) if node else "" for label in labels)
         placed.append((slot, (*values, running.node_id)))
-    return [*_in_turn(placed), *elsewhere][service.spec.replicas :]
+    return [*_in_turn(placed), *unplaced][service.spec.replicas :]
 
 
 def _in_turn(placed: Sequence[tuple[Slot, tuple[str, ...]]]) -> list[Slot]:

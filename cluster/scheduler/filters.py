@@ -139,7 +139,7 @@ def _has_ipv6(load: NodeLoad, _: Requirements, __: Allowance) -> bool:
 
 
 def _takes_entry(load: NodeLoad, _: Requirements, __: Allowance) -> bool:
-    """The node lets the leader into the entry's container, and the entry to the services."""
+    """The node lets the leader into the proxy's container, and the proxy to the services."""
     return load.node.supports(ENTRY)
 
 

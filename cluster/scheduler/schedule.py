@@ -139,7 +139,7 @@ class _Pass:
         self, state: ClusterState, pending: list[Task], now: Timestamp, cache: LoadCache
     ) -> None:
         self.updated: list[Task] = []
-        self.ages: list[Timestamp] = []  # when a reason names another age of a copy
+        self.ages: list[Timestamp] = []  # when a reason names another age of a backup
         self._state = state
         self._now = now
         self._nodes = NodeSet(state, pending, cache)
@@ -152,7 +152,7 @@ class _Pass:
         self._confirmed = replace(self._assigned, message=CONFIRMED_MESSAGE)
 
     def must_wait(self, task: Task, places: VolumePlaces) -> bool:
-        """Whether a volume of a task is being copied; then the task says so."""
+        """Whether a volume of a task is being transferred; then the task says so."""
         if why := places.hold_on(task):
             self._refuse([task], f"waiting: {why}")
         return bool(why)

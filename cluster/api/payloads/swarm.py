@@ -151,7 +151,7 @@ def decode_restore(header: str) -> RestoreRequest:
 
 
 def decode_restore_from(body: bytes) -> RestoreRequest:
-    """Return how to restore a cluster from the destination of its copies."""
+    """Return how to restore a cluster from the destination of its off-site backups."""
     given = decode_body(body, _RestoreHeader)
     source = given.source or Destination()
     check_destination(source, {})

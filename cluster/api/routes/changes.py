@@ -1,6 +1,6 @@
 """Returns what has changed to clients that watch the whole cluster, an extension of the API.
 
-Such a client, as the web page, would otherwise list all tasks again and again: megabytes, of which
+Such a client, as the dashboard, would otherwise list all tasks again and again: megabytes, of which
 almost nothing is new. This answer needs no majority of the managers either, so the last known state
 can be seen while there is none.
 """

@@ -1,4 +1,4 @@
-"""Handles the session of the cluster's web page: who its user is, and what they may do.
+"""Handles the session of the dashboard: who its user is, and what they may do.
 
 `page_session` recognizes the requests of a session, and `request_handler` signs in and out, since
 both need no credentials.
@@ -33,7 +33,7 @@ class _SignIn(SpecStruct, frozen=True, kw_only=True, gc=False):
 
 @ROUTES.add("GET", "/ui/session", owner="node", tokens="engine", page="look", is_plain=True)
 async def show_session(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Show who uses the page, and the token that its changes have to carry.
+    """Show who uses the dashboard, and the token that its changes have to carry.
 
     Raises:
         Unauthenticated: a client certificate or a local port is not enough, since every page in
@@ -41,13 +41,13 @@ async def show_session(api: RequestContext, request: ApiRequest) -> web.StreamRe
         NotManager: this node has nothing to show.
     """
     if not api.caller.is_page:
-        raise Unauthenticated("sign in with a token, or open the page with `stack ui`")
+        raise Unauthenticated("sign in with a token, or use `stack dashboard`")
     try:
         api.node.replica()
     except NotManager:
         raise
-    except Unavailable:  # it has just started: the page waits for it
-        log.debug("the page is opened before the state is known")
+    except Unavailable:  # it has just started: the dashboard waits for it
+        log.debug("the dashboard is opened before the state is known")
     return _session(api.caller, token_of_cookie(request.http))
 
 
@@ -62,7 +62,7 @@ async def token_to_sign_in(request: ApiRequest) -> str:
     ):
         raise InvalidArgument('send POST with {"Token": "stk_…"} to sign in, DELETE to sign out')
     if not has_tls(request.http):
-        raise InvalidArgument("signing in needs TLS: open the page with `stack ui` instead")
+        raise InvalidArgument("signing in needs TLS: use `stack dashboard` instead")
     return decode_body(await request.body(), _SignIn).token.strip() or "-"
 
 

@@ -1,4 +1,4 @@
-"""Handles what the web page does to a service: scale, restart, redeploy; an extension of the API.
+"""Handles the dashboard's actions on a service: scale, restart, redeploy; an API extension.
 
 `cluster.commands.service_actions` says why these are not updates with a whole spec.
 """

@@ -153,7 +153,7 @@ async def _requested_change(
     if api.caller.is_page and not rolls_back:
         # it would store what stands for the values that it did not see
         raise InvalidArgument(
-            "the page does not see whole specs: use /stackyard/services/ID/scale, restart or "
+            "the dashboard does not see whole specs: use /stackyard/services/ID/scale, restart or "
             "redeploy"
         )
     auth_from = request.query.get("registryAuthFrom", "")

@@ -379,7 +379,7 @@ def _target_of(request: ApiRequest, path: str) -> str:
     return f"{prefix}{path}?{query}" if query else f"{prefix}{path}"
 
 
-# -- elsewhere -------------------------------------------------------------------------------
+# -- other nodes -----------------------------------------------------------------------------
 
 
 def _request(

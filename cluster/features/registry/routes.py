@@ -136,9 +136,9 @@ async def prune(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     queries, used = api.node.queries(), images.used()
     counted = await queries.node_images(used.all, used.spare, prune=False) if used.spare else ()
     present = {image for node in counted for image in node.answer.spare}
-    elsewhere = await _can_be_pulled(api, {i: used.spare[i] for i in present & used.spare.keys()})
+    pullable = await _can_be_pulled(api, {i: used.spare[i] for i in present & used.spare.keys()})
     used = images.used()  # a rollback may have begun meanwhile
-    kept = used.spare.keys() - elsewhere
+    kept = used.spare.keys() - pullable
     nodes = await api.run_to_completion(queries.node_images(used.needed | kept, kept, prune=True))
     return json_response(
         {

@@ -126,4 +126,4 @@ async def test_the_page_cannot_create_a_container_on_an_older_engine(with_engine
         json={"Image": "busybox", "NetworkingConfig": endpoints},
         headers={PAGE_HEADER: "1"},
     ) as answer:
-        assert (answer.status, "the page may not" in await answer.text()) == (403, True)
+        assert (answer.status, "the dashboard may not" in await answer.text()) == (403, True)

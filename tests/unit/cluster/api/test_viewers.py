@@ -211,7 +211,7 @@ async def test_the_page_may_send_only_its_own_requests(api: HeaderClient) -> Non
         ("POST", "/stackyard/tokens/create"),
     ):
         status, said = await api(method, path, {}, **PAGE)
-        assert (status, "the page may not send" in said["message"]) == (403, True), path
+        assert (status, "the dashboard may not send" in said["message"]) == (403, True), path
 
 
 @pytest.mark.parametrize("site", ["cross-site", "same-site"])

@@ -150,7 +150,7 @@ async def test_a_token_needs_a_permission_for_each_domain_and_never_gets_the_pro
     await shop(*with_token, "secret", "ls")
     assert STACK not in shop.out
     file = "services: {web: {image: i, ports: ['443:443']}}"
-    assert "which is the entry's" in await shop(*with_token, *DEPLOY, code=1, file=file)
+    assert "which is the reverse proxy's" in await shop(*with_token, *DEPLOY, code=1, file=file)
 
 
 @pytest.mark.parametrize(
