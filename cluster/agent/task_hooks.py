@@ -12,7 +12,7 @@ from collections.abc import Callable
 
 from cluster.agent.executor import TaskController
 from cluster.errors import ClusterError, Unavailable
-from cluster.features.backups.rules.lost_volumes import policies_of
+from cluster.locality.policies import policies_of
 from cluster.log import log
 from cluster.model.hooks import (
     IS_RUNNING,

@@ -57,10 +57,9 @@ class VolumeReports:
         self,
         session: Session,
         volumes: Volumes,
-        backups: Callable[[], Awaitable[tuple[VolumeBackup, ...]]],
     ) -> None:
-        """Report `volumes`, and the `backups` of those of other nodes, through `session`."""
-        self._backups = backups
+        """Report `volumes` through `session`, and what a feature returns as `list_backups`."""
+        self.list_backups: Callable[[], Awaitable[tuple[VolumeBackup, ...]]] = _no_backups
         self._session = session
         self._volumes = volumes
         self._session_id = ""
@@ -109,7 +108,7 @@ class VolumeReports:
             self._is_due.clear()
             removed = tuple(sorted(self._removed))
             try:
-                volumes, backups = await self._volumes.list(), await self._backups()
+                volumes, backups = await self._volumes.list(), await self.list_backups()
                 request = VolumesReport(volumes=volumes, removed=removed, backups=backups)
                 await self._session.call(methods.REPORT_VOLUMES, request, timeout_s=CALL_TIMEOUT_S)
             except ClusterError as error:
@@ -118,3 +117,7 @@ class VolumeReports:
                 await asyncio.sleep(OLD_MANAGER_RETRY_S if is_old else RETRY_S)
             else:
                 self._removed.difference_update(removed)
+
+
+async def _no_backups() -> tuple[VolumeBackup, ...]:
+    return ()

@@ -11,7 +11,7 @@ operation of `commands`:
 3. The changes are checked against the token's scope, quota and write rate.
 4. With `leased_store`, a change of a stack that another client is deploying is refused: that client
    holds the stack's lease, a lock that expires.
-5. The cluster takes over schedules that the changes have brought.
+5. Features add their own changes, such as the timetable of a new cron job.
 6. The audit entry is added to the same transaction.
 
 An exception at any step undoes everything. The token is checked before the lease, because the error
@@ -28,7 +28,6 @@ from cluster.commands.leases import check_leased_changes
 from cluster.commands.token_quota import Sizes, check_quota
 from cluster.commands.token_scope import check_changes, denied, visible
 from cluster.errors import Unauthenticated
-from cluster.features.cron.admission import take_over_schedules
 from cluster.model.audit import Author
 from cluster.model.token import DeployToken
 from cluster.model.units import Timestamp
@@ -98,7 +97,8 @@ class GuardedStore:
                 written.append((tx.changes, tx.now))
             if self._lease is not None:
                 check_leased_changes(tx, before, self._lease)
-            take_over_schedules(tx)
+            for feature in before.admission:
+                feature.on_write(tx)
             record(tx, before, self._author, self._action)
             return result
 

@@ -6,35 +6,46 @@ cluster, most of them in the words of Docker.
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterable, Iterable, Mapping, Sequence
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterable,
+    Awaitable,
+    Callable,
+    Mapping,
+    Sequence,
+)
 from contextlib import AbstractContextManager
-from typing import Literal, Protocol
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Protocol, TypeVar
 
-from cluster.api.elsewhere_control import OffsiteControl
 from cluster.api.remote_containers import RemoteContainers
-from cluster.api.volume_control import VolumeControl
 from cluster.errors import NotLeader, NotManager, Unavailable
 from cluster.metrics.page import MetricsPage
 from cluster.model.attachment import PlainAttachment
 from cluster.model.audit import CLUSTER_ITSELF, Author
 from cluster.model.cluster import ClusterSpec
 from cluster.model.diagnosis import Finding
-from cluster.model.ids import NetworkId, NodeId, TaskId
+from cluster.model.ids import NodeId, TaskId
 from cluster.model.logs import LogLine, LogOptions, LogSelection
 from cluster.model.manager_lag import ManagerLag
-from cluster.model.network_counters import NetworkCount
 from cluster.model.network_view import NodeView
 from cluster.model.node import Availability, Node
-from cluster.model.node_images import ImagesOnNode, UsedImages
 from cluster.model.offsite import Destination
-from cluster.model.pushed_image import BlobState, ImageCopies, PushedImage
+from cluster.model.pushed_image import PushedImage
+from cluster.model.service import Service
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.task import Task
 from cluster.model.units import Timestamp
-from cluster.model.usage import ClusterUsage, UsageHistories
 from cluster.rpc.messages import ForwardPart, ForwardRequest, ManagerAddress
+from cluster.store.admission import Admission
+from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
 
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from cluster.api.routing import Route
+
+T = TypeVar("T")
 LocalState = Literal["inactive", "pending", "active", "error", "locked"]
 
 NOT_IN_SWARM = (
@@ -169,121 +180,37 @@ class LogSource(Protocol):
         ...
 
 
-class PushedImages(Protocol):
-    """The images that users have pushed to the cluster, as this manager has them."""
+StateMetrics = Callable[[MetricsPage, ClusterState], None]
+ServiceMembers = Callable[[Service], Mapping[str, Any]]
+
+
+class Extensions(NamedTuple):
+    """What features add to the API."""
+
+    routes: Sequence[Route] = ()
+    admission: tuple[Admission, ...] = ()
+    metrics: Sequence[StateMetrics] = ()
+    service_members: Sequence[ServiceMembers] = ()
+
+    def members_of(self, service: Service) -> dict[str, Any]:
+        """Return the members that features add to the JSON of a service."""
+        return {key: value for one in self.service_members for key, value in one(service).items()}
+
+
+class NodeDirectories(Protocol):
+    """The directories in which a node keeps its files."""
 
     @property
-    def images(self) -> tuple[PushedImage, ...]:
-        """The images that managers keep."""
-        ...
+    def tasks(self) -> Path:
+        """That of the agent, on every node."""
 
-    def named(self, image: str) -> tuple[PushedImage, ...]:
-        """Return those that were pushed under a name."""
-        ...
-
-    async def blob_state(self, digest: str, token: str = "", push: str = "") -> BlobState:
-        """Return how much of a blob this manager has, of an unfinished one what a token has sent.
-
-        Raises:
-            InvalidArgument: the digest is invalid.
-        """
-        ...
-
-    async def write_blob(
-        self, digest: str, offset: int, size: int, data: bytes, token: str = "", push: str = ""
-    ) -> BlobState:
-        """Append a chunk to a blob of `size` bytes; the result says where to go on.
-
-        `push` tells the pushes of one sender apart, also in `blob_state`; it may be "".
-
-        Raises:
-            InvalidArgument: the blob does not have this digest.
-            FailedPrecondition: there is no space for it.
-            PermissionDenied: the deploy token of this name has no room left.
-        """
-        ...
-
-    async def check_room(self, token: str) -> None:
-        """Check that the deploy token of this name may push a further image.
-
-        Raises:
-            PermissionDenied: it has too many.
-        """
-        ...
-
-    async def push(
-        self, image: str, digest: str, author: str, stacks: tuple[str, ...] = ()
-    ) -> ImageCopies:
-        """Record an image whose blobs are here, and bring it to the other managers.
-
-        Returns after some seconds; while managers are `pending`, call it again. `stacks` are those
-        of the caller's deploy token.
-
-        Raises:
-            FailedPrecondition: a blob is missing.
-        """
-        ...
-
-    def used(self) -> UsedImages:
-        """Return the images that services, their tasks and kept revisions name."""
-        ...
-
-    async def remove_unused(self, unused_for_ns: int) -> tuple[tuple[PushedImage, ...], int]:
-        """Remove images that no service or kept revision uses, on all managers.
-
-        Args:
-            unused_for_ns: since their last push.
-
-        Returns:
-            The removed images, and how many bytes that has freed on this manager.
-
-        Raises:
-            NotLeader: this manager may not know yet what newer services use.
-        """
-        ...
+    @property
+    def images(self) -> Path:
+        """That of pushed images, on managers."""
 
 
-class NodeQueries(Protocol):
-    """Queries that the leader sends to the nodes, and their summarized responses.
-
-    Each raises NotLeader when this manager ceases to lead.
-    """
-
-    async def count(self, network_id: NetworkId) -> NetworkCount:
-        """Query the nodes in a network for its statistics.
-
-        Raises:
-            NotFound: there is no such network.
-        """
-        ...
-
-    async def usage(self) -> ClusterUsage:
-        """Return what all nodes and their tasks use, at most a second old."""
-        ...
-
-    async def usage_history(
-        self, wanted: Mapping[NodeId, str], since_s: float, points: int
-    ) -> UsageHistories:
-        """Return what was used, from the memory of the nodes.
-
-        Args:
-            wanted: the ID of a node, service or task for each node; equal ones are added up.
-            since_s: the beginning, in seconds since 1970; at most a day ago.
-            points: the highest number of steps, at least 1.
-        """
-        ...
-
-    async def node_images(
-        self, used: Iterable[str], spare: Iterable[str] = (), *, prune: bool
-    ) -> tuple[ImagesOnNode, ...]:
-        """Have all nodes count their images, and with `prune` remove unused ones.
-
-        Args:
-            used: images that stay.
-            spare: those of them about which nodes say whether they have them for nothing else.
-            prune: remove what can be pulled again.
-        """
-        ...
+ReadBackup = Callable[[NodeDirectories], Awaitable[ClusterState]]
+"""Returns the state in a backup of the cluster, and puts the files that belong to it in place."""
 
 
 class NetworkAttachments(Protocol):
@@ -352,6 +279,10 @@ class LocalManager(Protocol):
         """
         ...
 
+    def pushed_images(self, name: str) -> tuple[PushedImage, ...]:
+        """Return the images that were pushed to the cluster under a name."""
+        ...
+
     def leave_warning(self) -> str:
         """Return what a user must know before this manager leaves."""
         ...
@@ -366,6 +297,8 @@ class RetainedState(ObjectStruct, frozen=True, kw_only=True):
 
 class LocalNode(Protocol):
     """The node that serves this API."""
+
+    extensions: Extensions
 
     def info(self) -> LocalNodeInfo:
         """Return the node's present membership."""
@@ -426,34 +359,27 @@ class LocalNode(Protocol):
         """Return the source of tasks' logs; errors as with `store`."""
         ...
 
-    def images(self) -> PushedImages:
-        """Return the images that were pushed to the cluster.
+    def part(self, kind: type[T]) -> T:
+        """Return the object of a class that a feature has set up on this manager.
 
         Raises:
             NotManager: this node is a worker.
         """
         ...
 
-    async def diagnose(self) -> tuple[Finding, ...]:
-        """Run a diagnosis on all nodes, and return the problems that it finds.
+    def leading_part(self, kind: type[T]) -> T:
+        """Return the same as `part` on the leader; errors as with `store`."""
+        ...
+
+    async def diagnose(
+        self, on_leader: Callable[[], Awaitable[Sequence[Finding]]]
+    ) -> tuple[Finding, ...]:
+        """Return what this manager knows of its own problems, and on the leader also `on_leader`.
 
         Raises:
             NotManager: this node is a worker.
             LeaderRequired: another manager leads.
-            Unavailable: a diagnosis is already running.
         """
-        ...
-
-    def queries(self) -> NodeQueries:
-        """Return the queries to all nodes; errors as with `store`."""
-        ...
-
-    def offsite(self) -> OffsiteControl:
-        """Return the control of copies outside the cluster; errors as with `store`."""
-        ...
-
-    def volumes(self) -> VolumeControl:
-        """Return the control of all nodes' volumes; errors as with `store`."""
         ...
 
     def containers(self) -> RemoteContainers:
@@ -507,7 +433,7 @@ class LocalNode(Protocol):
         """
         ...
 
-    async def restore(self, request: RestoreRequest, content: bytes) -> NodeId:
+    async def restore(self, request: RestoreRequest, content: bytes | ReadBackup) -> NodeId:
         """Restore a cluster with this node as its only manager, and return once it leads.
 
         Raises:

@@ -96,41 +96,27 @@ from cluster.errors import (
     PermissionDenied,
     Unauthenticated,
 )
-from cluster.features.backups.routes import offsite as elsewhere
-from cluster.features.doctor import routes as diagnosis
-from cluster.features.proxy import routes as entry
-from cluster.features.registry import routes as pushed_images
-from cluster.features.usage import routes as usage
-from cluster.features.volumes import routes as volumes
 from cluster.log import log
 from cluster.model.token import DeployToken
 
-ROUTES = RouteTable(
-    (
-        *system.ROUTES,
-        *services.ROUTES,
-        *tasks.ROUTES,
-        *nodes.ROUTES,
-        *containers.ROUTES,
-        *task_containers.ROUTES,
-        *networks.ROUTES,
-        *swarm.ROUTES,
-        *diagnosis.ROUTES,
-        *entry.ROUTES,
-        *pruning.ROUTES,
-        *volumes.ROUTES,
-        *elsewhere.ROUTES,
-        *secrets_configs.ROUTES,
-        *stacks.ROUTES,
-        *tokens.ROUTES,
-        *audit.ROUTES,
-        *images.ROUTES,
-        *pushed_images.ROUTES,
-        *usage.ROUTES,
-        *page.ROUTES,
-        *service_actions.ROUTES,
-        *changes.ROUTES,
-    )
+CORE_ROUTES = (
+    *system.ROUTES,
+    *services.ROUTES,
+    *tasks.ROUTES,
+    *nodes.ROUTES,
+    *containers.ROUTES,
+    *task_containers.ROUTES,
+    *networks.ROUTES,
+    *swarm.ROUTES,
+    *pruning.ROUTES,
+    *secrets_configs.ROUTES,
+    *stacks.ROUTES,
+    *tokens.ROUTES,
+    *audit.ROUTES,
+    *images.ROUTES,
+    *page.ROUTES,
+    *service_actions.ROUTES,
+    *changes.ROUTES,
 )
 
 TOKEN_ROUTES = RouteTable(images.TOKEN_ROUTES)
@@ -146,6 +132,7 @@ class RequestHandler:
 
     def __init__(self, context: RequestContext, own_socket: Path) -> None:
         self._context = context
+        self.routes = RouteTable((*CORE_ROUTES, *context.node.extensions.routes))
         self._own_socket = own_socket
         self._failures = AuthenticationFailures(context.clock)
         self._page = PageFiles()
@@ -206,7 +193,7 @@ class RequestHandler:
             Unauthenticated: the client has no valid credentials.
         """
         http, text = request.http, ""
-        has_effect = _has_effect(request)
+        has_effect = _has_effect(self.routes, request)
         try:
             text = token_of(http)
             if not text:
@@ -248,7 +235,7 @@ class RequestHandler:
         if caller.token is not None:
             with self._memory.request(caller.token) as request.memory:
                 return await self._answer_in_memory(caller.token, request, caller, request.memory)
-        match = ROUTES.find(request.method, request.path)
+        match = self.routes.find(request.method, request.path)
         if caller.is_page and (match is None or match.route.page == "never"):
             raise PermissionDenied(
                 f"the dashboard may not send {request.method} {request.path[:80]}: use `stack`"
@@ -260,7 +247,7 @@ class RequestHandler:
                 creating = create_in_networks(self._own_socket, request, others, engine)
                 return await self._context.run_to_completion(creating)
         if match is None:
-            if ROUTES.is_cluster_path(request.path):
+            if self.routes.is_cluster_path(request.path):
                 return message_response(404, "page not found")
             return await pass_through(self._context.engine, request)
         route, request.parameters = match
@@ -297,7 +284,7 @@ class RequestHandler:
     ) -> web.StreamResponse:
         """Answer a request with a deploy token."""
         method, path = request.method, request.path
-        match = _match_for_token(caller, token, method, path)
+        match = _match_for_token(self.routes, caller, token, method, path)
         if match is None:
             action = f"{method} {path}"
         else:
@@ -312,7 +299,7 @@ class RequestHandler:
             ending = self._cut_off_with_token(token_of(request.http), request)
             with self._context.background(ending):
                 return await match.route.handler(context, request)
-        is_looking = not caller.sees_values and not _has_effect(request)
+        is_looking = not caller.sees_values and not _has_effect(self.routes, request)
 
         async def checked(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
             if not is_looking:
@@ -367,15 +354,17 @@ class RequestHandler:
         raise NotLeader("the cluster's leadership is changing: try again")
 
 
-def _has_effect(request: ApiRequest) -> bool:
-    return ROUTES.has_effect(request.method, request.path, request.query)
+def _has_effect(routes: RouteTable, request: ApiRequest) -> bool:
+    return routes.has_effect(request.method, request.path, request.query)
 
 
-def _match_for_token(caller: Caller, token: DeployToken, method: str, path: str) -> Match | None:
+def _match_for_token(
+    routes: RouteTable, caller: Caller, token: DeployToken, method: str, path: str
+) -> Match | None:
     """Return the route of a request with a token, None if the token may not send it."""
     if token.is_read_only:
-        return ROUTES.find_to_look(method, path)
-    match = TOKEN_ROUTES.find_for_token(method, path) or ROUTES.find_for_token(method, path)
+        return routes.find_to_look(method, path)
+    match = TOKEN_ROUTES.find_for_token(method, path) or routes.find_for_token(method, path)
     if caller.is_page and match is not None and match.route.page == "never":
         return None
     return match

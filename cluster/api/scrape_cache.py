@@ -7,9 +7,11 @@ again when the state has changed, and the engine is asked at most every `ENGINE_
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable
 from typing import Any, Final
 
 from cluster.api.convert.metrics import cluster_metrics
+from cluster.api.local_node import StateMetrics
 from cluster.clock import Clock
 from cluster.engine.client import EngineClient, RunningEngine
 from cluster.errors import ClusterError
@@ -33,10 +35,10 @@ class ScrapeCache:
         self._info: dict[str, Any] | None = None
         self._commit: tuple[RunningEngine, str] | None = None
 
-    def cluster(self, state: ClusterState) -> bytes:
+    def cluster(self, state: ClusterState, of_features: Iterable[StateMetrics] = ()) -> bytes:
         """Return the metrics of a state."""
         if state is not self._state:
-            self._text = cluster_metrics(state)
+            self._text = cluster_metrics(state, of_features)
             self._state = state
         return self._text
 

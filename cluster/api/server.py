@@ -25,8 +25,9 @@ from cluster.api.client_connection import ClientConnection, ConnectionSettings
 from cluster.api.context import RequestContext
 from cluster.api.event_stream import ClusterEvents
 from cluster.api.local_node import LocalNode
-from cluster.api.request_handler import ROUTES, RequestHandler
+from cluster.api.request_handler import RequestHandler
 from cluster.api.routes import task_containers
+from cluster.api.routing import RouteTable
 from cluster.api.scrape_endpoint import HttpHandler, ScrapeConnection, only_metrics
 from cluster.api.tcp_endpoint import TcpEndpoint, serve_when_free
 from cluster.api.tls_protocol import TlsProtocol
@@ -112,12 +113,15 @@ class ApiServer:
         context: RequestContext,
         group: TaskGroup,
     ) -> AsyncIterator[tuple[int, ...]]:
-        handle = RequestHandler(context, Path(listener.getsockname())).handle
+        handler = RequestHandler(context, Path(listener.getsockname()))
+        handle, routes = handler.handle, handler.routes
         http, scrapes = (
             _http_server(handle, self._clock),
             _http_server(only_metrics(handle), self._clock),
         )
-        settings = ConnectionSettings(http, context.engine, group, _is_relayed, _is_handled)
+        settings = ConnectionSettings(
+            http, context.engine, group, partial(_is_relayed, routes), partial(_is_handled, routes)
+        )
         for_scrapes = ConnectionSettings(scrapes, context.engine, group)
         limit, scrape_limit = ConnectionLimit(), ConnectionLimit()
         refusals = RefusalLog(self._clock)
@@ -224,7 +228,7 @@ def listen(path: Path) -> socket.socket:
     return listener
 
 
-def _is_relayed(method: str, target: str) -> bool:
+def _is_relayed(routes: RouteTable, method: str, target: str) -> bool:
     """Whether a connection with an upgrade of this request goes to the engine.
 
     A request that this server refuses is handled as HTTP, which reports why.
@@ -236,15 +240,15 @@ def _is_relayed(method: str, target: str) -> bool:
         return False
     return (
         path.startswith("/")
-        and not ROUTES.is_cluster_path(path)
-        and ROUTES.find(method, path) is None
+        and not routes.is_cluster_path(path)
+        and routes.find(method, path) is None
     )
 
 
-def _is_handled(method: str, target: str) -> bool:
+def _is_handled(routes: RouteTable, method: str, target: str) -> bool:
     """Whether a handler decides about an upgrade of this request."""
     _, path = split_path(target.partition("?")[0])
-    match = ROUTES.find(method, path)
+    match = routes.find(method, path)
     return match is not None and match.route.handler in task_containers.UPGRADING
 
 

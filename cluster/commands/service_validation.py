@@ -14,8 +14,6 @@ from cluster.commands.files import FILE_KINDS, files_of_kind, is_name_of, refere
 from cluster.commands.ipv6 import with_named_addresses
 from cluster.commands.lookup import find_network
 from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
-from cluster.features.cron.admission import check_managers
-from cluster.features.proxy.admission import check_names
 from cluster.model.container import ContainerSpec
 from cluster.model.endpoint import EndpointSpec
 from cluster.model.hooks import FEATURE, extensions_of, has_hooks
@@ -38,7 +36,6 @@ from cluster.rules.problem import refuse
 from cluster.rules.services import named_before, service_problems, subnet_problems
 from cluster.store.encryption import refuse_tunnel_ports
 from cluster.store.state import ClusterState
-from stack.engine_api.extensions import schedule_in
 from stack.engine_api.well_known import PREDEFINED_NETWORKS
 
 
@@ -72,10 +69,7 @@ def validate_service_spec(
     networks = template.networks if spec.networks else ()
     spec = replace(spec, task_template=template, networks=networks)
     _check_hooks(state, template)
-    if schedule_in(spec.labels):
-        check_managers(state)
     _check_guards(state, template)
-    check_names(state, spec, leaving=None if must_start else ())  # a deployment checks at its end
     published = former.endpoint_spec.ports if former and former.endpoint_spec else ()
     refuse_tunnel_ports(state, ports, published)
     check_fixed_addresses(state, spec)

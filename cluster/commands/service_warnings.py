@@ -12,8 +12,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.commands.ipv6 import unused_addresses
-from cluster.features.cron.admission import why_not_followed
-from cluster.features.proxy.admission import domain_warnings
 from cluster.locality.mount_conflicts import other_writers
 from cluster.model.constraint import node_fits
 from cluster.model.container import Mount
@@ -38,8 +36,7 @@ def service_warnings(state: ClusterState, spec: ServiceSpec) -> tuple[str, ...]:
         *_unsupported_by_engines(state, spec),
         *_ports_on_older_nodes(state, spec),
         *_missing_volumes(state, spec),
-        *domain_warnings(state, spec),
-        *([f"service {spec.name}: {why}"] if (why := why_not_followed(state, spec)) else ()),
+        *(text for one in state.admission for text in one.warnings(state, spec)),
         *(f"{text}: {remedy}" for _, text, remedy in other_writers(state, spec)),
     )
 

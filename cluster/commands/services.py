@@ -20,8 +20,6 @@ from cluster.commands.service_validation import check_references, validate_servi
 from cluster.commands.service_warnings import failure_warnings, service_warnings
 from cluster.commands.stack_revisions import archive_if_empty
 from cluster.errors import ClusterError, FailedPrecondition, Unimplemented
-from cluster.features.backups.rules.groups import check_backups
-from cluster.features.proxy.admission import check_names
 from cluster.locality.mount_conflicts import asked_by, other_options
 from cluster.model.ids import NewId, ServiceId
 from cluster.model.meta import Meta
@@ -35,10 +33,8 @@ from cluster.orchestrator.update_failures import (
     monitor_ns,
     policy_in_force,
 )
-from cluster.store.formats import use_format
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
-from stack.engine_api.proxy import SERVICE as ENTRY
 from stack.engine_api.rollout_rules import REQUESTED_ROLLBACK
 from stack.engine_api.volume_options import way_out
 
@@ -92,9 +88,7 @@ def create_service(
         spec = replace(spec, name=_free_name(tx.state, new_id))
     spec = validate_service_spec(tx.state, spec, must_start=must_start)
     _check_volumes(tx.state, spec, None)
-    if spec.name == ENTRY:  # an older leader would not serve it
-        use_format(tx, 2, "the entry")
-    check_backups(tx, spec)
+    tx.admit(spec, None if must_start else ())  # a deployment checks at its end
     service = Service(
         id=service_id,
         meta=Meta(),
@@ -140,7 +134,7 @@ def update_service(
     if spec.mode_name != service.spec.mode_name:
         raise Unimplemented("service mode change is not allowed").at("Mode")
     _check_volumes(tx.state, spec, service.spec)
-    check_backups(tx, spec)
+    tx.admit(spec, None if must_start else ())  # a deployment checks at its end
     auth = _auth_for(service, credentials)
     # An unchanged spec changes only the version: deploying a file twice keeps the previous spec.
     if spec != service.spec:
@@ -171,7 +165,7 @@ def roll_back_service(tx: Transaction, service_text: str, version: int) -> Accep
     if service.previous_spec is None:
         raise FailedPrecondition(f"service {service.id} does not have a previous spec")
     check_references(tx.state, service.previous_spec)
-    check_names(tx.state, service.previous_spec)
+    tx.admit(service.previous_spec)
     status = UpdateStatus(
         state="rollback_started",
         started_at=tx.now,

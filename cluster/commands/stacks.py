@@ -41,7 +41,6 @@ from cluster.commands.stack_revisions import (
     stack_object,
 )
 from cluster.errors import ClusterError, InvalidArgument, NotFound
-from cluster.features.proxy.admission import check_names
 from cluster.model.ids import ConfigId, NetworkId, NewId, SecretId, ServiceId
 from cluster.model.meta import Meta
 from cluster.model.network import Network, NetworkSpec
@@ -190,7 +189,7 @@ def deploy_stack(
     leaving = outgoing | {one.spec.name for one in map(tx.state.service, surplus.services) if one}
     for one in wanted.services:  # only now, as its services may have exchanged names
         with attempt("service", one.spec.name):
-            check_names(tx.state, one.spec, leaving=leaving)
+            tx.admit(one.spec, leaving)
     warnings += encryption_warnings(filter(None, map(tx.state.network, made.networks)), tx.state)
     number = record_revision(tx, name, new_id, message=message, author=wanted.author)
     watched = _rollout(tx, name, wanted, former, made, surplus) if is_change else None
@@ -515,7 +514,6 @@ def _restore_service(
     others: Collection[str],
 ) -> ServiceId:
     """Restore a service; in a revision from the middle of a rename `others` name its ports too."""
-    check_names(tx.state, spec, leaving=None)
     try:
         check_references(tx.state, spec)
     except NotFound as error:  # a network of others: the stack's own were restored before

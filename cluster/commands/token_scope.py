@@ -49,7 +49,8 @@ def visible(state: ClusterState, token: DeployToken) -> ClusterState:
     found += [task for task in state.tasks if token.covers(stack_of_task(state, task))]
     found += [stack for stack in state.stacks if token.covers(plain_name(stack.name))]
     found += [one for one in state.revisions if token.covers(plain_name(one.stack))]
-    return ClusterState().preview((Created(item) for item in found), state.revision)
+    empty = ClusterState(admission=state.admission)
+    return empty.preview((Created(item) for item in found), state.revision)
 
 
 def check_changes(tx: Transaction, before: ClusterState, token: DeployToken) -> None:

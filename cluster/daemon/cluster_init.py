@@ -24,7 +24,7 @@ from cluster.commands.tokens import disable_tokens
 from cluster.daemon.addresses import NodeAddresses
 from cluster.daemon.state_dir import Membership
 from cluster.errors import ClusterError, InvalidArgument
-from cluster.features.backups.rules.offsite import after_restore
+from cluster.features.interface import Feature
 from cluster.model.cluster import Cluster
 from cluster.model.generation import FIRST_RAFT_ID, first_id, next_generation
 from cluster.model.ids import ClusterId, NetworkId, NewId, NodeId
@@ -87,6 +87,7 @@ def restore_cluster(
     addresses: NodeAddresses,
     clock: Clock,
     new_id: NewId,
+    features: Sequence[Feature] = (),
 ) -> FirstManager:
     """Create a cluster from a backup, with this node as its only manager.
 
@@ -118,7 +119,8 @@ def restore_cluster(
         cluster = replace_at_once(cluster, new_root_ca(now), tx.state.nodes, now, new_id)
     tx.update(cluster)
     disable_tokens(tx)
-    after_restore(tx, request.source)
+    for feature in features:
+        feature.on_restore(tx, request.source)
     node_id = NodeId(new_id())
     membership, credentials = _add_manager(
         tx, cluster, node_id, first_id(generation), request.availability, addresses

@@ -12,8 +12,7 @@ from cluster.commands.removed_stacks import RemovedStacks
 from cluster.commands.rollouts import Rollouts
 from cluster.control.controller import Controller, Reconciler
 from cluster.errors import NotLeader
-from cluster.features.cron.leader import Schedules
-from cluster.features.volumes.leader.holds import VolumeHolds
+from cluster.features.interface import Feature
 from cluster.log import log
 from cluster.model.ids import NewId
 from cluster.orchestrator.constraint_enforcer import ConstraintEnforcer
@@ -60,30 +59,30 @@ def leader_duties(
     roles: RoleManager,
     clock: Clock,
     new_id: NewId,
+    features: Sequence[Feature],
 ) -> Callable[[], Sequence[Duty]]:
     """Return a function that creates the duties of one term; `streams` serve the nodes."""
 
     def duties() -> Sequence[Duty]:
-        controller = Controller(store, all_reconcilers(), clock, new_id)
+        controller = Controller(store, all_reconcilers(features), clock, new_id)
         return (controller.run, *streams, roles.run)
 
     return duties
 
 
-def all_reconcilers() -> tuple[Reconciler, ...]:
+def all_reconcilers(features: Sequence[Feature] = ()) -> tuple[Reconciler, ...]:
     """Return new reconcilers in the order of the flow: to tasks, to nodes, to nothing."""
     return (
         ReplicatedServices(),
         GlobalServices(),
         Jobs(),
-        Schedules(),
+        *(make() for feature in features for make in feature.reconcilers),
         ConstraintEnforcer(),
         Allocator(),
-        Scheduler(),
+        Scheduler([feature.offer for feature in features]),
         Rebalancer(),
         Rollouts(),
         RemovedStacks(),
-        VolumeHolds(),
         TaskReaper(),
         RootRotations(),
     )

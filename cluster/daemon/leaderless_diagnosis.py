@@ -10,8 +10,8 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from cluster.api.local_node import STILL_MANAGED
-from cluster.daemon.query_responder import connection_error
 from cluster.daemon.state_dir import Membership
+from cluster.dispatcher.host_check import connection_error
 from cluster.errors import ClusterError, FailedPrecondition, NotLeader, Unavailable
 from cluster.model.diagnosis import Finding
 from cluster.model.ids import NodeId

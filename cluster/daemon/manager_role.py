@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-from collections.abc import AsyncGenerator, Awaitable, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import aclosing
 from functools import partial
 from typing import Any, Final
@@ -28,7 +28,7 @@ from cluster.ca.root_rotation import accepted_roots
 from cluster.control.change_counts import ChangeCounts
 from cluster.daemon.addresses import listening_place
 from cluster.daemon.autolock import Autolock
-from cluster.daemon.leader_duties import leader_duties, run_duties
+from cluster.daemon.leader_duties import Duty, leader_duties, run_duties
 from cluster.daemon.leaderless_diagnosis import check_majority_lost
 from cluster.daemon.leave import (
     LEADER_TIMEOUT_S,
@@ -46,6 +46,7 @@ from cluster.dispatcher.attachments import Attachments
 from cluster.dispatcher.dispatcher import Dispatcher
 from cluster.dispatcher.host_check import host_responds
 from cluster.dispatcher.log_broker import LogBroker
+from cluster.dispatcher.volume_reports import ReportedVolumes
 from cluster.errors import (
     ClusterError,
     FailedPrecondition,
@@ -53,17 +54,14 @@ from cluster.errors import (
     PermissionDenied,
     Unavailable,
 )
-from cluster.features.backups.leader.offsite import OffsiteBackups
-from cluster.features.proxy.leader import ProxyKeeper
-from cluster.features.registry.storage.image_store import ImageStore
-from cluster.features.registry.storage.replication import ImageReplication
-from cluster.features.volumes.leader.control import VolumeControl
+from cluster.features.interface import ManagerContext
 from cluster.model.cluster import Cluster
 from cluster.model.diagnosis import Finding
 from cluster.model.generation import FIRST_RAFT_ID
 from cluster.model.ids import NodeId
 from cluster.model.manager_lag import ManagerLag
 from cluster.model.node import Node
+from cluster.model.pushed_image import PushedImage
 from cluster.model.units import Timestamp
 from cluster.raft.quorum import majority
 from cluster.replication.bootstrap import open_store
@@ -82,7 +80,13 @@ from cluster.rpc.messages import Empty, ForwardPart, ForwardRequest
 from cluster.rpc.methods import Method
 from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import RpcServer
-from cluster.rpc.settings import HEARTBEAT_SERVER_NAME, JOIN_SERVER_NAME
+from cluster.rpc.settings import (
+    CHANNEL_OPTIONS,
+    HEARTBEAT_SERVER_NAME,
+    JOIN_SERVER_NAME,
+    RAFT_OPTIONS,
+    Options,
+)
 from cluster.store.change import Deleted
 from cluster.store.state import ClusterState
 from cluster.task_group import TaskGroup
@@ -124,8 +128,9 @@ class ManagerRole:
         self._own_addr = membership.manager_addr
         raft_id = membership.raft_id or FIRST_RAFT_ID
         self.rivals = Rivals(membership.node_id, lambda: self.store.view(), clock)  # noqa: PLW0108 - made below
+        connect = partial(self.connect, options=RAFT_OPTIONS)
         self._peers = RaftPeers(
-            raft_id, self._own_addr, self, self.connect, on_superseded, self.rivals.contested_by
+            raft_id, self._own_addr, self, connect, on_superseded, self.rivals.contested_by
         )
         self.store: ReplicatedStore = open_store(
             state_dir.raft, clock, raft_id=raft_id, peers=self._peers, lock=context.lock
@@ -170,32 +175,34 @@ class ManagerRole:
             channel_to_leader=self._channel_to_leader,
         )
         self.containers.serve_on(self.server)
-        self.volumes = VolumeControl(self.store, self.containers.requests, clock, new_id)
-        self.volumes.serve_on(self.server)
-        images = ImageStore(state_dir.images, clock)
-        self.offsite = OffsiteBackups(
-            self.store, self.containers.requests, self.volumes, images, state_dir, clock
+        reports = ReportedVolumes(self.store)
+        self.server.handle(methods.REPORT_VOLUMES, reports.report)
+        self.features = ManagerContext(
+            features=context.features,
+            clock=clock,
+            directories=state_dir,
+            connect=self.connect,
+            store=self.store,
+            server=self.server,
+            dispatcher=self.dispatcher,
+            requests=self.containers.requests,
+            volume_reports=reports,
+            new_id=new_id,
+            other_managers=self._other_managers,
         )
+        for feature in context.features:
+            feature.on_manager(self.features)
+        self.store.admission = tuple(feature.admission for feature in context.features)
         self.server.handle(
             methods.RENEW_CERTIFICATE,
             lambda caller, request: self.issuer.renew(caller, request.csr_pem),
         )
-        self.images = ImageReplication(images, self.store, self._other_managers, self.connect)
-        self.images.serve_on(self.server)
         self.server.handle(methods.LEAVE, LeaveHandler(self.store, self.check_demotion).release)
         ForwardedRequests(context.config.socket, lambda: self.store.is_leader).serve_on(self.server)
         roles = RoleManager(self.store, self.raft, next_raft_id)
         hand_over = partial(hand_over_if_wrong, clock, self.store, self.raft, itertools.count())
-        entry = ProxyKeeper(self.store, self.containers.requests, clock, new_id)
-        streams = (
-            entry.run,
-            self.dispatcher.run,
-            self.logs.run,
-            self.volumes.run,
-            self.offsite.run,
-            hand_over,
-        )
-        self._duties = leader_duties(self.store, streams, roles, clock, new_id)
+        streams: list[Duty] = [self.dispatcher.run, self.logs.run, *self.features.duties, hand_over]
+        self._duties = leader_duties(self.store, streams, roles, clock, new_id, context.features)
         self.counts = ChangeCounts()
         self.listening = asyncio.Event()
         self.is_informed = False  # whether the state was current once since the start
@@ -225,9 +232,9 @@ class ManagerRole:
         found = (node.manager_status for node in self.store.view().nodes)
         return [one.addr for one in found if one is not None and one.addr != self._own_addr]
 
-    def connect(self, addr: str) -> NodeChannel:
+    def connect(self, addr: str, options: Options = CHANNEL_OPTIONS) -> NodeChannel:
         """Make a connection to another manager as this node."""
-        return NodeChannel(addr, self._credentials, clock=self._host_clock)
+        return NodeChannel(addr, self._credentials, options=options, clock=self._host_clock)
 
     # -- leader ------------------------------------------------------------------------------
 
@@ -247,9 +254,11 @@ class ManagerRole:
         lagging = self.raft.lagging() if self.store.is_leader else self._lagging
         return next((lag for lag in lagging if lag.raft_id == raft_id), None)
 
-    async def diagnose(self) -> tuple[Finding, ...]:
-        """Return the problems of the cluster; errors as `Dispatcher.diagnose`."""
-        found = await self.dispatcher.diagnose()
+    def pushed_images(self, name: str) -> tuple[PushedImage, ...]:
+        return self.features.pushed_images(name)
+
+    def with_own_findings(self, found: Sequence[Finding]) -> tuple[Finding, ...]:
+        """Add what only this manager knows: rival managers and wrong clocks."""
         return (*self.rivals.findings(), *with_clocks(found, self.clock, self.store.view()))
 
     async def wait_leader(self) -> bool:
@@ -469,7 +478,8 @@ class ManagerRole:
             group.create_task(run_duties(self.store, self._duties), name="duties")
             group.create_task(self._become_informed(), name="catching up")
             group.create_task(self._follow_members(), name="members")
-            group.create_task(self.images.run(), name="images")
+            for loop in self.features.loops:
+                group.create_task(loop(), name=loop.__qualname__)
             counting = self.counts.follow(self.store, lambda: self.store.is_leader)
             group.create_task(counting, name="counts")
             group.create_task(self.containers.run(), name="containers")

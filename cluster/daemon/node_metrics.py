@@ -8,8 +8,6 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from collections.abc import Mapping
-from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -22,14 +20,10 @@ from cluster.daemon.config import DaemonConfig
 from cluster.daemon.member import Member
 from cluster.engine.network_process import NetworkProcessClient
 from cluster.errors import ClusterError
-from cluster.metrics import of_containers, of_leader, of_managers, of_nodes
+from cluster.metrics import of_leader, of_managers, of_nodes
 from cluster.metrics.page import MetricsPage
-from cluster.model.ids import TaskId
 from cluster.model.network_counters import NodeCounters
-from cluster.model.stack import stack_of
-from cluster.model.task import Task
 from cluster.model.units import SECOND_NS
-from cluster.model.usage import HostCounters, TaskCounters, UsageCounters
 from cluster.open_files import file_limit
 from stack.version import package_version
 
@@ -43,9 +37,6 @@ NETWORKS_TIMEOUT_S: Final = 3.0
 """Less than the 10 s that Prometheus waits: a hanging process must not hide the other metrics."""
 
 _PAGE_BYTES: Final = os.sysconf("SC_PAGE_SIZE")
-
-_HOST: Final = ("/", *[""] * 8)
-_OF_HOST: Final = ("cpu_s", "memory_bytes", "received_bytes", "sent_bytes")
 
 
 class NodeMetrics:
@@ -78,10 +69,12 @@ class NodeMetrics:
         page.add(of_nodes.NODE_CONNECTED, bool(worker.session.leader_addr))
         _add_certificates(page, credentials)
         add_networks(page, await self._network_counters())
-        with suppress(OSError):  # the kernel's counters cannot be read: `usage` logs it
-            add_usage(page, await worker.usage.counters(), worker.agent.tasks)
+        for add in worker.features.metrics:
+            await add(page)
         if member.manager is not None:
             _add_manager(page, member.manager)
+            for add in member.manager.features.metrics:
+                await add(page)
 
     def _add_process(self, page: MetricsPage) -> None:
         resident_pages = int(Path("/proc/self/statm").read_text().split()[1])
@@ -141,7 +134,6 @@ def _add_manager(page: MetricsPage, manager: ManagerRole) -> None:
     page.add_histogram(of_managers.COMMIT_TIME, store.commit_times)
     page.add_histogram(of_managers.SYNC_TIME, raft.sync_times)
     page.add_histogram(of_managers.SNAPSHOT_TIME, raft.snapshot_times)
-    page.add(of_managers.PUSHED_IMAGES, len(manager.images.images))
     _add_counts(page, manager)
 
 
@@ -161,61 +153,3 @@ def _add_counts(page: MetricsPage, manager: ManagerRole) -> None:
     page.add(of_leader.DEPLOYMENTS, counts.deployments)
     for outcome in ENDS_OF_ROLLOUTS.values():
         page.add(of_leader.ROLLOUTS, counts.rollouts[outcome], outcome)
-
-
-def add_usage(page: MetricsPage, counters: UsageCounters, tasks: Mapping[TaskId, Task]) -> None:
-    """Add the host and all running containers of `tasks`."""
-    _add_host(page, counters.host)
-    for one in counters.tasks:
-        task = tasks.get(one.task_id)
-        if task is None:
-            continue
-        labels = _labels(task, one.container_id)
-        page.add(of_containers.LAST_SEEN, counters.at, *labels)
-        for member in of_containers.COUNTERS:
-            _add_counter(page, one, member, labels)
-        page.add(of_containers.TASKS_STATE, one.processes, *labels, "all")
-
-
-def _add_host(page: MetricsPage, host: HostCounters) -> None:
-    page.add(of_containers.MACHINE_CORES, host.cores)
-    page.add(of_containers.MACHINE_MEMORY, host.memory_total_bytes)
-    page.add(of_containers.HOST_LOAD, host.load1)
-    for member in _OF_HOST:
-        _add_counter(page, host, member, _HOST)
-    if host.disk_total_bytes:
-        page.add(of_containers.DISK_USED, host.disk_bytes, *_HOST, host.disk_device)
-        page.add(of_containers.DISK_SIZE, host.disk_total_bytes, *_HOST, host.disk_device)
-
-
-def _add_counter(
-    page: MetricsPage, counters: HostCounters | TaskCounters, member: str, labels: tuple[str, ...]
-) -> None:
-    """Add a counter, by device if it has a label for that; the label is empty without any."""
-    metric, total = of_containers.COUNTERS[member], getattr(counters, member)
-    if len(metric.labels) == len(labels):
-        page.add(metric, total, *labels)
-        return
-    parts = counters.by_device.get(member) or {"total" if member == "cpu_s" else "": total}
-    for device, value in parts.items():
-        page.add(metric, value, *labels, device)
-
-
-def _labels(task: Task, container_id: str) -> tuple[str, ...]:
-    """Return the labels of a container.
-
-    Dashboards select containers by ``id=~"/docker/.*"`` and the host by ``id="/"``, so IDs have
-    this form, whatever the kernel calls the control groups here.
-    """
-    container = task.spec.container_spec
-    return (
-        f"/docker/{container_id}",
-        task.container_name,
-        container.image if container is not None else "",
-        task.node_id,
-        task.service_id,
-        task.service_name,
-        task.id,
-        task.container_name,
-        stack_of(task.service_labels),
-    )

@@ -10,15 +10,16 @@ import asyncio
 import contextlib
 import random
 import secrets
+from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
 
-from cluster.api.elsewhere_control import OffsiteControl
 from cluster.api.local_node import (
     LOCKED_LEAVES,
     NOT_PART_OF_SWARM,
+    Extensions,
     InitRequest,
     JoinRequest,
     LeaderRequired,
@@ -26,8 +27,7 @@ from cluster.api.local_node import (
     LocalState,
     LogSource,
     NetworkAttachments,
-    NodeQueries,
-    PushedImages,
+    ReadBackup,
     RestoreRequest,
     RetainedState,
     already_in_swarm,
@@ -35,7 +35,6 @@ from cluster.api.local_node import (
 )
 from cluster.api.remote_containers import RemoteContainers
 from cluster.api.server import ApiServer
-from cluster.api.volume_control import VolumeControl
 from cluster.ca.credentials import NodeCredentials
 from cluster.ca.node_lock import NodeLock
 from cluster.clock import SystemClock, pause_ns
@@ -68,6 +67,7 @@ from cluster.errors import (
 )
 from cluster.executor.executor import remove_cluster
 from cluster.executor.task_files import TaskFiles
+from cluster.features.interface import Feature
 from cluster.log import log
 from cluster.metrics.page import MetricsPage
 from cluster.model.diagnosis import Finding
@@ -82,6 +82,8 @@ from stack.version import package_version
 
 if TYPE_CHECKING:
     from cluster.daemon.manager_role import ManagerRole
+
+T = TypeVar("T")
 
 JOIN_TIMEOUT_S = 20.0
 STABLE_AFTER_S = 60.0
@@ -98,11 +100,23 @@ def new_id() -> str:
     return id_from_int(secrets.randbelow(36**ID_LENGTH))
 
 
+def extensions_of(features: Sequence[Feature]) -> Extensions:
+    """Return what features add to the API."""
+    return Extensions(
+        routes=[route for feature in features for route in feature.routes],
+        admission=tuple(feature.admission for feature in features),
+        metrics=[feature.metrics for feature in features],
+        service_members=[feature.service_members for feature in features],
+    )
+
+
 class NodeProcess:
     """The node; methods without a docstring are described in `LocalNode`."""
 
-    def __init__(self, config: DaemonConfig) -> None:
+    def __init__(self, config: DaemonConfig, features: Sequence[Feature] = ()) -> None:
         """Prepare; nothing is read or opened yet."""
+        self._features = features
+        self.extensions = extensions_of(features)
         self._config = config
         self._state_dir = StateDir(config.state_dir)
         self._former = StateArchive(self._state_dir)
@@ -245,31 +259,27 @@ class NodeProcess:
     def logs(self) -> LogSource:
         return self._leader().logs
 
-    def images(self) -> PushedImages:
-        return self.manager().images
+    def part(self, kind: type[T]) -> T:
+        return self.manager().features.part(kind)
 
-    async def diagnose(self) -> tuple[Finding, ...]:
+    def leading_part(self, kind: type[T]) -> T:
+        return self._leader().features.part(kind)
+
+    async def diagnose(
+        self, on_leader: Callable[[], Awaitable[Sequence[Finding]]]
+    ) -> tuple[Finding, ...]:
         if self._locked is not None:
             return await diagnose_locked(self._locked, self._config.hostname)
         manager = self.manager()
         try:
             if manager.store.is_leader:
-                return await manager.diagnose()
+                return manager.with_own_findings(await on_leader())
             await manager.wait_leader()
         except NotLeader:
             if not manager.store.leader:
                 found = await diagnose_managers(manager.store, manager.connect)
                 return (*manager.rivals.findings(), *found)
         raise LeaderRequired
-
-    def queries(self) -> NodeQueries:
-        return self._leader().dispatcher
-
-    def offsite(self) -> OffsiteControl:
-        return self._leader().offsite
-
-    def volumes(self) -> VolumeControl:
-        return self._leader().volumes
 
     def containers(self) -> RemoteContainers:
         return self.manager().containers
@@ -352,8 +362,7 @@ class NodeProcess:
         # deriving the key takes a while
         return await asyncio.to_thread(encrypt_backup, state, passphrase, self.now())
 
-    async def restore(self, request: RestoreRequest, content: bytes) -> NodeId:
-        from cluster.features.backups.leader.offsite import fetch_cluster
+    async def restore(self, request: RestoreRequest, content: bytes | ReadBackup) -> NodeId:
         from cluster.replication.backup_file import decrypt_backup
 
         async with self._changing:
@@ -361,11 +370,11 @@ class NodeProcess:
                 raise already_in_swarm()
             addresses = resolve_addresses(request)
             await _check_engine(self._config.engine_socket)
-            if request.source is None:
+            if isinstance(content, bytes):
                 state = await asyncio.to_thread(decrypt_backup, content, request.passphrase)
             else:
-                state = await fetch_cluster(request.source, request.generation, self._state_dir)
-            first = restore_cluster(state, request, addresses, self._clock, new_id)
+                state = await content(self._state_dir)
+            first = restore_cluster(state, request, addresses, self._clock, new_id, self._features)
             node_id = await self._become_member(*first)
             log.info("cluster restored", cluster=first[0].cluster_id)
             return node_id
@@ -504,6 +513,7 @@ class NodeProcess:
         if membership.next_raft_id:  # the process ended during --force-new-cluster
             membership = settled(self._state_dir, self._node_lock())
         context = RoleContext(
+            features=self._features,
             config=self._config,
             state_dir=self._state_dir,
             lock=self._node_lock(),

@@ -73,6 +73,7 @@ def _refuse_options(ctx: click.Context, command: str) -> None:
 
 async def _run(config: DaemonConfig) -> None:
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
+    from cluster.daemon.feature_list import FEATURES
     from cluster.daemon.process import NodeProcess  # --help does not need these
     from cluster.engine.sdk_calls import load_sdk
 
@@ -80,7 +81,7 @@ async def _run(config: DaemonConfig) -> None:
     gc.freeze()  # or each full collection would visit all modules
     async with TaskGroup() as group:
         trimming = group.create_task(return_free_memory(TRIM_INTERVAL_S))
-        await NodeProcess(config).run(Ending().stop)
+        await NodeProcess(config, FEATURES).run(Ending().stop)
         trimming.cancel()
 
 

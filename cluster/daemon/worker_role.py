@@ -9,9 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import random
-import zlib
 from collections.abc import Callable, Sequence
-from pathlib import Path
 
 import msgspec
 
@@ -19,6 +17,7 @@ from cluster.agent.local_state import LocalState
 from cluster.agent.node_lines import NodeLines
 from cluster.agent.node_networks import NodeNetworks
 from cluster.agent.plain_containers import PlainContainerMonitor, PlainContainers
+from cluster.agent.query_responder import QueryResponder
 from cluster.agent.session import Session
 from cluster.agent.task_dependencies import TaskDependencies
 from cluster.agent.volume_reports import VolumeReports
@@ -30,7 +29,6 @@ from cluster.clock import Clock
 from cluster.daemon.addresses import listening_place, seeds_of, way_to
 from cluster.daemon.config import DaemonConfig
 from cluster.daemon.encryption_key import EncryptionKey
-from cluster.daemon.query_responder import QueryResponder
 from cluster.daemon.state_dir import Membership, StateDir
 from cluster.engine.client import EngineClient
 from cluster.engine.engine import Engine
@@ -41,19 +39,10 @@ from cluster.executor.disks import measure, nearly_full
 from cluster.executor.engine_networks import EngineNetworks
 from cluster.executor.executor import DockerExecutor, follow_settings
 from cluster.executor.node_volumes import NodeVolumes
-from cluster.features.backups.node.fences import ASK_TIMEOUT_S
-from cluster.features.backups.node.steps import BackupSteps
-from cluster.features.registry.blob_source import BlobSource
-from cluster.features.registry.node import PullRegistry
-from cluster.features.usage.node.reader import UsageReader
-from cluster.features.usage.node.sampler import UsageSampler
-from cluster.features.volumes.node.direct_links import DirectLinks
-from cluster.features.volumes.node.steps import VolumeSteps
+from cluster.features.interface import Feature, NodeContext
 from cluster.log import log
 from cluster.model.ids import NewId
 from cluster.model.node import NETWORK_PLUGIN, Node, NodeDescription
-from cluster.model.volume_recovery import Lease
-from cluster.rpc import methods
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import SessionMessage
 from cluster.rpc.settings import SESSION_OPTIONS
@@ -80,6 +69,7 @@ class RoleContext(msgspec.Struct, frozen=True, kw_only=True):
     clock: Clock
     rng: random.Random
     new_id: NewId
+    features: Sequence[Feature] = ()
     on_news: Callable[[], None] = lambda: None
     """Called when another manager leads, and once a manager's state is current."""
 
@@ -117,18 +107,16 @@ class WorkerRole:
         self._network_process = NetworkProcessClient(config.network_socket)
         engine_networks = EngineNetworks(self._engine, cluster_id)
         networks = NodeNetworks(self._network_process, engine_networks.remove_unused)
-        self._registry = PullRegistry(BlobSource(self._image_managers, self._connect_plainly))
+        run_directory = config.run_dir / "tasks" / credentials.identity.node_id
         self._executor = DockerExecutor(
             self._engine,
             cluster_id,
             files,
-            config.run_dir / "tasks" / credentials.identity.node_id,
+            run_directory,
             tasks_dir,
             networks,
             engine_networks,
             config.forbidden,
-            pushed_images=self._registry,
-            ask_lease=self._ask_lease,
         )
         self.agent = Worker(self._executor, LocalState(tasks_dir, sealer), clock, files, networks)
         self.session = Session(
@@ -154,41 +142,34 @@ class WorkerRole:
         self._key = EncryptionKey(
             self._network_process, credentials.identity.node_id, self._description_changed.set
         )
-        self.usage = UsageSampler(
-            UsageReader(Path("/")),
-            clock,
-            credentials.identity.node_id,
-            lambda: self.agent.tasks,
-            lambda: self._executor.running(self.agent.tasks),
-            lambda: self._executor.engine_directory,
+        self._queries = QueryResponder(self.session)
+        self._volumes = VolumeReports(self.session, NodeVolumes(self._engine))
+        self.features = NodeContext(
+            clock=clock,
+            directories=context.state_dir,
+            connect=self._connect_plainly,
+            engine=self._engine,
+            executor=self._executor,
+            agent=self.agent,
+            session=self.session,
+            queries=self._queries,
+            volume_reports=self._volumes,
+            network_process=self._network_process,
+            credentials=lambda: self.credentials,
+            listening_host=lambda: listening_place(membership)[0],
+            way_to=lambda addr: way_to(addr, membership),
+            own_manager=membership.manager_addr,
+            run_directory=run_directory,
+            forbidden=config.forbidden,
         )
-        self._queries = QueryResponder(
-            self.session,
-            self._network_process,
-            clock,
-            lambda addr: way_to(addr, membership),
-            self._engine,
-            tasks_dir,
-            self._executor.clean_images,
-            self.usage.respond,
-        )
-        self._volume_steps = VolumeSteps(self._engine, tasks_dir)
-        self._backups = BackupSteps(self._volume_steps, self._engine, tasks_dir, config.forbidden)
-        copies = self._backups.directories
-        self._volume_steps.handle(*self._executor.proofs.actions(copies))
-        self._volumes = VolumeReports(self.session, NodeVolumes(self._engine), copies.list)
-        copies.on_change = self._volumes.report_soon
-        links = DirectLinks(
-            self._volume_steps.carry_out,
-            lambda: self.credentials,
-            lambda: listening_place(membership)[0],
-        )
+        for feature in context.features:
+            feature.on_node(self.features)
         self._engine_client = EngineClient(config.engine_socket)
         self._lines = NodeLines(
-            self._connect,  # a copy of a volume outlasts a stall of the link, as the session does
+            self._connect,  # a transfer outlasts a stall of the link, as the session does
             ContainerAccess(self._engine_client, cluster_id, config.forbidden).open,
-            links.carry_out,
-            self._volume_steps.kinds,
+            self.features.carry_out,
+            self.features.step_kinds,
         )
         self.registered = asyncio.Event()
         self.wanted_roots: tuple[str, str] | None = (
@@ -220,9 +201,11 @@ class WorkerRole:
         async with (
             self._engine,
             self._engine_client,
-            self._registry.serving(),
+            contextlib.AsyncExitStack() as servers,
             TaskGroup(is_vital=True) as group,
         ):
+            for server in self.features.servers:
+                await servers.enter_async_context(server())
             group.create_task(self._executor.run(), name="engine events")
             group.create_task(self.agent.run(), name="worker")
             group.create_task(self.session.run(), name="session")
@@ -235,9 +218,8 @@ class WorkerRole:
             group.create_task(self.plain_containers.run(), name="plain containers")
             group.create_task(self._queries.run(), name="queries")
             group.create_task(self._volumes.run(), name="volumes")
-            group.create_task(self._volume_steps.recover(), name="steps on volumes")
-            group.create_task(self._backups.run(), name="mirrors")
-            group.create_task(self.usage.run(), name="usage")
+            for loop in self.features.loops:
+                group.create_task(loop(), name=loop.__qualname__)
             group.create_task(self._lines.run(), name="lines")
 
     async def say_goodbye(self, *, is_leaving: bool = False) -> None:
@@ -277,9 +259,6 @@ class WorkerRole:
             if self._had_networks or self.networks.is_available():  # it may have another key
                 self._description_changed.set()
 
-    async def _ask_lease(self, lease: Lease) -> Lease:
-        return await self.session.call(methods.RENEW_LEASE, lease, timeout_s=ASK_TIMEOUT_S)
-
     def _connect(self, addr: str) -> NodeChannel:
         return NodeChannel(
             way_to(addr, self._membership),
@@ -290,19 +269,6 @@ class WorkerRole:
 
     def _connect_plainly(self, addr: str) -> NodeChannel:
         return NodeChannel(way_to(addr, self._membership), self.credentials, clock=self._clock)
-
-    def _image_managers(self) -> Sequence[str]:
-        """Return the managers to fetch images from, the one on this node first.
-
-        Workers begin with different ones, as many may need the same image at the same time.
-        """
-        found = [manager.addr for manager in self.agent.managers]
-        own, first = self._membership.manager_addr, 0
-        if own in found:
-            first = found.index(own)
-        elif found:
-            first = zlib.crc32(self._membership.node_id.encode()) % len(found)
-        return [*found[first:], *found[:first]]
 
     async def describe(self) -> NodeDescription:
         self._description_changed.clear()
@@ -323,7 +289,7 @@ class WorkerRole:
             resources=msgspec.structs.replace(resources, generic_resources=generic),
             tls_info=tls_info(self.credentials),
             stackd_version=package_version(),
-            features=(*description.features, *FORMAT_FEATURES),
+            features=(*description.features, *self.features.capabilities, *FORMAT_FEATURES),
             full_disks=self._full_disks,
             wireguard=await self._key.describe(),
         )

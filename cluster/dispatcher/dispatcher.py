@@ -35,7 +35,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncGenerator, Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Iterable, Sequence
 from random import Random
 from typing import Any, Final
 
@@ -48,9 +48,8 @@ from cluster.dispatcher import restarts
 from cluster.dispatcher.assignments import Assignments
 from cluster.dispatcher.connection_draining import ConnectionDraining
 from cluster.dispatcher.heartbeats import GRACE_FACTOR, RETURN_FACTOR, Heartbeats, beat_period_s
-from cluster.dispatcher.host_check import responding_hosts
 from cluster.dispatcher.network_views import NetworkViews
-from cluster.dispatcher.node_queries import NodeQueries, why_missing
+from cluster.dispatcher.node_queries import NodeQueries
 from cluster.dispatcher.node_status import (
     DOWN_MESSAGE,
     GOODBYE_MESSAGE,
@@ -67,21 +66,14 @@ from cluster.dispatcher.session import Session, has_changed, session_message
 from cluster.dispatcher.size_limits import check_description
 from cluster.dispatcher.status_writer import StatusWriter, in_leaders_time
 from cluster.errors import ClusterError, NotFound, NotLeader, PermissionDenied, Unavailable
-from cluster.features.doctor.findings import cluster as diagnosis
-from cluster.features.doctor.leader import network_stats
-from cluster.features.usage.leader import UsageQueries, times_of
 from cluster.log import log
 from cluster.model.cluster import DEFAULT_HEARTBEAT_PERIOD_NS, Cluster
-from cluster.model.diagnosis import Finding, NodeDiagnosis
 from cluster.model.ids import NetworkId, NewId, NodeId
 from cluster.model.manager_lag import ManagerLag
-from cluster.model.network_counters import CountersOrder, CountersReport, NetworkCount
 from cluster.model.node import ANNOUNCES_RESTART, Node
-from cluster.model.node_images import ImagesOnNode, ImagesOrder, ImagesReport
 from cluster.model.service import Service
 from cluster.model.task import Task
 from cluster.model.units import SECOND_NS
-from cluster.model.usage import ClusterUsage, UsageHistories
 from cluster.orchestrator.node_removal import drop_former_nodes
 from cluster.orchestrator.node_return import keep_tasks
 from cluster.rpc import methods
@@ -113,10 +105,6 @@ from cluster.task_group import TaskGroup
 LINE_TIMEOUT_S: Final = 10.0
 """For how long a node gets the order to open a line."""
 
-IMAGES_TIMEOUT_S: Final = 15.0
-PRUNE_TIMEOUT_S: Final = 35.0
-"""Removing many images takes long. A prune counts first, and clients wait a minute for both."""
-
 _POLL_INTERVAL_S: Final = 1.0
 _SHORTEST_STALL_S: Final = 0.1
 """A coroutine that wakes so much later than planned was in a process that did not run."""
@@ -135,8 +123,6 @@ class Dispatcher:
 
     All of them raise `NotLeader` on other managers. Those that name a session raise `NotFound` if
     it is not the caller's, or has ended.
-
-    Methods without a docstring are described in the API's port `NodeQueries`.
     """
 
     def __init__(
@@ -165,7 +151,7 @@ class Dispatcher:
         self._clock = clock
         self._rng = rng
         self._new_id = new_id
-        self._lagging = lagging
+        self.lagging = lagging
         self._is_shut_out = is_shut_out
         self._responds = responds
         self._term: _Term | None = None
@@ -340,7 +326,7 @@ class Dispatcher:
         return Empty()
 
     async def report_diagnosis(self, caller: NodeIdentity, request: DiagnosisRequest) -> Empty:
-        """Accept the caller's response to an order of `diagnose`."""
+        """Accept the caller's response to an order of the doctor."""
         term = self._leading()
         term.session_of(caller.node_id, request.session_id)
         term.queries.receive(caller.node_id, request.order_id, request.diagnosis)
@@ -370,68 +356,10 @@ class Dispatcher:
         await term.queries.run({request.node_id: order}, Empty, timeout_s=LINE_TIMEOUT_S)
         return Empty()
 
-    async def diagnose(self) -> tuple[Finding, ...]:
-        """Let all nodes run their checks, and return the problems found.
-
-        Raises:
-            Unavailable: a diagnosis is running already.
-        """
-        term = self._leading()
-        if term.diagnosing.locked():  # nodes run one at a time
-            raise Unavailable("a diagnosis is already running: retry in a few seconds")
-        async with term.diagnosing, TaskGroup() as group:
-            hosts = group.create_task(responding_hosts(self._store.view().nodes))
-            responses = await term.queries.run(
-                diagnosis.orders_for(self._store.view(), self._new_id()),
-                NodeDiagnosis,
-                timeout_s=diagnosis.TIMEOUT_S,
-            )
-        state, now = self._store.view(), self._clock.now()
-        return diagnosis.findings(state, responses, now, self._lagging(), hosts.result())
-
-    async def count(self, network_id: NetworkId) -> NetworkCount:
-        term, state = self._leading(), self._store.view()
-        network = state.network(network_id)
-        if network is None:
-            raise NotFound(f"network {network_id} not found")
-        members = network_stats.members_of(network, state)
-        order = CountersOrder(id=self._new_id(), network_id=network_id)
-        responses = await term.queries.run(
-            {node.id: order for node in members}, CountersReport, timeout_s=network_stats.TIMEOUT_S
-        )
-        return network_stats.summary(network, members, responses)
-
-    async def node_images(
-        self, used: Iterable[str], spare: Iterable[str] = (), *, prune: bool
-    ) -> tuple[ImagesOnNode, ...]:
-        term, nodes = self._leading(), tuple(self._store.view().nodes)
-        order = ImagesOrder(
-            id=self._new_id(), used=tuple(sorted(used)), spare=tuple(sorted(spare)), prune=prune
-        )
-        timeout_s = PRUNE_TIMEOUT_S if prune else IMAGES_TIMEOUT_S
-        responses = await term.queries.run(
-            {node.id: order for node in nodes}, ImagesReport, timeout_s=timeout_s
-        )
-        return tuple(
-            ImagesOnNode(
-                node_id=node.id,
-                node=node.shown_name,
-                answer=responses[node.id].content
-                if node.id in responses
-                else ImagesReport(error=why_missing(node, timeout_s)),
-            )
-            for node in sorted(nodes, key=lambda node: (node.hostname, node.id))
-        )
-
-    async def usage(self) -> ClusterUsage:
-        return await self._leading().usage.newest(tuple(self._store.view().nodes))
-
-    async def usage_history(
-        self, wanted: Mapping[NodeId, str], since_s: float, points: int
-    ) -> UsageHistories:
-        nodes = tuple(self._store.view().nodes)
-        times = times_of(self._clock.now() / SECOND_NS, since_s, points)
-        return await self._leading().usage.history(nodes, wanted, times)
+    @property
+    def queries(self) -> NodeQueries:
+        """The queries to nodes in the present term; raises `NotLeader` on other managers."""
+        return self._leading().queries
 
     def _leading(self) -> _Term:
         if self._term is None:
@@ -469,8 +397,6 @@ class _Term:
         self._managers = {node.id for node in start.nodes if node.manager_status is not None}
         self._peers_changed = asyncio.Event()
         self.queries = NodeQueries(self._sessions, clock)
-        self.usage = UsageQueries(self.queries, clock, new_id)
-        self.diagnosing = asyncio.Lock()
         self._known_period_s = self._period_s()
 
     async def begin(self) -> None:

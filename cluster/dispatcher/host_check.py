@@ -6,11 +6,13 @@ So the diagnosis and `restarts` can distinguish a stopped ``stackd`` from a host
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Iterable
 from typing import Final
 
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
+from cluster.rpc.join_client import split_addr
 from cluster.task_group import TaskGroup
 
 PORT: Final = 2377
@@ -27,6 +29,9 @@ async def responding_hosts(nodes: Iterable[Node]) -> dict[NodeId, bool]:
     return {node.id: check.result() for node, check in zip(down, checks, strict=True)}
 
 
+_CONNECT_TIMEOUT_S: Final = 4.0
+
+
 async def host_responds(address: str) -> bool:
     """Return whether the host with an IP address accepts or refuses a connection."""
     try:
@@ -38,3 +43,19 @@ async def host_responds(address: str) -> bool:
         return False
     writer.close()
     return True
+
+
+async def connection_error(address: str) -> str:
+    """Open a TCP connection; return why that failed, "" if it did not."""
+    host, port = split_addr(address)
+    try:
+        async with asyncio.timeout(_CONNECT_TIMEOUT_S):
+            _, writer = await asyncio.open_connection(host, port)
+    except TimeoutError:
+        return f"no response within {_CONNECT_TIMEOUT_S:.0f} s"
+    except OSError as error:
+        if error.errno is not None and error.errno > 0:  # asyncio puts the address into strerror
+            return os.strerror(error.errno)
+        return error.strerror or str(error)
+    writer.close()
+    return ""

@@ -1,9 +1,8 @@
 """Sends a query of the leader to many nodes at once, and collects their short responses.
 
 The order for a node travels in its session's messages, and the node responds with an RPC of its
-own. `diagnosis`, `network_stats`, `usage` and the dispatcher define the queries: which node gets
-which order, and what follows from the responses. `cluster.daemon.query_responder` is the nodes'
-side.
+own. Features define the queries: which node gets which order, and what follows from the responses.
+`cluster.agent.query_responder` is the nodes' side.
 """
 
 from __future__ import annotations

@@ -60,8 +60,7 @@ from cluster.executor.node_policy import check_policy
 from cluster.executor.node_volumes import check_volumes
 from cluster.executor.observed_container import failed_check, without_secrets
 from cluster.executor.task_files import TaskFiles
-from cluster.features.backups.node.dumps import has_dump, prepare_restore, restore
-from cluster.features.backups.node.fences import VolumeFences
+from cluster.executor.volume_hooks import VolumeHooks
 from cluster.log import log
 from cluster.model.hooks import HookResult, extensions_of, step_task
 from cluster.model.ids import ClusterId, SecretId
@@ -81,8 +80,8 @@ _WITHOUT_FILES = frozenset({"ended", "removed"})  # phases in which files have n
 KILL_GRACE_S = 10.0  # from SIGKILL until the engine must have reported the end
 
 
-class NodeParts(msgspec.Struct, frozen=True, kw_only=True):
-    """What the containers of tasks need of their node."""
+class NodeParts(msgspec.Struct, kw_only=True):
+    """What the containers of tasks need of their node; a feature may replace `hooks`."""
 
     cluster_id: ClusterId
     engine: Engine
@@ -95,7 +94,7 @@ class NodeParts(msgspec.Struct, frozen=True, kw_only=True):
     networks: NetworkSource
     engine_networks: EngineNetworks
     describe: Callable[[], Awaitable[NodeDescription]]
-    fences: VolumeFences
+    hooks: VolumeHooks = VolumeHooks()
 
 
 class ContainerController:
@@ -132,19 +131,19 @@ class ContainerController:
     @property
     def container(self) -> ObservedContainer | None:
         found = self._monitor.container(self._task.id)
-        if found and found.exit_code and (cause := self._node.fences.why_ended(self._task)):
+        if found and found.exit_code and (cause := self._node.hooks.why_ended(self._task)):
             return msgspec.structs.replace(found, cause=cause)
         return found
 
     async def examine(self) -> None:
         await self._monitor.wait_synced()
-        self._node.fences.follow(self._task, self.container)
+        self._node.hooks.follow(self._task, self.container)
         if self.container is None or self.container.phase in _WITHOUT_FILES:
             self._files.discard(self._task.id)
 
     async def prepare(self) -> None:
         if not self._exists():
-            await prepare_restore(self._engine, self._task)
+            await self._node.hooks.prepare(self._task)
         await self._make()
         if has_volumes(self._task):  # last, so that the image is there when the wait ends
             await check_former_writers(self._engine, self._task, self._id())
@@ -241,7 +240,7 @@ class ContainerController:
         if step.container is None or step.container.phase in {"created", "removed"}:
             await step.prepare()
             await step.start()
-        self._node.fences.follow(step.task, step.container)
+        self._node.hooks.follow(step.task, step.container)
         await step.wait_end()
         ended = step.container
         if ended is None or ended.exit_code is None:
@@ -269,13 +268,13 @@ class ContainerController:
         return code, shown_lines(output) if code else ""
 
     async def restore(self, on_begin: Callable[[], None]) -> HookResult:
-        if not await has_dump(self._engine, self._task):
+        if not await self._node.hooks.has_dump(self._task):
             return 0, ""
         on_begin()
         while self._runs() and self.container is not None and self.container.health == "starting":
             self._changed.clear()
             await self._changed.wait()
-        return await restore(self._engine, self._task, self._id())
+        return await self._node.hooks.restore(self._task, self._id())
 
     async def check_output(self) -> str:
         spec = self._task.spec.container_spec
@@ -309,13 +308,13 @@ class ContainerController:
             await self._node.networks.wait_task_networks(self._task)  # and for the list of nodes
             order = ContainerGuards(container_id=container_id, guards=guards)
             await self._node.networks.guard_ports(order)
-        await self._node.fences.arm(self._task, container_id)
+        await self._node.hooks.arm(self._task, container_id)
         try:
             await self._engine.start(container_id)
         except ClusterError as error:
             if not isinstance(error, Unavailable):  # then it may start yet
                 await self._drop_guards(container_id)
-                self._node.fences.end(self._task.id)
+                self._node.hooks.end(self._task.id)
             with contextlib.suppress(ClusterError):  # the engine may have set an exit code
                 await self._monitor.refresh(self._task.id, container_id)
             raise
@@ -356,7 +355,7 @@ class ContainerController:
         for step in self._steps.values():
             step.close()
         self._files.discard(self._task.id)
-        self._node.fences.forget(lambda one: one == self._task.id)
+        self._node.hooks.forget(lambda one: one == self._task.id)
         self._monitor.forget(self._task.id, self._on_container_change)
 
     def _step(self, number: int) -> ContainerController:
@@ -377,7 +376,7 @@ class ContainerController:
 
     def _on_container_change(self) -> None:
         self._changed.set()
-        self._node.fences.follow(self._task, self.container)
+        self._node.hooks.follow(self._task, self.container)
         if self.container is not None and self.container.phase in _WITHOUT_FILES:
             self._files.discard(self._task.id)
         self._on_change()

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Sequence
+from collections.abc import AsyncGenerator, Callable, Container, Iterable, Iterator, Sequence
 from contextlib import aclosing
 from pathlib import Path
 from typing import Final, NoReturn
@@ -26,14 +26,11 @@ from cluster.executor.create_payload import CLUSTER_LABEL
 from cluster.executor.disks import engine_directories
 from cluster.executor.engine_networks import EngineNetworks, NetworkSource
 from cluster.executor.image_cleanup import clean_up
-from cluster.executor.images import ClusterImages, Images, PulledImages
+from cluster.executor.images import Images, PulledImages
 from cluster.executor.mounted_files import TaskSource
 from cluster.executor.node_description import node_description
 from cluster.executor.node_volumes import compared_since_s
 from cluster.executor.task_files import TaskFiles, file_rules
-from cluster.features.backups.node.fences import AskLease, VolumeFences, no_lease
-from cluster.features.backups.node.restore_tests import RestoreTests
-from cluster.features.usage.node.reader import RunningContainer
 from cluster.log import log
 from cluster.model.container_request import FEATURE as CONTAINERS
 from cluster.model.encryption import FEATURE as ENCRYPTION
@@ -45,15 +42,9 @@ from cluster.model.logs import LogLine, LogOptions
 from cluster.model.network_view import NodeView
 from cluster.model.node import ANNOUNCES_RESTART, NodeDescription
 from cluster.model.node_images import ImagesOrder, ImagesReport
-from cluster.model.offsite import FEATURE as ELSEWHERE
+from cluster.model.observed_container import RunningContainer
 from cluster.model.port_guard import FEATURE as PORTS
 from cluster.model.task import Task
-from cluster.model.usage import FEATURE as USAGE
-from cluster.model.volume import BACKUPS_FEATURE
-from cluster.model.volume import FEATURE as VOLUMES
-from cluster.model.volume_recovery import FEATURE as RECOVERY
-from cluster.task_group import run_beside
-from stack.engine_api.proxy import FEATURE as ENTRY
 
 STEP_PAUSE_S: Final = 0.5
 """Before a followed log looks again whether the next step, or the container, has started."""
@@ -68,7 +59,7 @@ class DockerExecutor:
     Those without a docstring are described in `Executor` and `DescribedNode`.
     """
 
-    def __init__(  # noqa: PLR0913 - the parts of the node
+    def __init__(
         self,
         engine: Engine,
         cluster_id: ClusterId,
@@ -78,9 +69,6 @@ class DockerExecutor:
         networks: NetworkSource,
         engine_networks: EngineNetworks,
         forbidden: frozenset[str] = frozenset(),
-        *,
-        pushed_images: ClusterImages | None = None,
-        ask_lease: AskLease = no_lease,
     ) -> None:
         """Run containers on `engine`, which the caller opens; those of others are never touched.
 
@@ -91,11 +79,11 @@ class DockerExecutor:
         self._files = TaskFiles(files_dir)
         self._monitor = ContainerMonitor(engine, cluster_id)
         self._pulled = PulledImages(state_dir)
-        self._parts = NodeParts(
+        self.parts = NodeParts(
             cluster_id=cluster_id,
             engine=engine,
             monitor=self._monitor,
-            images=Images(engine, self._pulled, pushed_images, lambda: self.directories),
+            images=Images(engine, self._pulled, directories=lambda: self.directories),
             source=source,
             files=self._files,
             forbidden=forbidden,
@@ -103,9 +91,8 @@ class DockerExecutor:
             networks=networks,
             engine_networks=engine_networks,
             describe=self._known_description,
-            fences=VolumeFences(files_dir.with_name(f"{files_dir.name}.leases"), ask_lease),
         )
-        self.proofs = RestoreTests(self._parts)
+        self.spared: Container[TaskId] = ()  # containers of features, which are no leftovers
         self.engine_directory = ""  # the engine's own directory, once it was described
         self.directories: tuple[str, ...] = ()  # that one, and others with its data
         self._description: NodeDescription | None = None
@@ -114,7 +101,7 @@ class DockerExecutor:
 
     async def run(self) -> None:
         """Follow the engine's containers until cancelled."""
-        await run_beside(self._monitor.run(), self._parts.fences.run())
+        await self._monitor.run()
 
     async def wait_unreachable(self) -> None:
         await self._monitor.wait_unreachable()
@@ -125,20 +112,7 @@ class DockerExecutor:
         self._files.rules = file_rules(info)
         self._description = replace(
             node_description(info),
-            features=(
-                HOOKS,
-                PORTS,
-                USAGE,
-                CONTAINERS,
-                VOLUMES,
-                ELSEWHERE,
-                BACKUPS_FEATURE,
-                RECOVERY,
-                IPV6,
-                ENCRYPTION,
-                ANNOUNCES_RESTART,
-                *(() if "exec" in self._parts.forbidden else (ENTRY,)),
-            ),
+            features=(HOOKS, PORTS, CONTAINERS, IPV6, ENCRYPTION, ANNOUNCES_RESTART),
         )
         self.engine_directory = str(info.get("DockerRootDir") or "")
         self.directories = engine_directories(info)
@@ -155,14 +129,14 @@ class DockerExecutor:
     async def clean_images(self, order: ImagesOrder) -> ImagesReport:
         """Count the engine's images, and remove unused ones if the order says so."""
         if order.prune:
-            await self._parts.images.pulls.remove_leftovers()
-        return await clean_up(self._engine, order, self._pulled.has, self._parts.cluster_id)
+            await self.parts.images.pulls.remove_leftovers()
+        return await clean_up(self._engine, order, self._pulled.has, self.parts.cluster_id)
 
     async def wait_synced(self) -> None:
         await self._monitor.wait_synced()
 
     def controller(self, task: Task, on_change: Callable[[], None]) -> ContainerController:
-        return ContainerController(task, self._parts, on_change)
+        return ContainerController(task, self.parts, on_change)
 
     async def log(
         self, task: Task, options: LogOptions, is_wanted: Callable[[], bool]
@@ -220,13 +194,13 @@ class DockerExecutor:
 
     async def sweep(self, keep: Callable[[TaskId], bool]) -> None:
         for task_id in self._files.task_ids:
-            if not keep(owner_of(task_id)) and task_id not in self.proofs.running:
+            if not keep(owner_of(task_id)) and task_id not in self.spared:
                 self._files.discard(task_id)
         await self._monitor.wait_synced()
         failures: list[ClusterError] = []
         for task_id in self._monitor.task_ids:
             container = self._monitor.container(task_id)
-            if container is None or keep(owner_of(task_id)) or task_id in self.proofs.running:
+            if container is None or keep(owner_of(task_id)) or task_id in self.spared:
                 continue
             log.info(
                 "removing a leftover container", task=task_id, container=container.container_id
@@ -240,7 +214,7 @@ class DockerExecutor:
                 self._monitor.forget(task_id)
         if failures:
             raise failures[0]
-        self._parts.fences.forget(lambda task_id: not keep(owner_of(task_id)))
+        self.parts.hooks.forget(lambda task_id: not keep(owner_of(task_id)))
 
     async def _known_description(self) -> NodeDescription:
         """Return the description of the engine that runs now; it is requested once per start."""

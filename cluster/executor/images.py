@@ -8,7 +8,7 @@ This applies only to images that are known to come from their registry. Others w
 or loaded on the node (`PulledImages`): a registry might have a foreign image of the same name.
 
 Images that users have pushed to the cluster come from its managers, through a registry on this node
-(`cluster.images`). The engine knows them by that registry's name.
+(`cluster.features.registry`). The engine knows them by that registry's name.
 """
 
 from __future__ import annotations
@@ -80,7 +80,7 @@ class Images:
         """
         self._engine = engine
         self.pulls = ImagePulls(engine, directories)
-        self._pushed = pushed
+        self.pushed = pushed
         self._records = pulled
         self._pulling: SharedCalls[str] = SharedCalls()
         self._origins: SharedCalls[ImageOrigin | None] = SharedCalls()
@@ -171,20 +171,20 @@ class Images:
             NotFound: the engine cannot use it, for example as it is for another platform.
             Unavailable: the engine cannot be reached.
         """
-        name = self._pushed.name_of(image) if self._pushed is not None else ""
-        if not name or self._pushed is None:
+        name = self.pushed.name_of(image) if self.pushed is not None else ""
+        if not name or self.pushed is None:
             return ""
         if await self._engine.image_origin(name) is not None:
             return name
         try:
-            if not await self._pushed.has(image):
+            if not await self.pushed.has(image):
                 return ""
         except Unavailable as error:  # a registry may have it
             log.info("cannot look for an image on the managers", image=image, error=str(error))
             return ""
         log.info("pulling image from the managers", image=image)
         try:
-            await self.pulls.pull(name, self._pushed.login, image=image)
+            await self.pulls.pull(name, self.pushed.login, image=image)
         except (Unavailable, NoRoom):
             raise
         except ClusterError as error:

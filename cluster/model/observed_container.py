@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from cluster.model.endpoint import PortConfig
+from cluster.model.ids import TaskId
 from cluster.model.spec_struct import ObjectStruct
 
 Phase = Literal["created", "running", "ended", "removed"]
@@ -29,3 +30,11 @@ class ObservedContainer(ObjectStruct, frozen=True, kw_only=True, gc=False):
     ports: tuple[PortConfig, ...] = ()  # the published ports of the node
     stop_signal: str = ""  # empty: the engine's default, SIGTERM
     hostname: str = ""  # inside the container
+
+
+class RunningContainer(NamedTuple):
+    """A task's container, and the ID of its first process."""
+
+    task_id: TaskId
+    container_id: str
+    pid: int

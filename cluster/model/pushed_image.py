@@ -1,6 +1,6 @@
 """Images that users have pushed to the cluster, and the messages about them.
 
-Managers keep them as files (`cluster.images`), not in the replicated state: a service's spec names
+Managers keep them as files (the registry), not in the replicated state: a service's spec names
 its image by digest, which is all that must be agreed on.
 """
 

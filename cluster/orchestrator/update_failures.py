@@ -21,6 +21,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
+from cluster.errors import ClusterError
 from cluster.model.ids import ConfigId, NetworkId, SecretId
 from cluster.model.service import (
     DEFAULT_MONITOR_NS,
@@ -36,9 +37,8 @@ from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, DurationNs, Timestamp, after
 from cluster.orchestrator.restart_policy import ended_by_itself, policy_of
 from cluster.orchestrator.slots import Slot
-from cluster.store.proxy import claimed_routes, owner_of
 from cluster.store.state import ClusterState
-from stack.engine_api.extensions import routes_of
+from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import PREDEFINED_NETWORKS
 
 _BECAUSE = "due to failure or early termination of task"
@@ -142,7 +142,7 @@ def _paused_or_rolled_back(
     rolls_back = status.state == "rollback_started"
     may_roll_back = policy_in_force(service).failure_action == "rollback"
     before = service.previous_spec if may_roll_back and not rolls_back else None
-    obstacle = _obstacle(state, before) if before is not None else ""
+    obstacle = _obstacle(state, before, now) if before is not None else ""
     if before is None or obstacle:
         what = "rollback" if rolls_back and may_roll_back else "update"
         reason = f", not rolled back as {obstacle}," if obstacle else ""
@@ -172,14 +172,14 @@ def _paused_or_rolled_back(
     )
 
 
-def _obstacle(state: ClusterState, spec: ServiceSpec) -> str:
+def _obstacle(state: ClusterState, spec: ServiceSpec, now: Timestamp) -> str:
     """Return why a service cannot return to its previous spec, "" if it can."""
     if missing := _missing_reference(state, spec):
         return f"{missing} of the previous spec was removed"
-    names = {route.name for route in routes_of(spec.labels)}
-    for other, route, _ in claimed_routes(state) if names else ():
-        if route.name in names and owner_of(other.spec) != owner_of(spec):
-            return f"another stack has {route.name} now"
+    try:
+        Transaction(state, now).admit(spec, None)
+    except ClusterError as error:
+        return f"its previous spec is refused ({error})"
     return ""
 
 

@@ -40,12 +40,15 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final, TypeVar
 
+from msgspec.structs import replace
+
 from cluster.clock import Clock
 from cluster.errors import FatalStorageError, InvalidArgument, NotLeader, Unavailable
 from cluster.metrics.histogram import Histogram
 from cluster.raft.ready import Role, SoftState
 from cluster.replication.driver import POLL_INTERVAL_S, Driver
 from cluster.rpc.settings import MAX_MESSAGE_BYTES
+from cluster.store.admission import Admission
 from cluster.store.change import Change, Created, Deleted, Updated
 from cluster.store.codec import decode_entry, decode_snapshot, encode_entry, encode_snapshot
 from cluster.store.state import ClusterState
@@ -146,6 +149,7 @@ class ReplicatedStore:
         self.commit_times = Histogram()
         self._committed = state
         self._head = state
+        self.admission: tuple[Admission, ...] = ()  # for all transactions
         self._proposed: deque[_Proposed] = deque()
         self._proposed_bytes = 0
         self._watch: asyncio.TimerHandle | None = None
@@ -203,7 +207,7 @@ class ReplicatedStore:
                 await self._settled()
         if not self.is_leader:
             raise NotLeader(self._not_leader_message())
-        transaction = Transaction(self._head, self._clock.now())
+        transaction = Transaction(replace(self._head, admission=self.admission), self._clock.now())
         try:
             result = work(transaction)
         except Exception:

@@ -34,13 +34,12 @@ whole or not at all. Running tasks are never moved here; `rebalancer` does that 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain
 
 from msgspec.structs import replace
 
 from cluster.errors import InvalidArgument
-from cluster.features.backups.rules.lost_volumes import offer_for
 from cluster.locality.places import Place, VolumePlaces
 from cluster.model.cluster import Cluster
 from cluster.model.ids import NewId, NodeId, ServiceId
@@ -72,14 +71,19 @@ ASSIGNED_MESSAGE = "scheduler assigned task to node"
 CONFIRMED_MESSAGE = "scheduler confirmed task can run on preassigned node"
 
 
+FindOffer = Callable[[ClusterState, str, Timestamp], tuple[str, Timestamp] | None]
+"""Returns how a lost volume can come back, and until when that text is right; None for no way."""
+
+
 class Scheduler:
     """Assigns pending tasks to nodes; one key."""
 
     name = "scheduler"
     writes = frozenset({"Task.assigned_generic_resources", "Task.node_id", "Task.status"})
 
-    def __init__(self) -> None:
+    def __init__(self, offers: Sequence[FindOffer] = ()) -> None:
         self._cache = LoadCache()
+        self._offers = offers
 
     def keys_of(self, change: Change, state: ClusterState) -> Iterable[str]:
         match change.item:
@@ -104,7 +108,7 @@ class Scheduler:
         pending = [task for task in waiting if task.is_wanted]
         if not pending:
             return NOTHING
-        scheduling = _Pass(state, pending, now, self._cache)
+        scheduling = _Pass(state, pending, now, self._cache, self._offers)
         places = VolumePlaces(state, now)
         pending = [task for task in pending if not scheduling.must_wait(task, places)]
         preassigned = [task for task in pending if task.node_id]
@@ -136,8 +140,14 @@ class _Pass:
     """One pass over all pending tasks."""
 
     def __init__(
-        self, state: ClusterState, pending: list[Task], now: Timestamp, cache: LoadCache
+        self,
+        state: ClusterState,
+        pending: list[Task],
+        now: Timestamp,
+        cache: LoadCache,
+        offers: Sequence[FindOffer],
     ) -> None:
+        self._offers = offers
         self.updated: list[Task] = []
         self.ages: list[Timestamp] = []  # when a reason names another age of a backup
         self._state = state
@@ -232,9 +242,10 @@ class _Pass:
             if place.refusal:
                 # clients count a missing node as a failed deployment, but not a short wait
                 why = place.refusal
-                if place.lost and (offer := offer_for(self._state, place.lost, self._now)):
-                    why += f"; {offer.text}"
-                    self.ages.append(offer.until)
+                for find in self._offers:
+                    if place.lost and (offer := find(self._state, place.lost, self._now)):
+                        why += f"; {offer[0]}"
+                        self.ages.append(offer[1])
                 self._refuse(
                     [task], f"waiting: {why}" if place.is_brief else f"{NO_SUITABLE_NODE} ({why})"
                 )

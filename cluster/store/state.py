@@ -27,6 +27,7 @@ from cluster.model.stack import Stack, StackRevision, stack_of
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.model.token import DeployToken
+from cluster.store.admission import Admission
 from cluster.store.change import Change, Deleted, StoredObject
 from cluster.store.table import Table
 from stack.engine_api.extensions import dependencies_of
@@ -112,6 +113,7 @@ class ClusterState(ObjectStruct, frozen=True, kw_only=True, gc=False, eq=False):
     """
 
     revision: int = 0
+    admission: tuple[Admission, ...] = ()  # not stored: a store adds it for its transactions
     clusters: Table[Cluster] = Table({})  # has the only cluster object
     nodes: Table[Node] = Table({"copy": lambda node: _distinct(one.volume for one in node.backups)})
     services: Table[Service] = Table(

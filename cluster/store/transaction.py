@@ -20,6 +20,7 @@ Guarantees:
   it is.
 - IDs are unique within a kind of object. So are the names of services, networks, secrets and
   configs, regardless of case.
+- A service gets no spec that the `admission` of a feature refuses.
 - With `expected_version`, an update fails if the object has changed since the caller read it.
 - An object with a member of a newer format moves the cluster to that format, or is refused as by
   `formats.use_format`.
@@ -45,13 +46,14 @@ from cluster.model.cluster import Cluster
 from cluster.model.meta import Meta
 from cluster.model.network import Network
 from cluster.model.secrets_configs import Config, Secret
-from cluster.model.service import Service
+from cluster.model.service import Service, ServiceSpec
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.stack import Stack, StackRevision
 from cluster.model.task import Task
 from cluster.model.token import DeployToken
 from cluster.model.units import Timestamp
 from cluster.store.added_members import additions_in
+from cluster.store.admission import Leaving
 from cluster.store.change import Change, Created, Deleted, Plan, StoredObject, Updated
 from cluster.store.formats import NEWEST_FORMAT, format_of, use_format
 from cluster.store.state import ClusterState
@@ -97,6 +99,8 @@ class Transaction:
         if item.id in self._state.table_of(item):
             raise AlreadyExists(f"object {item.id} already exists")
         self._check_name(item)
+        if isinstance(item, Service):
+            self.admit(item.spec, None)
         item = self._in_format(item)
         meta = Meta(version=self.revision, created_at=self.now, updated_at=self.now)
         self._record(Created(msgspec.structs.replace(item, meta=meta)))
@@ -116,6 +120,8 @@ class Transaction:
         old = self._stored(item)
         if expected_version is not None and old.meta.version != expected_version:
             raise OutOfSequence
+        if isinstance(item, Service) and item.spec is not old.spec and item.spec != old.spec:
+            self.admit(item.spec, None)
         item = self._in_format(item)
         is_users = expected_version is not None
         if not is_users and msgspec.structs.replace(item, meta=old.meta) == old:
@@ -125,6 +131,15 @@ class Transaction:
         version = self.revision if is_new else old.meta.version
         meta = Meta(version=version, created_at=old.meta.created_at, updated_at=self.now)
         self._record(Updated(msgspec.structs.replace(item, meta=meta)))
+
+    def admit(self, spec: ServiceSpec, leaving: Leaving = ()) -> None:
+        """Run the checks of features on a spec, and raise what they raise.
+
+        `create` and `update` call it for each new spec. Commands call it too, once they know which
+        services of the stack are `leaving`.
+        """
+        for one in self._state.admission:
+            one.check(self, spec, leaving)
 
     def delete(self, item: StoredObject) -> None:
         """Remove an object.

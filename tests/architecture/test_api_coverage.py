@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.api.request_handler import ROUTES
 from tests.compat.api_coverage import FIELDS, OPERATIONS, OWN_OPERATIONS, Row
 from tests.compat.swarm_parity import PARITY
+from tests.support.all_routes import ROUTES
 from tools.lab.host import ROOT
 
 MEMBERS = (ROOT / "tests/compat/traces/service-members-1.50.txt").read_text().split()

@@ -20,7 +20,7 @@ import msgspec
 import pytest
 
 from cluster.api.payloads.member_versions import SINCE
-from cluster.api.request_handler import ROUTES
+from cluster.daemon.feature_list import FEATURES
 from cluster.daemon.leader_duties import all_reconcilers
 from cluster.metrics import of_containers, of_leader, of_managers, of_nodes
 from cluster.model.task_state import DESIRED_ORDER, TRANSITIONS, TaskState, Writer
@@ -37,6 +37,7 @@ from tests.compat.compose_differences import DIFFERENCES as COMPOSE_DIFFERENCES
 from tests.compat.compose_differences import EVERYWHERE
 from tests.compat.error_differences import DIFFERENCES as ERROR_DIFFERENCES
 from tests.compat.stack_differences import DIFFERENCES
+from tests.support.all_routes import ROUTES
 from tests.support.command_reference import command_reference
 from tests.support.declared_metrics import declared_metrics
 from tests.support.shared_members import SHARED_MEMBERS
@@ -210,7 +211,7 @@ def service_fields_block() -> str:
 def reconcilers_block() -> str:
     """Return the leader's reconcilers as a table, in the order in which they run."""
     rows = []
-    for one in all_reconcilers():
+    for one in all_reconcilers(FEATURES):
         does, _, keys = _first_line(one).rpartition("; ")
         rows.append(f"| {one.name} | {does[0].lower()}{does[1:]} | {keys} |")
     return "\n".join(["| reconciler | does | keys |", "|---|---|---|", *rows])
@@ -219,8 +220,8 @@ def reconcilers_block() -> str:
 def writers_block() -> str:
     """Return the members of stored objects that reconcilers change, as a table by writers."""
     members: dict[tuple[str, str], list[str]] = {}
-    for member in sorted({member for one in all_reconcilers() for member in one.writes}):
-        writers = ", ".join(one.name for one in all_reconcilers() if member in one.writes)
+    for member in sorted({member for one in all_reconcilers(FEATURES) for member in one.writes}):
+        writers = ", ".join(one.name for one in all_reconcilers(FEATURES) if member in one.writes)
         members.setdefault((writers, SHARED_MEMBERS.get(member, "")), []).append(f"`{member}`")
     rows = (f"| {', '.join(m)} | {writers} | {why} |" for (writers, why), m in members.items())
     head = "| member | reconcilers | why several |"

@@ -20,8 +20,9 @@ from typing import Any
 
 import pytest
 
-from cluster.api.request_handler import ROUTES, TOKEN_ROUTES
+from cluster.api.request_handler import TOKEN_ROUTES
 from cluster.api.routing import _compiled
+from tests.support.all_routes import ROUTES
 from tests.support.growth import grows_too_fast, seconds_of
 
 ROOT = Path(__file__).resolve().parent.parent.parent

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Iterator, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Any
 
 import msgspec
 
 from cluster.allocator.address_allocator import AddressCursors
-from cluster.api.elsewhere_control import OffsiteControl
 from cluster.api.local_node import (
     LAST_MANAGER_LEAVES,
     InitRequest,
@@ -20,8 +20,6 @@ from cluster.api.local_node import (
     LocalNodeInfo,
     LogSource,
     NetworkAttachments,
-    NodeQueries,
-    PushedImages,
     RestoreRequest,
     RetainedState,
     already_in_swarm,
@@ -30,6 +28,8 @@ from cluster.api.local_node import (
 from cluster.api.remote_containers import RemoteContainers
 from cluster.clock import Clock, SystemClock
 from cluster.commands.networks import create_network
+from cluster.daemon.feature_list import FEATURES
+from cluster.daemon.process import extensions_of
 from cluster.dispatcher.attachments import attach
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import (
@@ -39,6 +39,8 @@ from cluster.errors import (
     NotManager,
     Unavailable,
 )
+from cluster.features.backups.leader.control import BackupControl
+from cluster.features.interface import Feature
 from cluster.features.registry.storage.image_store import ImageStore
 from cluster.features.registry.storage.replication import ImageReplication
 from cluster.features.volumes.leader.control import VolumeControl
@@ -71,6 +73,7 @@ from cluster.model.node import (
 )
 from cluster.model.node_images import ImagesOnNode, ImagesReport
 from cluster.model.placement import Platform
+from cluster.model.pushed_image import PushedImage
 from cluster.model.resources import Resources
 from cluster.model.task import Task
 from cluster.model.units import SECOND_NS, Timestamp
@@ -147,10 +150,11 @@ def no_other_manager(addr: str) -> NodeChannel:
 class MemoryNode:
     """Inactive until `init`; `become_worker` makes it a member that holds no state.
 
-    It is its own `LocalManager`, `NodeQueries` and `NetworkAttachments`.
+    It is its own `LocalManager` and `NetworkAttachments`, and answers the features' queries to nodes.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, features: Sequence[Feature] = FEATURES) -> None:
+        self.extensions = extensions_of(features)
         self.memory: MemoryStore | None = None
         self.is_worker = False
         self.joins: list[JoinRequest] = []
@@ -190,9 +194,15 @@ class MemoryNode:
             raise not_manager(self.info())
         return self
 
-    def queries(self) -> NodeQueries:
+    def part(self, kind: type) -> Any:
         self.store()
-        return self
+        made = {VolumeControl: self.volumes, ImageReplication: self.images}
+        return made[kind]() if kind in made else self
+
+    leading_part = part
+
+    def pushed_images(self, name: str) -> tuple[PushedImage, ...]:
+        return self.images().named(name)
 
     def attachments(self) -> NetworkAttachments:
         return self
@@ -200,6 +210,7 @@ class MemoryNode:
     def store(self) -> ClusterStore:
         if self.memory is None:
             raise not_manager(self.info())
+        self.memory.admission = self.extensions.admission
         return self.memory
 
     def replica(self) -> ClusterStore:
@@ -230,7 +241,7 @@ class MemoryNode:
     async def unlock(self, unlock_key: str) -> None:
         raise FailedPrecondition("swarm is not locked")
 
-    async def diagnose(self) -> tuple[Finding, ...]:
+    async def diagnose(self, on_leader: object = None) -> tuple[Finding, ...]:
         return ()
 
     async def count(self, network_id: NetworkId) -> NetworkCount:
@@ -251,9 +262,6 @@ class MemoryNode:
         away = Uncounted(node_id=WORKER_ID, node="worker", reason="it is down")
         return NetworkCount(nodes=(counted,), missing=(away,))
 
-    def elsewhere(self) -> OffsiteControl:
-        raise NotImplementedError
-
     def volumes(self) -> VolumeControl:
         store = self.store()
 
@@ -261,7 +269,9 @@ class MemoryNode:
             raise Unavailable("this cluster has no other nodes")
 
         requests = NodeRequests(store, order_line, counting_ids())
-        return VolumeControl(store, requests, SystemClock(), counting_ids())
+        volumes = VolumeControl(store, requests, SystemClock(), counting_ids())
+        BackupControl(store, requests, volumes, SystemClock(), counting_ids())
+        return volumes
 
     def containers(self) -> RemoteContainers:
         raise NotManager("this cluster has no other engines")
@@ -288,7 +298,7 @@ class MemoryNode:
     def leave_warning(self) -> str:
         return LAST_MANAGER_LEAVES
 
-    def images(self) -> PushedImages:
+    def images(self) -> ImageReplication:
         store = self.store()
         if self._images is None:
             images = ImageStore(self.images_dir, self.images_clock)

@@ -22,7 +22,6 @@ from urllib.error import HTTPError
 import msgspec
 import pytest
 
-from cluster.api.request_handler import ROUTES
 from cluster.api.routing import Route
 from cluster.ca.credentials import NodeCredentials
 from cluster.ca.credentials_file import CredentialsFile
@@ -35,6 +34,7 @@ from tests.e2e.network.test_stack_networks import addresses
 from tests.e2e.test_identity import is_wrapped
 from tests.e2e.test_page_access import opened
 from tests.e2e.test_tokens import Pipeline
+from tests.support.all_routes import ROUTES
 from tests.support.identities import credentials
 from tests.support.node_calls import allowed_methods
 from tests.support.tcp_manager import METRICS_PORT, PORT, accepting_tokens

@@ -13,6 +13,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from cluster.daemon.feature_list import FEATURES
 from cluster.daemon.leader_duties import all_reconcilers
 from cluster.model.service import (
     FailedSlot,
@@ -237,7 +238,7 @@ def test_a_lost_task_with_a_newer_outdated_one_is_reconciled_once() -> None:
 
 
 def check_settles(state: ClusterState) -> None:
-    for reconciler in all_reconcilers():
+    for reconciler in all_reconcilers(FEATURES):
         for key in reconciler.all_keys(state):
             new_id = counting_ids()
             now = seconds(NOW)

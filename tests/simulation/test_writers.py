@@ -8,6 +8,7 @@ from collections import Counter
 import pytest
 from msgspec.structs import replace
 
+from cluster.daemon.feature_list import FEATURES
 from cluster.daemon.leader_duties import all_reconcilers
 from cluster.scheduler.schedule import Scheduler
 from cluster.store.change import Plan, StoredObject
@@ -17,14 +18,14 @@ from tests.support.shared_members import SHARED_MEMBERS
 
 
 def test_members_with_several_writers_have_a_reason() -> None:
-    writers = Counter(member for one in all_reconcilers() for member in one.writes)
+    writers = Counter(member for one in all_reconcilers(FEATURES) for member in one.writes)
     assert {member for member, number in writers.items() if number > 1} == SHARED_MEMBERS.keys()
 
 
 def test_declared_members_exist() -> None:
     kinds = typing.get_args(StoredObject)
     known = {f"{kind.__name__}.{name}" for kind in kinds for name in kind.__struct_fields__}
-    assert not {member for one in all_reconcilers() for member in one.writes} - known
+    assert not {member for one in all_reconcilers(FEATURES) for member in one.writes} - known
 
 
 def test_a_write_that_was_not_declared_is_found() -> None:

@@ -19,6 +19,7 @@ from cluster.commands.service_actions import restart_task
 from cluster.commands.services import roll_back_service
 from cluster.control.controller import Reconciler
 from cluster.control.work_queue import WorkQueue
+from cluster.daemon.feature_list import FEATURES
 from cluster.daemon.leader_duties import all_reconcilers
 from cluster.model.ids import NodeId, ServiceId, TaskId
 from cluster.model.node import Node
@@ -67,7 +68,7 @@ class ClusterModel:
         self.unseen: dict[str, set[TaskId]] = {}  # what these were told to run, and ran
         self.steps_run: list[tuple[str, int]] = []  # tasks and the `pre_start` steps they began
         self.new_id = counting_ids("t")
-        self._reconcilers = all_reconcilers()
+        self._reconcilers = all_reconcilers(FEATURES)
         self._queue: WorkQueue[tuple[int, str]] = WorkQueue()
         self._has_leader = True
         self._events: list[tuple[Timestamp, int, Callable[[], None]]] = []
@@ -249,7 +250,7 @@ class ClusterModel:
     def change_leader(self) -> None:
         """Forget all that is not stored, as a new leader would not know it."""
         self._has_leader = True
-        self._reconcilers = all_reconcilers()
+        self._reconcilers = all_reconcilers(FEATURES)
         self._queue = WorkQueue()
         for number, reconciler in enumerate(self._reconcilers):
             for key in reconciler.all_keys(self.state):

@@ -11,6 +11,8 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import TypeVar
 
+from msgspec.structs import replace
+
 from cluster.clock import Clock
 from cluster.errors import NotLeader
 from cluster.store.change import Change, StoredObject
@@ -64,6 +66,7 @@ class MemoryStore:
         self.is_leader = True
         self.leader_addr = ""
         self.entries = 0
+        self.admission = ()
         self._committed = ClusterState()
         self._head = self._committed
         self._proposed: list[tuple[tuple[Change, ...], ClusterState]] = []
@@ -134,7 +137,7 @@ class MemoryStore:
         if not self.is_leader:
             where = f": the leader is at {self.leader_addr}" if self.leader_addr else ""
             raise NotLeader(f"this node is not the leader{where}")
-        tx = Transaction(self._head, self.clock.now())
+        tx = Transaction(replace(self._head, admission=self.admission), self.clock.now())
         result = work(tx)
         if tx.changes:
             self._head = self._head.apply(decode_entry(encode_entry(tx.changes, tx.state)))

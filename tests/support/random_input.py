@@ -31,7 +31,6 @@ from cluster.api.payloads.decoding import decode_body, parse_body
 from cluster.api.payloads.networks import decode_network_request, decode_network_spec
 from cluster.api.payloads.services import decode_service_spec
 from cluster.api.query import object_version, read_timestamp
-from cluster.api.request_handler import ROUTES
 from cluster.api.routes.tokens import TokenBody, timestamp_of
 from cluster.ca.chain import certificates_in
 from cluster.ca.join_token import parse_join_token
@@ -66,6 +65,7 @@ from stack.engine_api.redaction import redacted, without_values
 from stack.engine_api.volume_archive import ArchiveReader, ArchiveWriter, DamagedArchive
 from stack.errors import StackError
 from tests.compat.memory_node import counting_ids
+from tests.support.all_routes import ROUTES
 from tests.support.builders import make_network, make_node
 from tests.support.growth import seconds_of
 from tests.support.memory_store import MemoryStore

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, get_args
 
 from cluster.api.convert.services import down_nodes, is_one_shot, service_status
-from cluster.features.backups.convert import add_backups
-from cluster.features.cron.convert import add_schedule
 from cluster.locality.homes import homes_of
 from cluster.metrics import of_managers, of_nodes
 from cluster.metrics.page import MetricsPage
@@ -35,7 +33,9 @@ _ENGINE_LABELS: Final = (
 _CONTAINER_STATES: Final = ("Running", "Paused", "Stopped")
 
 
-def cluster_metrics(state: ClusterState) -> bytes:
+def cluster_metrics(
+    state: ClusterState, of_features: Iterable[Callable[[MetricsPage, ClusterState], None]] = ()
+) -> bytes:
     """Return the part of the response that depends on the state only."""
     page = MetricsPage()
     _add_nodes(page, state)
@@ -47,7 +47,8 @@ def cluster_metrics(state: ClusterState) -> bytes:
     page.add(of_managers.SECRETS, len(state.secrets))
     page.add(of_managers.CONFIGS, len(state.configs))
     _add_services(page, state)
-    add_backups(page, state)
+    for add in of_features:
+        add(page, state)
     for stack in state.stacks:
         if is_archived(stack.name):
             continue
@@ -101,7 +102,7 @@ def _add_services(page: MetricsPage, state: ClusterState) -> None:
         counts = service_status(service, state.tasks_of_service(service.id), down)
         completed = counts["CompletedTasks"]
         if service.timetable is not None:
-            add_schedule(page, service.timetable, labels)
+            pass  # cron jobs have metrics of their own
         elif service.spec.is_job:
             wanted = (
                 completed + counts["DesiredTasks"]

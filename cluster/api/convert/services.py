@@ -9,7 +9,6 @@ import msgspec
 
 from cluster.api.convert.networks import virtual_ip_json
 from cluster.api.convert.objects import common_members, rfc3339
-from cluster.features.cron.convert import schedule_json
 from cluster.model.ids import NodeId
 from cluster.model.service import (
     DEFAULT_MONITOR_NS,
@@ -50,8 +49,6 @@ def service_json(
         shown["JobStatus"] = {"JobIteration": job_iteration_json(service.job_iteration)}
         if service.job_began_at:
             shown["JobStatus"]["LastExecution"] = rfc3339(service.job_began_at)
-    if schedule := schedule_json(service):
-        shown["Schedule"] = schedule
     return shown
 
 

@@ -24,7 +24,7 @@ from stack.engine_api.extensions import port_settings_of
 from stack.engine_api.redaction import redacted
 from stack.engine_api.well_known import NAMESPACE_LABEL
 
-_SERVICE_MEMBERS: Final = ("ID", "CreatedAt", "UpdatedAt", "Endpoint", "UpdateStatus", "Schedule")
+_SERVICE_MEMBERS: Final = ("ID", "CreatedAt", "UpdatedAt", "Endpoint", "UpdateStatus")
 
 
 def node_overview_json(

@@ -12,7 +12,6 @@ from cluster.api.local_node import InitRequest, JoinRequest, RestoreRequest
 from cluster.api.payloads.decoding import decode_body
 from cluster.engine.api_version import ApiVersion
 from cluster.errors import InvalidArgument, Unimplemented
-from cluster.features.backups.rules.offsite import check_destination
 from cluster.model.cluster import (
     DEFAULT_HEARTBEAT_PERIOD_NS,
     DEFAULT_NODE_CERT_EXPIRY_NS,
@@ -154,8 +153,9 @@ def decode_restore_from(body: bytes) -> RestoreRequest:
     """Return how to restore a cluster from the destination of its off-site backups."""
     given = decode_body(body, _RestoreHeader)
     source = given.source or Destination()
-    check_destination(source, {})
-    return _request(msgspec.structs.replace(given, passphrase=source.password), RestoreRequest)
+    return _request(
+        msgspec.structs.replace(given, source=source, passphrase=source.password), RestoreRequest
+    )
 
 
 def decode_backup(body: bytes) -> str:

@@ -131,6 +131,9 @@ def _services(
 def _service(
     api: RequestContext, state: ClusterState, service: Service, down: frozenset[NodeId]
 ) -> bytes:
-    shown = api.json_cache.encode(service, lambda: service_overview_json(service, state), _VARIANT)
+    further = api.node.extensions.members_of
+    shown = api.json_cache.encode(
+        service, lambda: service_overview_json(service, state) | further(service), _VARIANT
+    )
     counts = service_status(service, state.tasks_of_service(service.id), down)
     return with_members(shown, {"ServiceStatus": msgspec.json.encode(counts)})

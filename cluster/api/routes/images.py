@@ -123,7 +123,7 @@ async def ask_registry(api: RequestContext, image: str, login: str) -> web.Respo
 def _named(api: RequestContext, image: str) -> tuple[PushedImage, ...]:
     """Return the images that were pushed under a name; workers know none."""
     try:
-        return api.node.images().named(image)
+        return api.node.manager().pushed_images(image)
     except NotManager:
         return ()
 
@@ -136,7 +136,7 @@ def _pushed(api: RequestContext, image: str, stack: str) -> PushedImage | None:
     if token is not None and stack and not token.covers(stack):
         raise denied(token, f"look up images of stack {stack}")
     stacks = (stack,) if stack or token is None else token.stacks
-    found = newest_for(state, api.node.images().named, image, stacks)
+    found = newest_for(state, api.node.manager().pushed_images, image, stacks)
     if found is not None and token is not None:
         check_image_name(token, state, image)
     return found

@@ -19,7 +19,6 @@ from cluster.commands.lookup import find_service
 from cluster.commands.service_actions import restarted, scaled, tag_of, with_image
 from cluster.commands.services import Accepted, update_service
 from cluster.errors import FailedPrecondition, InvalidArgument
-from cluster.features.cron.admission import run_now
 from cluster.model.service import ServiceSpec
 from cluster.model.spec_struct import SpecStruct
 from cluster.model.stack import stack_of
@@ -76,14 +75,6 @@ async def redeploy_service(api: RequestContext, request: ApiRequest) -> web.Stre
     accepted = await _change(api, request, lambda spec: with_image(spec, *newest))
     is_new = with_image(service.spec, *newest) != service.spec
     return _response(accepted, Image=f"{image}@{newest.digest}", IsNew=is_new)
-
-
-@ROUTES.add("POST", "/stackyard/services/{id}/run", audit="service run", tokens="stack", page="act")
-async def run_service(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Start a run of a scheduled service now."""
-    text = request.parameter("id")
-    number = await api.leased_store(request).update(lambda tx: run_now(tx, text))
-    return json_response({"Number": number})
 
 
 async def _change(

@@ -82,7 +82,7 @@ async def make_service(api: RequestContext, request: ApiRequest) -> web.StreamRe
     spec = await _requested_spec(request)
     api.check_own("service", spec.name, spec.labels)
     auth = _credentials(request).given
-    named = api.node.images().named
+    named = api.node.manager().pushed_images
     accepted = await store.update(
         lambda tx: create_service(
             tx, pinned(tx.state, named, spec, api.caller.token), api.new_id, auth
@@ -130,7 +130,10 @@ def _encoded(
     swap = request.version >= SWAP_SINCE
     return api.encode(
         service,
-        lambda: service_json(service, api.state, insert_defaults=insert_defaults, with_swap=swap),
+        lambda: (
+            service_json(service, api.state, insert_defaults=insert_defaults, with_swap=swap)
+            | api.node.extensions.members_of(service)
+        ),
         "defaults" * insert_defaults + "swap" * swap,
     )
 
@@ -165,7 +168,7 @@ async def _requested_change(
         return lambda tx: roll_back_service(tx, service_text, version)
     spec = await _requested_spec(request)
     credentials = _credentials(request, from_previous_spec=auth_from == "previous-spec")
-    named = api.node.images().named
+    named = api.node.manager().pushed_images
 
     def change(tx: Transaction) -> Accepted:
         former = find_service(tx.state, service_text).spec

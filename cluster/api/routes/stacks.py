@@ -140,7 +140,7 @@ async def try_revision(api: RequestContext, request: ApiRequest) -> web.StreamRe
             refusals["network", network.name] = Refusal("Name", str(error))
     await api.node.ensure_current()
     _check_named(api, wanted)
-    state = store.view()
+    state = replace(store.view(), admission=api.node.extensions.admission)
     wanted = _with_pushed_images(api, state, wanted)
     outcome = try_deployment(state, api.clock.now(), name, wanted, api.new_id, token, api.sizes)
     shown = [
@@ -157,7 +157,7 @@ async def _check_network(api: RequestContext, network: NetworkSpec) -> None:
 
 
 def _with_pushed_images(api: RequestContext, state: ClusterState, wanted: Deployment) -> Deployment:
-    named, services = api.node.images().named, []
+    named, services = api.node.manager().pushed_images, []
     for one in wanted.services:
         former = state.service(ServiceId(one.service_id))
         before = former.spec if former is not None else None

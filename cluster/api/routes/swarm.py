@@ -19,7 +19,6 @@ from cluster.api.payloads.swarm import (
     decode_init,
     decode_join,
     decode_restore,
-    decode_restore_from,
     decode_unlock,
 )
 from cluster.api.query import lenient_flag, object_version, strict_flag
@@ -172,12 +171,3 @@ async def restore(api: RequestContext, request: ApiRequest) -> web.StreamRespons
         if len(content) > LARGEST_BACKUP:
             raise InvalidArgument(f"the backup is larger than {LARGEST_BACKUP} bytes")
     return json_response(await api.run_to_completion(api.node.restore(wanted, bytes(content))))
-
-
-@ROUTES.add("POST", "/stackyard/elsewhere/restore-cluster", audit="cluster restore")
-async def restore_from(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Restore the cluster and its images from a destination; its volumes follow."""
-    if api.node.info().local_state != "inactive":
-        raise already_in_swarm()
-    wanted = replace(decode_restore_from(await request.body()), author=api.author)
-    return json_response(await api.run_to_completion(api.node.restore(wanted, b"")))

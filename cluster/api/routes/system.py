@@ -186,7 +186,7 @@ async def show_metrics(api: RequestContext, request: ApiRequest) -> web.StreamRe
     add_engine(page, asking.result())
     body = page.text()
     with suppress(Unavailable):  # a worker, or a manager that has just started
-        body += api.scrapes.cluster(api.node.replica().view())
+        body += api.scrapes.cluster(api.node.replica().view(), api.node.extensions.metrics)
     headers = {"Content-Type": CONTENT_TYPE}
     if "gzip" in request.http.headers.get("Accept-Encoding", ""):
         headers["Content-Encoding"] = "gzip"  # labels repeat: 3 % of the size remain

@@ -18,9 +18,22 @@ from cluster.orchestrator.scheduled_services import (
     with_new_run,
 )
 from cluster.rules.schedules import label_problem
+from cluster.store.admission import Leaving
 from cluster.store.formats import can_use_format, use_format
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.extensions import schedule_in
+
+
+def check_schedule(tx: Transaction, spec: ServiceSpec, _: Leaving) -> None:
+    """Refuse a schedule that not all managers could store."""
+    if schedule_in(spec.labels):
+        check_managers(tx.state)
+
+
+def warnings(state: ClusterState, spec: ServiceSpec) -> list[str]:
+    """Warn of a schedule that starts no runs."""
+    return [f"service {spec.name}: {why}"] if (why := why_not_followed(state, spec)) else []
 
 
 def take_over_schedules(tx: Transaction) -> None:

@@ -4,13 +4,20 @@ from __future__ import annotations
 
 from typing import Any
 
+from cluster.api.convert.metrics import service_labels
 from cluster.api.convert.objects import rfc3339
 from cluster.metrics import of_managers
 from cluster.metrics.page import MetricsPage
 from cluster.model.service import Service
-from cluster.model.timetable import Run, Timetable, schedule_of
+from cluster.model.timetable import Run, schedule_of
 from cluster.model.units import SECOND_NS
 from cluster.rules.schedules import label_problem
+from cluster.store.state import ClusterState
+
+
+def service_members(service: Service) -> dict[str, Any]:
+    """Return what the JSON of a service has if it is a cron job."""
+    return {"Schedule": schedule} if (schedule := schedule_json(service)) else {}
 
 
 def schedule_json(service: Service) -> dict[str, Any] | None:
@@ -32,12 +39,15 @@ def schedule_json(service: Service) -> dict[str, Any] | None:
     }
 
 
-def add_schedule(page: MetricsPage, table: Timetable, labels: tuple[str, str]) -> None:
-    """Add the metrics of a scheduled service."""
-    page.add(of_managers.SCHEDULE_NEXT, table.next_at // SECOND_NS, *labels)
-    page.add(of_managers.SCHEDULE_SUCCEEDED, table.succeeded_at // SECOND_NS, *labels)
-    page.add(of_managers.SCHEDULE_RUNNING, table.is_running, *labels)
-    page.add(of_managers.SCHEDULE_FAILED, bool(table.trouble or table.problem), *labels)
+def add_schedules(page: MetricsPage, state: ClusterState) -> None:
+    """Add the metrics of all cron jobs."""
+    for service in state.services:
+        if (table := service.timetable) is not None:
+            labels = service_labels(service)
+            page.add(of_managers.SCHEDULE_NEXT, table.next_at // SECOND_NS, *labels)
+            page.add(of_managers.SCHEDULE_SUCCEEDED, table.succeeded_at // SECOND_NS, *labels)
+            page.add(of_managers.SCHEDULE_RUNNING, table.is_running, *labels)
+            page.add(of_managers.SCHEDULE_FAILED, bool(table.trouble or table.problem), *labels)
 
 
 def _run_json(run: Run) -> dict[str, Any]:

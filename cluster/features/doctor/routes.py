@@ -12,6 +12,7 @@ from cluster.api.error_response import json_response
 from cluster.api.request import ApiRequest
 from cluster.api.routing import NOT_AUDITED, Routes
 from cluster.commands.lookup import find_network
+from cluster.features.doctor.leader.queries import Doctor
 from cluster.model.network_counters import CountedOnNode
 
 ROUTES = Routes()
@@ -20,14 +21,15 @@ ROUTES = Routes()
 @ROUTES.add("POST", "/stackyard/diagnosis", audit=NOT_AUDITED, page="look", is_plain=True)
 async def diagnose(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Run a diagnosis on all nodes, which takes some seconds, and return its findings."""
-    return json_response([all_members(finding) for finding in await api.node.diagnose()])
+    found = await api.node.diagnose(lambda: api.node.part(Doctor).diagnose())
+    return json_response([all_members(finding) for finding in found])
 
 
 @ROUTES.add("GET", "/stackyard/networks/{id}/counters", page="look", is_plain=True)
 async def show_counters(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Query the nodes in a network for its statistics, and list those that did not respond."""
     network = find_network(api.state, request.parameter("id"))
-    count = await api.node.queries().count(network.id)
+    count = await api.node.leading_part(Doctor).count(network.id)
     missing = [all_members(one) for one in count.missing]
     return json_response({"Nodes": [_counted(one) for one in count.nodes], "Missing": missing})
 

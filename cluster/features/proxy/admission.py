@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator
+from collections.abc import Iterator
 from typing import Final
 
 from cluster.errors import AlreadyExists, FailedPrecondition
 from cluster.model.ids import NetworkId
 from cluster.model.service import ServiceSpec
 from cluster.rules.extensions import PLACE
+from cluster.store.admission import Leaving
+from cluster.store.formats import use_format
 from cluster.store.proxy import claimed_routes, owner_of
 from cluster.store.state import ClusterState
+from cluster.store.transaction import Transaction
 from stack.engine_api.extensions import routes_of
 from stack.engine_api.proxy import FEATURE, SERVICE
 
@@ -18,9 +21,7 @@ MAX_DOMAINS: Final = 1000
 """The leader reads the certificates of all domains at once."""
 
 
-def check_names(
-    state: ClusterState, spec: ServiceSpec, *, leaving: Container[str] | None = ()
-) -> None:
+def check_domains(tx: Transaction, spec: ServiceSpec, leaving: Leaving) -> None:
     """Check that no other service has a domain of this one; `state` has its present spec.
 
     Services of its stack that are `leaving` do not count, by name; with None, none of them does.
@@ -29,8 +30,11 @@ def check_names(
         AlreadyExists: one has.
         FailedPrecondition: the cluster has too many domains, or no node for the reverse proxy.
     """
+    state = tx.state
     if spec.name == SERVICE and not any(node.supports(FEATURE) for node in state.nodes):
         raise FailedPrecondition("the reverse proxy needs a node without --forbid exec")
+    if spec.name == SERVICE:  # an older leader would not serve it
+        use_format(tx, 2, "the reverse proxy")
     if not (routes := routes_of(spec.labels)):
         return
     claims = [(one.spec, route) for one, route, _ in claimed_routes(state)]

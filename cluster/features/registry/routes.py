@@ -23,6 +23,8 @@ from cluster.api.routes.images import ask_registry
 from cluster.api.routing import NOT_AUDITED, Routes
 from cluster.commands.image_scope import check_push, owner_of_image, stacks_of_image
 from cluster.errors import ClusterError, InvalidArgument
+from cluster.features.registry.leader import NodeImages
+from cluster.features.registry.storage.replication import ImageReplication
 from cluster.log import log
 from cluster.model.audit import AuditedChange
 from cluster.model.node_images import ImagesOnNode
@@ -50,7 +52,9 @@ class _PushBody(SpecStruct, frozen=True, kw_only=True, gc=False):
 @ROUTES.add("GET", "/stackyard/images", page="look", is_plain=True)
 async def list_images(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """List the images that were pushed to the cluster."""
-    images = sorted(api.node.images().images, key=lambda one: (one.name, -one.pushed_at))
+    images = sorted(
+        api.node.part(ImageReplication).images, key=lambda one: (one.name, -one.pushed_at)
+    )
     state = api.node.replica().view()
     return json_response(
         [{**_image_json(one), "Stacks": stacks_of_image(state, one)} for one in images]
@@ -71,8 +75,8 @@ async def blob_state(api: RequestContext, request: ApiRequest) -> web.StreamResp
     if name := request.query.get("name", ""):
         _check_name(api, name)
         if api.caller.token is not None:
-            await api.node.images().check_room(api.caller.token.name)
-    digest, images = request.parameter("digest"), api.node.images()
+            await api.node.part(ImageReplication).check_room(api.caller.token.name)
+    digest, images = request.parameter("digest"), api.node.part(ImageReplication)
     pushed = [one for one in images.images if one.digest == digest]
     newest = max(pushed, key=lambda one: one.pushed_at, default=None)
     state = await images.blob_state(digest, _token_name(api), _push_id(request))
@@ -87,7 +91,7 @@ async def write_blob(api: RequestContext, request: ApiRequest) -> web.StreamResp
 
     ``push`` is the same in all requests of one push, so that a refusal removes only its blobs.
     """
-    images = api.node.images()
+    images = api.node.part(ImageReplication)
     offset, size = _number(request, "offset"), _number(request, "size")
     digest = check_digest(request.parameter("digest"))
     body = await request.body(is_json=False)
@@ -103,7 +107,7 @@ async def push(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
         InvalidArgument: it is no name of an image.
         PermissionDenied: the caller's deploy token does not cover the name, or has too many.
     """
-    images = api.node.images()
+    images = api.node.part(ImageReplication)
     wanted = decode_body(await request.body(), _PushBody)
     if not wanted.name:
         raise InvalidArgument("Name: is missing")
@@ -128,12 +132,12 @@ async def prune(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     Managers keep those of revisions. Nodes keep them only if they could not pull them again.
     """
     _ = api.store  # only the leader reaches all nodes
-    images = api.node.images()
+    images = api.node.part(ImageReplication)
     removed, freed = await api.run_to_completion(images.remove_unused(_JUST_PUSHED_NS))
     if removed:
         names, author, action = [one.name for one in removed], api.author, api.action
         await api.store.update(lambda tx: record_removed_images(tx, author, action, names))
-    queries, used = api.node.queries(), images.used()
+    queries, used = api.node.leading_part(NodeImages), images.used()
     counted = await queries.node_images(used.all, used.spare, prune=False) if used.spare else ()
     present = {image for node in counted for image in node.answer.spare}
     pullable = await _can_be_pulled(api, {i: used.spare[i] for i in present & used.spare.keys()})
@@ -153,13 +157,15 @@ async def prune(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
 async def list_nodes(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Show how many images each node's engine has, and how many a prune would remove."""
     _ = api.store
-    nodes = await api.node.queries().node_images(api.node.images().used().needed, prune=False)
+    nodes = await api.node.leading_part(NodeImages).node_images(
+        api.node.part(ImageReplication).used().needed, prune=False
+    )
     return json_response([_node_json(one) for one in nodes])
 
 
 async def _can_be_pulled(api: RequestContext, logins: Mapping[str, str]) -> set[str]:
     """Return those images that the managers have, or their registry; some delete old ones."""
-    pushed = {one.digest for one in api.node.images().images}
+    pushed = {one.digest for one in api.node.part(ImageReplication).images}
     found = {image for image in logins if image.partition("@")[2] in pushed}
     waiting = iter(sorted(logins.keys() - found))
 
@@ -192,7 +198,7 @@ async def _record(api: RequestContext, image: PushedImage, *, is_new: bool) -> N
 def _check_name(api: RequestContext, name: str) -> None:
     check_image_name(name)
     if api.caller.token is not None:
-        state, images = api.node.replica().view(), api.node.images().images
+        state, images = api.node.replica().view(), api.node.part(ImageReplication).images
         check_push(api.caller.token, state, images, name)
 
 

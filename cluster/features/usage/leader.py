@@ -13,9 +13,11 @@ from math import ceil
 from typing import Final
 
 from cluster.clock import Clock
-from cluster.dispatcher.node_queries import NodeQueries, Response, why_missing
+from cluster.dispatcher.dispatcher import Dispatcher
+from cluster.dispatcher.node_queries import Response, why_missing
 from cluster.model.ids import NewId, NodeId
 from cluster.model.node import Node
+from cluster.model.units import SECOND_NS
 from cluster.model.usage import (
     FEATURE,
     LONG_HISTORY_S,
@@ -31,6 +33,7 @@ from cluster.model.usage import (
     UsageTimes,
     UsedOnNode,
 )
+from cluster.store.transaction import ClusterStore
 from cluster.task_group import TaskGroup
 
 TIMEOUT_S: Final = 3.0
@@ -48,11 +51,14 @@ REPORT_DELAY_S: Final = 3
 
 
 class UsageQueries:
-    """The queries of one term of leadership."""
+    """The queries about usage; each raises `NotLeader` unless this manager leads."""
 
-    def __init__(self, queries: NodeQueries, clock: Clock, new_id: NewId) -> None:
-        """Send orders with `queries`."""
-        self._queries = queries
+    def __init__(
+        self, store: ClusterStore, dispatcher: Dispatcher, clock: Clock, new_id: NewId
+    ) -> None:
+        """Send orders through `dispatcher`."""
+        self._store = store
+        self._dispatcher = dispatcher
         self._clock = clock
         self._new_id = new_id
         self._running = asyncio.Lock()
@@ -60,8 +66,9 @@ class UsageQueries:
         self._newest = ClusterUsage()
         self._collected_s = -SHARED_S  # monotonic
 
-    async def newest(self, nodes: Sequence[Node]) -> ClusterUsage:
+    async def usage(self) -> ClusterUsage:
         """Return the samples of all nodes, at most a second old."""
+        nodes = tuple(self._store.view().nodes)
         async with self._running:
             if self._clock.monotonic_s() - self._collected_s >= SHARED_S:
                 order = UsageOrder(id=self._new_id())
@@ -70,16 +77,18 @@ class UsageQueries:
                 self._collected_s = self._clock.monotonic_s()
             return self._newest
 
-    async def history(
-        self, nodes: Sequence[Node], wanted: Mapping[NodeId, str], times: UsageTimes
+    async def usage_history(
+        self, wanted: Mapping[NodeId, str], since_s: float, points: int
     ) -> UsageHistories:
         """Return histories from the nodes that have a part in them.
 
         Args:
-            nodes: the cluster's.
             wanted: the ID of a series for each node to query; equal ones are added up.
-            times: the steps to return.
+            since_s: the beginning, in seconds since 1970; at most a day ago.
+            points: the highest number of steps, at least 1.
         """
+        nodes = self._store.view().nodes
+        times = times_of(self._clock.now() / SECOND_NS, since_s, points)
         order_id = self._new_id()
         members = [node for node in nodes if node.id in wanted]
         orders = {
@@ -111,7 +120,7 @@ class UsageQueries:
 
         async def query(some: Set[NodeId], timeout_s: float) -> None:
             chosen = {node_id: order for node_id, order in orders.items() if node_id in some}
-            found = await self._queries.run(chosen, UsageReport, timeout_s=timeout_s)
+            found = await self._dispatcher.queries.run(chosen, UsageReport, timeout_s=timeout_s)
             responses.update(found)
             until_s = self._clock.monotonic_s() + SILENT_S
             for node_id in chosen:

@@ -20,6 +20,7 @@ from cluster.api.routing import Routes
 from cluster.commands.lookup import find_node, find_service, find_task
 from cluster.commands.token_scope import denied, stack_of_task
 from cluster.errors import InvalidArgument, NotFound
+from cluster.features.usage.leader import UsageQueries
 from cluster.model.ids import NodeId, ServiceId
 from cluster.model.stack import stack_of
 from cluster.model.task import Task
@@ -47,7 +48,7 @@ async def show_usage(api: RequestContext, request: ApiRequest) -> web.StreamResp
         stack_of(service.spec.labels) == wanted.stack for service in state.services
     ):
         raise NotFound(f"stack {wanted.stack} not found")
-    used = await api.node.queries().usage()
+    used = await api.node.leading_part(UsageQueries).usage()
     nodes = [one for one in used.nodes if wanted.node in {None, one.node_id}]
     return json_response(
         {
@@ -76,7 +77,7 @@ async def show_history(api: RequestContext, request: ApiRequest) -> web.StreamRe
         since_s = since / SECOND_NS
     text = request.query.get("points") or str(DEFAULT_POINTS)
     points = read_number("points", text, f"1 to {MAX_POINTS}", low=1, high=MAX_POINTS)
-    found = await api.node.queries().usage_history(series.wanted, since_s, points)
+    found = await api.node.leading_part(UsageQueries).usage_history(series.wanted, since_s, points)
     times, names = found.times, series.names
     return json_response(
         {

@@ -5,12 +5,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 from aiohttp import web
 
 from cluster.api.context import RequestContext
-from cluster.api.convert.objects import rfc3339
 from cluster.api.error_response import empty_response, json_response
 from cluster.api.query import lenient_flag, read_number
 from cluster.api.request import ApiRequest
@@ -18,9 +18,8 @@ from cluster.api.routing import NOT_AUDITED, Routes
 from cluster.commands.lookup import find_node
 from cluster.commands.name_owners import OtherStacks
 from cluster.errors import ClusterError, InvalidArgument, NotFound, Unavailable
-from cluster.features.backups.convert import backups_json
-from cluster.features.backups.rules.groups import BackupSet
 from cluster.features.volumes.convert import Sizes, volumes_json
+from cluster.features.volumes.leader.control import VolumeControl
 from cluster.locality.homes import forget_home, homes_of, load_target, use_volume
 from cluster.model.audit import Deed
 from cluster.model.node import Node
@@ -49,10 +48,10 @@ async def list_volumes(api: RequestContext, request: ApiRequest) -> web.StreamRe
     token = api.caller.token
     if token is not None and api.is_limited:
         state = api.node.replica().view()
-        return json_response(_part(_answer(api, state, {}), state, token))
+        return json_response(_part(api, state, token))
     if not lenient_flag(request.query, "sizes"):
         return json_response(_answer(api, api.state, {}))
-    sizes = await api.node.volumes().sizes(request.query.get("name", ""))
+    sizes = await api.node.leading_part(VolumeControl).sizes(request.query.get("name", ""))
     return json_response(_answer(api, api.state, sizes))
 
 
@@ -64,28 +63,14 @@ async def delete_volume(api: RequestContext, request: ApiRequest) -> web.StreamR
     node_text = request.query.get("node", "")
     if home is not None and home.node_id == node_text and not _has(store.view(), name, node_text):
         await store.update(lambda tx: forget_home(tx, name, home.node_id))
-        await _record(api, name, "removed", None)
+        await record(api, name, "removed", None)
         return empty_response(204)
     node = find_node(store.view(), node_text)
     if not _has(store.view(), name, node.id):
         raise NotFound(f"node {node.shown_name} has no volume {name}")
-    await api.node.volumes().remove(name, node)
-    await _record(api, name, "removed", node)
+    await api.node.leading_part(VolumeControl).remove(name, node)
+    await record(api, name, "removed", node)
     return empty_response(204)
-
-
-@ROUTES.add("DELETE", "/stackyard/volumes/{name}/copies", audit="volume rm --copies")
-async def delete_copies(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Remove the copies that nodes keep of a volume; with ``old`` those that are not renewed."""
-    name, only_old = request.parameter("name"), lenient_flag(request.query, "old")
-    try:
-        nodes = await api.node.volumes().remove_copies(name, only_left=only_old)
-    except Unavailable:  # those on the other nodes are gone
-        await _record(api, name, "updated", None)
-        raise
-    for node in nodes:
-        await _record(api, name, "updated", node)
-    return json_response({"Nodes": [node.shown_name for node in nodes]})
 
 
 @ROUTES.add("POST", "/stackyard/volumes/{name}/use", audit="volume use")
@@ -99,7 +84,7 @@ async def choose_node(api: RequestContext, request: ApiRequest) -> web.StreamRes
         return node
 
     node = await api.store.update(work)
-    await _record(api, name, "updated", node)
+    await record(api, name, "updated", node)
     return json_response({"NodeID": node.id})
 
 
@@ -117,44 +102,10 @@ async def move_volume(api: RequestContext, request: ApiRequest) -> web.StreamRes
     home = _home(api, name)
     if home is not None and request.query.get("from", home.id) != home.id:
         target = home
-    job_id = api.node.volumes().move(name, target, is_mirrored=_is_mirrored(request))
-    await _record(api, name, "updated", target)
-    return json_response({"ID": job_id}, status=201)
-
-
-@ROUTES.add("GET", "/stackyard/volumes/{name}/recovery")
-async def plan_recovery(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Say which copies a recovery would take, by default the newest, and what that means."""
-    chosen, consequences = _recovery(api, request)
-    return json_response(
-        {
-            "Volumes": list(chosen.names),
-            "NodeID": chosen.node.id,
-            "Node": chosen.node.shown_name,
-            "TakenAt": rfc3339(chosen.taken_at),
-            "Consequences": consequences,
-        }
+    job_id = api.node.leading_part(VolumeControl).move(
+        name, target, is_mirrored=_is_mirrored(request)
     )
-
-
-@ROUTES.add("POST", "/stackyard/volumes/{name}/recover", audit="volume recover")
-async def recover_volume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Begin to let copies take the place of a lost volume and its companions."""
-    chosen, _ = _recovery(api, request)
-    job_id = api.node.volumes().recover(request.parameter("name"), chosen.node)
-    for name in chosen.names:
-        await _record(api, name, "updated", chosen.node)
-    return json_response({"ID": job_id}, status=201)
-
-
-@ROUTES.add("POST", "/stackyard/volumes/{name}/prove", audit="volume prove")
-async def prove_volume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Begin to check the newest copies of a volume, and to start its service on a clone."""
-    name = request.parameter("name")
-    if name not in homes_of(api.store.view()):
-        raise NotFound(f"volume {name} not found, or no service with one task has used it")
-    job_id = api.node.volumes().prove(name)
-    await _record(api, name, "updated", None)
+    await record(api, name, "updated", target)
     return json_response({"ID": job_id}, status=201)
 
 
@@ -181,14 +132,14 @@ async def save_volume(api: RequestContext, request: ApiRequest) -> web.StreamRes
         try:
             if not response.prepared:
                 for name in names:
-                    await _record(api, name, "updated", _home(api, name))
+                    await record(api, name, "updated", _home(api, name))
                 await response.prepare(request.http)
             await response.write(data)
         except ConnectionError as error:
             raise Unavailable("the client closed the connection") from error
 
     try:
-        await api.node.volumes().save(names, options, write, job_id)
+        await api.node.leading_part(VolumeControl).save(names, options, write, job_id)
     except ClusterError:
         if not response.prepared:
             raise
@@ -205,8 +156,8 @@ async def load_volume(api: RequestContext, request: ApiRequest) -> web.StreamRes
     state, name = api.store.view(), request.parameter("name")
     node_text = request.query.get("node", "")
     node = load_target(state, name, find_node(state, node_text) if node_text else None)
-    job_id = api.node.volumes().load(name, node)
-    await _record(api, name, "updated", node)
+    job_id = api.node.leading_part(VolumeControl).load(name, node)
+    await record(api, name, "updated", node)
     return json_response({"ID": job_id}, status=201)
 
 
@@ -214,7 +165,7 @@ async def load_volume(api: RequestContext, request: ApiRequest) -> web.StreamRes
 async def take_data(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Take a chunk of the data for a volume that is loaded."""
     offset = read_number("offset", request.query.get("offset", ""), "a number of bytes")
-    await api.node.volumes().write(
+    await api.node.leading_part(VolumeControl).write(
         request.parameter("id"),
         offset,
         await request.body(),
@@ -225,8 +176,8 @@ async def take_data(api: RequestContext, request: ApiRequest) -> web.StreamRespo
 
 @ROUTES.add("GET", "/stackyard/volume-jobs/{id}", page="look", is_plain=True)
 async def show_job(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Show how far a copy of a volume is."""
-    job = api.node.volumes().job(request.parameter("id"))
+    """Show how far a job on a volume is."""
+    job = api.node.leading_part(VolumeControl).job(request.parameter("id"))
     return json_response({"Steps": list(job.steps), "Error": job.error, "IsDone": job.is_done})
 
 
@@ -235,17 +186,11 @@ _MOST_ID_LETTERS = 64
 _DAY_MS = 24 * 3600 * 1000
 
 
-def _recovery(api: RequestContext, request: ApiRequest) -> tuple[BackupSet, list[str]]:
-    state, node_text = api.store.view(), request.query.get("node", "")
-    node = find_node(state, node_text) if node_text else None
-    return api.node.volumes().plan_recovery(request.parameter("name"), node)
-
-
 def _is_mirrored(request: ApiRequest) -> bool:
     return not lenient_flag(request.query, "no-mirror")
 
 
-async def _record(api: RequestContext, name: str, deed: Deed, node: Node | None) -> None:
+async def record(api: RequestContext, name: str, deed: Deed, node: Node | None) -> None:
     """Record a request in the audit log."""
     author, action = api.author, api.action
     await api.store.update(lambda tx: record_volume(tx, author, action, name, deed=deed, node=node))
@@ -263,7 +208,7 @@ def _has(state: ClusterState, name: str, node_id: str) -> bool:
     return node is not None and any(volume.name == name for volume in node.volumes or ())
 
 
-def _part(answer: dict[str, Any], state: ClusterState, token: DeployToken) -> dict[str, Any]:
+def _part(api: RequestContext, state: ClusterState, token: DeployToken) -> dict[str, Any]:
     """Return what a deploy token may see of an answer, without the services of others."""
     own = {s.spec.name for s in state.services if token.covers(stack_of(s.spec.labels))}
     others = OtherStacks(state, token)
@@ -271,22 +216,24 @@ def _part(answer: dict[str, Any], state: ClusterState, token: DeployToken) -> di
     def is_own(one: dict[str, Any]) -> bool:
         return token.covers_name(one["Name"]) and not others.owner_of_volume(one["Name"])
 
-    shown = []
+    shown, answer = [], _answer(api, state, {}, is_own)
     for one in answer["Volumes"]:
         if is_own(one):
             stacks = [stack for stack in one.get("RestorableBy", ()) if token.covers(stack)]
             rest = {key: value for key, value in one.items() if key != "RestorableBy"}
             rest["Services"] = [name for name in one["Services"] if name in own]
             shown.append({**rest, "RestorableBy": stacks} if stacks else rest)
-    copies = list(filter(is_own, answer["Copies"]))
-    for there in (one["Elsewhere"] for one in copies if "Elsewhere" in one):
-        there["Error"] = there["Error"] and "an administrator sees why"  # it names the destination
-    return {**answer, "Volumes": shown, "Copies": copies}
+    return {**answer, "Volumes": shown}
 
 
-def _answer(api: RequestContext, state: ClusterState, sizes: Sizes) -> dict[str, Any]:
-    return {
-        "Volumes": volumes_json(state, api.clock.now(), sizes),
-        "Copies": backups_json(state, api.clock.now()),
-        "Unreported": sorted(n.shown_name for n in state.nodes if n.volumes is None),
-    }
+def _answer(
+    api: RequestContext,
+    state: ClusterState,
+    sizes: Sizes,
+    is_own: Callable[[dict[str, Any]], bool] | None = None,
+) -> dict[str, Any]:
+    now = api.clock.now()
+    answer: dict[str, Any] = {"Volumes": volumes_json(state, now, sizes)}
+    for listing in api.node.part(VolumeControl).listings:
+        answer |= listing(state, now, is_own)
+    return answer | {"Unreported": sorted(n.shown_name for n in state.nodes if n.volumes is None)}

@@ -18,12 +18,13 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from cluster.api.local_node import NodeDirectories
 from cluster.clock import Clock
-from cluster.daemon.state_dir import StateDir
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unauthenticated
 from cluster.features.backups import steps
 from cluster.features.backups.leader.recovery import leave_behind
+from cluster.features.backups.leader.runs import BackupRuns
 from cluster.features.backups.node.restic import Restic
 from cluster.features.backups.rules import offsite as rules
 from cluster.features.backups.rules.groups import Group, backed_up_names, restoring_service
@@ -54,7 +55,9 @@ AT_ONCE: Final = 2
 _BACKUP: Final = "cluster.backup"
 
 
-async def fetch_cluster(source: Destination, snapshot: str, state_dir: StateDir) -> ClusterState:
+async def fetch_cluster(
+    source: Destination, snapshot: str, state_dir: NodeDirectories
+) -> ClusterState:
     """Put the images of a snapshot, "" for the newest, in place; return its state.
 
     Raises:
@@ -81,14 +84,16 @@ class OffsiteBackups:
         store: ClusterStore,
         requests: NodeRequests,
         volumes: VolumeControl,
+        runs: BackupRuns,
         images: ImageStore,
-        state_dir: StateDir,
+        state_dir: NodeDirectories,
         clock: Clock,
     ) -> None:
         """Work on the volumes in `store`, and on the images in `state_dir`."""
         self._store = store
         self._requests = requests
         self._volumes = volumes
+        self._runs = runs
         self._images = images
         self._state_dir = state_dir
         self._clock = clock
@@ -231,7 +236,7 @@ class OffsiteBackups:
             lines = {}
             # backups on nodes must not wait for the destination; they take companions along
             is_shared = backed_up_names(self._store.view()).isdisjoint(group.names)
-            async with self._volumes.rounds.frozen(group, is_shared=is_shared) as frozen:
+            async with self._runs.frozen(group, is_shared=is_shared) as frozen:
                 for name, record in frozen.records.items():
                     there = setting.for_node(name)
                     size = 0 if record.is_empty else max(1, record.size_bytes)

@@ -69,13 +69,13 @@ class RestoreTests:
             ):
                 tried_s[name] = self._clock.monotonic_s()
                 try:
-                    await self.prove(name, lambda _: None)
+                    await self.verify(name, lambda _: None)
                 except NotLeader:
                     raise
                 except ClusterError as error:
                     log.warning("backups are not verified", volume=name, error=error.text)
 
-    async def prove(self, name: str, report: Report) -> None:
+    async def verify(self, name: str, report: Report) -> None:
         """Verify the newest backups of a volume and the rest of its group, and store the result.
 
         Raises:

@@ -15,7 +15,6 @@ from typing import Final
 from cluster.engine.engine import Engine
 from cluster.errors import FailedPrecondition, NotFound, Unavailable
 from cluster.executor.hooks import exec_payload, shown_lines
-from cluster.features.backups.rules.lost_volumes import policies_of
 from cluster.features.volumes.node.files import (
     chunks_of,
     empty_directory,
@@ -24,6 +23,7 @@ from cluster.features.volumes.node.files import (
     write_out,
 )
 from cluster.features.volumes.node.pending_dumps import PENDING_DUMP, staged_dump
+from cluster.locality.policies import policies_of
 from cluster.model.hooks import HookResult
 from cluster.model.task import Task
 from cluster.model.volume import DUMP_FILE

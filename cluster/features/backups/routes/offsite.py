@@ -6,15 +6,19 @@ from collections.abc import Mapping
 from functools import partial
 
 from aiohttp import web
+from msgspec.structs import replace
 
 from cluster.api.context import RequestContext
 from cluster.api.convert.objects import rfc3339
 from cluster.api.error_response import empty_response, json_response
+from cluster.api.local_node import already_in_swarm
 from cluster.api.payloads.decoding import decode_body
+from cluster.api.payloads.swarm import decode_restore_from
 from cluster.api.request import ApiRequest
 from cluster.api.routing import NOT_AUDITED, Routes
 from cluster.commands.lookup import find_node
 from cluster.errors import InvalidArgument, Unavailable
+from cluster.features.backups.leader.offsite import OffsiteBackups, fetch_cluster
 from cluster.features.backups.rules import offsite as rules
 from cluster.features.backups.rules.offsite_health import offsite_statuses
 from cluster.locality.homes import homes_of, load_target
@@ -60,7 +64,10 @@ async def show(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
 @ROUTES.add("POST", "/stackyard/elsewhere", audit="cluster elsewhere set")
 async def set_destination(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Set the destination once it has been opened; the warnings name nodes without restic."""
-    control, given = api.node.offsite(), decode_body(await request.body(), _Setting)
+    control, given = (
+        api.node.leading_part(OffsiteBackups),
+        decode_body(await request.body(), _Setting),
+    )
     rules.check_destination(given.destination, given.keep)
     setting = await control.prepare(given.destination, given.keep)
     await api.store.update(lambda tx: rules.write_offsite(tx, setting))
@@ -91,14 +98,16 @@ async def resume(api: RequestContext, request: ApiRequest) -> web.StreamResponse
 @ROUTES.add("POST", "/stackyard/elsewhere/save", audit=NOT_AUDITED)
 async def save(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Save the ``volumes`` now, or all and the cluster's backup; respond when that is done."""
-    await api.node.offsite().save_now(_volumes(request))
+    await api.node.leading_part(OffsiteBackups).save_now(_volumes(request))
     return empty_response(204)
 
 
 @ROUTES.add("GET", "/stackyard/elsewhere/generations", audit=NOT_AUDITED)
 async def list_snapshots(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """List the snapshots of the first of ``volumes``, or of the cluster; the newest is last."""
-    found = await api.node.offsite().generations((*_volumes(request), CLUSTER)[0])
+    found = await api.node.leading_part(OffsiteBackups).generations(
+        (*_volumes(request), CLUSTER)[0]
+    )
     return json_response([{"ID": one.id, "Time": rfc3339(one.at)} for one in found])
 
 
@@ -108,7 +117,7 @@ async def restore(api: RequestContext, request: ApiRequest) -> web.StreamRespons
     state, names = api.store.view(), _volumes(request)
     if not names:
         raise InvalidArgument("volumes: name at least one")
-    node_text, control = request.query.get("node", ""), api.node.offsite()
+    node_text, control = request.query.get("node", ""), api.node.leading_part(OffsiteBackups)
     chosen = await control.choose(names, request.query.get("generation", ""))
     node = find_node(state, node_text) if node_text else None
     for name in names:
@@ -126,6 +135,18 @@ async def restore(api: RequestContext, request: ApiRequest) -> web.StreamRespons
             )
         )
     return json_response({"ID": job_id}, status=201)
+
+
+@ROUTES.add("POST", "/stackyard/elsewhere/restore-cluster", audit="cluster restore")
+async def restore_cluster(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Restore the cluster and its images from a destination; its volumes follow."""
+    if api.node.info().local_state != "inactive":
+        raise already_in_swarm()
+    wanted = replace(decode_restore_from(await request.body()), author=api.author)
+    assert wanted.source is not None
+    rules.check_destination(wanted.source, {})
+    read = partial(fetch_cluster, wanted.source, wanted.generation)
+    return json_response(await api.run_to_completion(api.node.restore(wanted, read)))
 
 
 def _volumes(request: ApiRequest) -> tuple[str, ...]:

@@ -17,6 +17,7 @@ import msgspec
 
 from cluster.features.volumes.rules import needs_of_slots
 from cluster.locality.homes import homes_of
+from cluster.locality.policies import policy_of
 from cluster.model.container import Mount
 from cluster.model.ids import VOLUME_NAME, NodeId
 from cluster.model.node import Node
@@ -29,7 +30,7 @@ from cluster.store.formats import use_format
 from cluster.store.state import ClusterState
 from cluster.store.table import Table
 from cluster.store.transaction import Transaction
-from stack.engine_api.backup_policy import BACKUPS_LABEL, BackupPolicy, policy_in
+from stack.engine_api.backup_policy import BACKUPS_LABEL, BackupPolicy
 
 MOST_BACKUPS: Final = 5000
 MOST_OF_VOLUME: Final = 100
@@ -124,15 +125,6 @@ def restoring_service(state: ClusterState, name: str) -> str:
     """Return the name of the service that reads a dump of a volume, "" if none has a policy."""
     desired = desired_backups(state).get(name)
     return desired.service.spec.name if desired else ""
-
-
-def policy_of(mount: Mount) -> BackupPolicy:
-    """Return the policy of a mount; earlier releases have stored any label unchecked."""
-    try:
-        policy = policy_in(mount.volume_options.labels if mount.volume_options else None)
-    except msgspec.DecodeError:
-        return BackupPolicy()
-    return BackupPolicy() if any(policy.problems()) else policy
 
 
 def is_current(backup: VolumeBackup, home: VolumeHome | None) -> bool:

@@ -12,15 +12,10 @@ from shlex import quote
 from typing import Final, NamedTuple
 
 from cluster.errors import FailedPrecondition, NotFound
-from cluster.features.backups.rules.groups import (
-    BackupSet,
-    Group,
-    backup_sets,
-    groups_of,
-    policy_of,
-)
+from cluster.features.backups.rules.groups import BackupSet, Group, backup_sets, groups_of
 from cluster.features.backups.rules.health import max_age_ns
 from cluster.locality.homes import check_free, homes_of
+from cluster.locality.policies import policies_of
 from cluster.model.node import Node
 from cluster.model.service import Service
 from cluster.model.task import Task
@@ -30,7 +25,6 @@ from cluster.model.volume_mounts import volumes_of
 from cluster.model.volume_recovery import FEATURE
 from cluster.store.state import ClusterState
 from cluster.store.table import Table
-from stack.engine_api.backup_policy import BackupPolicy
 
 _UNITS: Final = (("day", 86400), ("hour", 3600), ("minute", 60))
 
@@ -40,14 +34,6 @@ class Offer(NamedTuple):
 
     text: str
     until: Timestamp
-
-
-def policies_of(task: Task) -> Iterator[tuple[str, BackupPolicy]]:
-    """Yield the volumes of a task that get backups, with the policy that it was made with."""
-    container = task.spec.container_spec
-    for mount in container.mounts if container is not None else ():
-        if mount.volume_options is not None and (policy := policy_of(mount)).is_wanted:
-            yield from ((volume.name, policy) for volume in volumes_of(task, mount))
 
 
 def limits_of(task: Task) -> dict[str, int]:

@@ -13,9 +13,9 @@ from msgspec.structs import replace
 from cluster.errors import ClusterError, FailedPrecondition, Unavailable
 from cluster.features.backups.rules.groups import Group, groups_of, is_current, is_starting
 from cluster.features.backups.rules.health import backed_up_group, good_sets, with_data
-from cluster.features.backups.rules.lost_volumes import policies_of
 from cluster.features.volumes.rules import common_source
 from cluster.locality.homes import check_free, homes_of, set_home
+from cluster.locality.policies import policies_of
 from cluster.model.constraint import node_fits, parse
 from cluster.model.ids import NodeId
 from cluster.model.node import Node

@@ -18,16 +18,12 @@ from msgspec.structs import replace
 from cluster.dispatcher import node_status
 from cluster.dispatcher.network_views import mtu_of
 from cluster.dispatcher.node_queries import Response
-from cluster.features.backups.findings import backup_findings
-from cluster.features.backups.rules.restore_tests import restore_test_findings
-from cluster.features.cron.findings import schedule_findings
 from cluster.features.doctor.findings.encryption import encryption_findings
 from cluster.features.doctor.findings.limits import limit_findings
 from cluster.features.doctor.findings.open_ports import firewall_findings, open_ports
 from cluster.features.doctor.findings.services import (
     mount_findings,
     service_findings,
-    volume_findings,
 )
 from cluster.model.address_family import ONE_FAMILY, family_of
 from cluster.model.diagnosis import (
@@ -148,6 +144,7 @@ def findings(
     now: Timestamp,
     lagging: Sequence[ManagerLag] = (),
     hosts: Mapping[NodeId, bool] = {},
+    further: Sequence[Finding] = (),
 ) -> tuple[Finding, ...]:
     """Return all problems, sorted by check and node.
 
@@ -157,8 +154,9 @@ def findings(
         now: the leader's time.
         lagging: managers that lag behind the leader.
         hosts: for nodes that are down, whether their hosts respond.
+        further: what features have found; checks that are not in `CHECKS` come last.
     """
-    found: list[Finding] = [*_lagging_managers(state, lagging)]
+    found: list[Finding] = [*_lagging_managers(state, lagging), *further]
     for node in state.nodes:
         if node.status.state == "ready" or node.status.has_left:
             found += _of_node(node, responses.get(node.id), state, now)
@@ -166,17 +164,13 @@ def findings(
             found += _absence(node, state, now, responds=hosts.get(node.id))
     found += _versions(state)
     found += service_findings(state, now)
-    found += schedule_findings(state)
-    found += volume_findings(state)
-    found += backup_findings(state, now)
-    found += restore_test_findings(state, now)
     found += mount_findings(state)
     found += limit_findings(state, responses)
     found += encryption_findings(state)
     networks = {node_id: one.content.network for node_id, one in responses.items()}
     found += firewall_findings(state, {key: one.bypassed for key, one in networks.items() if one})
     found += dict.fromkeys(_between(state, responses))
-    return tuple(sorted(found, key=lambda f: (CHECKS.index(f.check), f.node, f.text)))
+    return tuple(sorted(found, key=lambda f: ((*CHECKS, f.check).index(f.check), f.node, f.text)))
 
 
 def clock_offset_s(response: Response[NodeDiagnosis]) -> tuple[float, float]:

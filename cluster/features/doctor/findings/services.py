@@ -9,8 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from cluster.features.backups.rules.groups import backup_sets
-from cluster.locality.homes import homes_of, left_volumes
 from cluster.locality.mount_conflicts import other_options, other_writers
 from cluster.model.diagnosis import Finding, Severity
 from cluster.model.hooks import IS_RUNNING
@@ -18,8 +16,6 @@ from cluster.model.ids import NodeId, TaskId
 from cluster.model.node import Node
 from cluster.model.stack import Rollout, stack_of
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume_mounts import volumes_of_service
-from cluster.model.volume_recovery import ASIDE_LABEL
 from cluster.orchestrator.rollout_outcome import service_facts
 from cluster.store.state import ClusterState
 from stack.engine_api.rollout_rules import (
@@ -44,6 +40,7 @@ _REMEDIES: Final = (
     ("network of that name already", ""),
     ("bind source path does not exist", ""),
     ("`stack volume ", ""),
+    ("`stack backup ", ""),
     ("disk nearly full", FREE_SPACE),
     ("no suitable node", "bring nodes back, add some, or change its placement and reservations"),
     ("no space left on device", FREE_SPACE),
@@ -77,36 +74,6 @@ def service_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
             yield _finding(state, facts, "warning", text, _remedy(facts, text), facts.failed)
 
 
-def volume_findings(state: ClusterState) -> Iterator[Finding]:
-    """Yield the volumes that services need and miss, and those that recoveries have left."""
-    yield from _left_findings(state)
-    needed = {
-        name
-        for service in state.services
-        if service.spec.is_global or service.spec.replicas
-        for name in volumes_of_service(service)
-    }
-    for name, home in homes_of(state).items():
-        node = state.node(home.node_id)
-        if name not in needed or home.may_create:
-            continue
-        if node is None:
-            text = f"volume {name} was on this node, which was removed from the cluster"
-        elif node.volumes is not None and all(volume.name != name for volume in node.volumes):
-            text = f"volume {name} is missing, and its services wait for it"
-        else:
-            continue
-        way = "recover {}" if backup_sets(state, [name]) else "load {} -i FILE --node NODE"
-        yield Finding(
-            severity="error",
-            check="volumes",
-            node_id=home.node_id,
-            node=home.node_name,
-            text=text,
-            remedy=f"stack volume {way.format(name)}, or begin empty: stack volume use {name} NODE",
-        )
-
-
 def mount_findings(state: ClusterState) -> Iterator[Finding]:
     """Yield volumes that have other options than a service asks for, or a second writer."""
     for service in state.services:
@@ -117,21 +84,6 @@ def mount_findings(state: ClusterState) -> Iterator[Finding]:
             yield _of_volume(one.node, severity, text, way_out(name))
         if service.spec.is_global or service.spec.replicas:
             for node, text, remedy in other_writers(state, service.spec):
-                yield _of_volume(node, "warning", text, remedy)
-
-
-def _left_findings(state: ClusterState) -> Iterator[Finding]:
-    left = {(one.name, node.id) for one, node in left_volumes(state)}
-    for node in state.nodes:
-        for volume in node.volumes or () if node.status.state == "ready" else ():
-            name = volume.name
-            if (name, node.id) in left:
-                text = f"volume {name} was recovered elsewhere, and is not set aside here yet"
-                remedy = "stop the containers that have it there, or see the leader's log"
-                yield _of_volume(node, "warning", text, remedy)
-            elif former := volume.labels.get(ASIDE_LABEL):
-                text = f"volume {name} was set aside: it has what {former} had here after its copy"
-                remedy = f"save what you need of it, then: stack volume rm {name}"
                 yield _of_volume(node, "warning", text, remedy)
 
 

@@ -21,7 +21,7 @@ from cluster.features.usage.node.control_groups import (
     read_file,
     read_group,
 )
-from cluster.model.ids import TaskId
+from cluster.model.observed_container import RunningContainer
 from cluster.model.usage import HostCounters, TaskCounters, UsageCounters
 
 _TICKS_PER_S: Final = os.sysconf("SC_CLK_TCK")
@@ -45,14 +45,6 @@ def uptime_s() -> float:
     ``/proc/uptime`` has another one in an LXC container.
     """
     return time.clock_gettime(time.CLOCK_BOOTTIME)
-
-
-class RunningContainer(NamedTuple):
-    """A task's container, and the ID of its first process."""
-
-    task_id: TaskId
-    container_id: str
-    pid: int
 
 
 class _Place(NamedTuple):

@@ -13,9 +13,10 @@ from typing import Final, NamedTuple
 
 from cluster.clock import Clock
 from cluster.features.usage.node.history import UsageHistory
-from cluster.features.usage.node.reader import RunningContainer, UsageReader
+from cluster.features.usage.node.reader import UsageReader
 from cluster.log import log
 from cluster.model.ids import NodeId, TaskId
+from cluster.model.observed_container import RunningContainer
 from cluster.model.task import Task
 from cluster.model.units import SECOND_NS
 from cluster.model.usage import (

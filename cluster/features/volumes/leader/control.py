@@ -1,43 +1,34 @@
-"""Carries out the API's operations on volumes of all nodes: sizes, removal, backups and moves.
+"""Carries out the API's operations on the volumes of all nodes: sizes, removal, archives and moves.
 
-It runs on the leader, to which nodes report their volumes. Copies take long, so they run as jobs,
-whose progress clients poll. Jobs end with the term: `volume_copies` says what that means for the
-data.
+It runs on the leader. Transfers take long, so they run as jobs, whose progress clients poll. Jobs
+end with the term: `transfers` says what that means for the data.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
-from functools import partial
-from typing import Final
+import asyncio
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
+from typing import Any, Final
 
 import msgspec
 from msgspec.structs import replace
 
-from cluster.ca.identity import NodeIdentity
-from cluster.ca.revocation import not_a_member
 from cluster.clock import Clock
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, NotLeader, Unavailable
-from cluster.features.backups.leader.recovery import VolumeRecovery
-from cluster.features.backups.leader.restore_tests import RestoreTests
-from cluster.features.backups.leader.runs import BackupRuns
-from cluster.features.backups.rules.groups import BackupSet, with_backups
-from cluster.features.backups.rules.lost_volumes import lost_with
 from cluster.features.volumes.leader.pipes import Write
 from cluster.features.volumes.leader.transfers import Report, VolumeTransfers
 from cluster.features.volumes.rules import companions
 from cluster.features.volumes.steps import GetSizes, Remove
-from cluster.locality.homes import check_free, forget_home, release_all, report_volumes
+from cluster.locality.homes import check_free, forget_home, release_all
 from cluster.log import log
 from cluster.model.ids import NewId, NodeId
 from cluster.model.node import Node
+from cluster.model.units import Timestamp
 from cluster.model.volume import SaveOptions, VolumeJob
-from cluster.rpc import methods
 from cluster.rpc.bounded_stream import BoundedStream
-from cluster.rpc.messages import Empty, VolumesReport
-from cluster.rpc.server import RpcServer
-from cluster.store.transaction import ClusterStore, Transaction
+from cluster.store.state import ClusterState
+from cluster.store.transaction import ClusterStore
 from cluster.task_group import TaskGroup
 
 SIZES_TIMEOUT_S: Final = 60.0
@@ -46,11 +37,16 @@ KEPT_JOBS: Final = 100
 MAX_CHUNKS: Final = 8
 """Chunks of a client's archive in memory; the client waits when there are so many."""
 
+Listing = Callable[
+    [ClusterState, Timestamp, Callable[[dict[str, Any]], bool] | None], dict[str, Any]
+]
+"""Returns further members of the list of volumes; a deploy token gets what passes the filter."""
+
 
 class VolumeControl:
     """Works on volumes through requests to their nodes.
 
-    Methods without a docstring are described in the API's port.
+    Other features add `loops`, which run while jobs can be started, and `listings`.
     """
 
     def __init__(
@@ -61,53 +57,30 @@ class VolumeControl:
         self._requests = requests
         self._new_id = new_id
         self.transfers = VolumeTransfers(store, requests, clock, new_id)
-        self._recovery = VolumeRecovery(store, requests, self.transfers, clock)
-        self.rounds = BackupRuns(store, requests, clock, new_id)
-        self._proofs = RestoreTests(store, requests, clock, new_id)
+        self.loops: list[Callable[[], Coroutine[Any, Any, None]]] = []
+        self.listings: list[Listing] = []
         self._group: TaskGroup | None = None
         self._jobs: dict[str, _Job] = {}
-
-    def serve_on(self, server: RpcServer) -> None:
-        """Add the handler to a server that is not started yet."""
-        server.handle(methods.REPORT_VOLUMES, self.report)
-        server.handle(methods.RENEW_LEASE, self._recovery.lease)
 
     async def run(self) -> None:
         """Run jobs until cancelled; run while this manager leads.
 
-        Copies that an earlier leader has begun have ended with it: their services continue where
+        Transfers that an earlier leader has begun have ended with it: their services continue where
         the data was.
         """
         await self._store.update(release_all)
         try:
             async with TaskGroup() as self._group:
-                by_itself = partial(self.recover, node=None, is_automatic=True)
-                self._group.create_task(self._recovery.run(by_itself), name="recovery")
-                self._group.create_task(self._proofs.run(), name="proofs")
-                await self.rounds.run()
+                for loop in self.loops:
+                    self._group.create_task(loop(), name="beside volumes")
+                await asyncio.Event().wait()
         finally:
             self._group = None
             self._jobs.clear()
             self._requests.end_steps("the leader changed")
 
-    async def report(self, caller: NodeIdentity, request: VolumesReport) -> Empty:
-        """Store the volumes of the caller's engine.
-
-        Raises:
-            NotLeader: report to the leader.
-        """
-
-        def work(tx: Transaction) -> None:
-            node = tx.state.node(caller.node_id)
-            if node is None:
-                raise not_a_member(caller.node_id)
-            node = with_backups(tx.state, node, request.backups)
-            report_volumes(tx, node, request.volumes, request.removed)
-
-        await self._store.update(work)
-        return Empty()
-
     async def sizes(self, name: str = "") -> Mapping[NodeId, Mapping[str, int]]:
+        """Return the bytes of one volume, or of all, on the nodes that respond."""
         found: dict[NodeId, Mapping[str, int]] = {}
 
         async def query(node: Node) -> None:
@@ -127,21 +100,18 @@ class VolumeControl:
         return found
 
     async def remove(self, name: str, node: Node) -> None:
-        self._leading()
+        """Remove a volume from a node, and forget that its data was there."""
+        self.leading()
         check_free(self._store.view(), name)
         step = Remove(volume=name)
         await self._requests.carry_out(node, step, timeout_s=REMOVE_TIMEOUT_S)
         await self._store.update(lambda tx: forget_home(tx, name, node.id))
 
-    async def remove_copies(self, name: str, *, only_left: bool) -> list[Node]:
-        self._leading()
-        check_free(self._store.view(), name)
-        return await self.rounds.remove(name, only_left=only_left)
-
     async def save(
         self, names: tuple[str, ...], options: SaveOptions, write: Write, job_id: str = ""
     ) -> None:
-        self._leading()
+        """Pass archives of volumes to `write`, all of one moment; an error means incomplete."""
+        self.leading()
         job = self._add(_Job(job_id or self._new_id(), (), ""))
         try:
             await self.transfers.save(names, options, write, job.report)
@@ -152,6 +122,7 @@ class VolumeControl:
             job.state = replace(job.state, is_done=True)
 
     def move(self, name: str, target: Node | None, *, is_mirrored: bool = True) -> str:
+        """Begin to move a volume and its companions; return the job, or one that does the same."""
         names = companions(self._store.view(), name)
         purpose = f"move to {target.id if target is not None else ''}"
         return self._start(
@@ -160,21 +131,12 @@ class VolumeControl:
             lambda job: self.transfers.move(name, target, job.report, is_mirrored=is_mirrored),
         ).id
 
-    def plan_recovery(self, name: str, node: Node | None) -> tuple[BackupSet, list[str]]:
-        return self._recovery.plan(name, node)
-
-    def recover(self, name: str, node: Node | None, *, is_automatic: bool = False) -> str:
-        work = partial(self._recovery.recover, name, node, is_automatic=is_automatic)
-        return self.start(lost_with(self._store.view(), name), work)
-
-    def prove(self, name: str) -> str:
-        return self._start((), "", lambda job: self._proofs.prove(name, job.report)).id
-
     def start(self, names: tuple[str, ...], work: Callable[[Report], Awaitable[None]]) -> str:
         """Begin other work that replaces the data of volumes, and return the ID of its job."""
         return self._start(names, "", lambda job: work(job.report)).id
 
     def load(self, name: str, node: Node) -> str:
+        """Begin to load a volume, and return the ID of the job, which waits for data."""
         data: BoundedStream[bytes] = BoundedStream(MAX_CHUNKS)
         job = self._start(
             (name,), "", lambda job: self.transfers.load(name, node, data, job.report)
@@ -183,6 +145,7 @@ class VolumeControl:
         return job.id
 
     async def write(self, job_id: str, offset: int, data: bytes, *, is_end: bool) -> None:
+        """Pass data to a job that loads a volume; what has arrived before is ignored."""
         job = self._find(job_id)
         if job.data is None:
             return
@@ -195,6 +158,7 @@ class VolumeControl:
             job.data.end()
 
     def job(self, job_id: str) -> VolumeJob:
+        """Return how far a job is; one that ended with an earlier leader is `NotFound`."""
         return self._find(job_id).state
 
     def _find(self, job_id: str) -> _Job:
@@ -205,8 +169,8 @@ class VolumeControl:
     def _start(
         self, names: tuple[str, ...], purpose: str, work: Callable[[_Job], Awaitable[None]]
     ) -> _Job:
-        group = self._leading()
-        for other in self._jobs.values():  # two copies would write to the same files
+        group = self.leading()
+        for other in self._jobs.values():  # two transfers would write to the same files
             if not other.state.is_done and (both := set(names).intersection(other.volumes)):
                 if purpose and other.purpose == purpose and names[0] in both:
                     return other
@@ -214,7 +178,7 @@ class VolumeControl:
                     f"volume {min(both)} is being copied: wait until that has ended"
                 )
         job = self._add(_Job(self._new_id(), names, purpose))
-        group.create_task(_carry_out(job, work), name="volume copy")
+        group.create_task(_carry_out(job, work), name="volume job")
         return job
 
     def _add(self, job: _Job) -> _Job:
@@ -226,14 +190,15 @@ class VolumeControl:
                 del self._jobs[old]
         return job
 
-    def _leading(self) -> TaskGroup:
+    def leading(self) -> TaskGroup:
+        """Return the group in which jobs run, or raise `NotLeader`."""
         if self._group is None:
             raise NotLeader("this manager does not lead")
         return self._group
 
 
 class _Job:
-    """A copy that runs or has ended."""
+    """A job that runs or has ended."""
 
     def __init__(self, job_id: str, volumes: tuple[str, ...], purpose: str) -> None:
         self.id = job_id
@@ -252,7 +217,7 @@ async def _carry_out(job: _Job, work: Callable[[_Job], Awaitable[None]]) -> None
     try:
         await work(job)
     except ClusterError as error:
-        log.warning("a copy of a volume failed", error=str(error))
+        log.warning("a job on a volume failed", error=str(error))
         job.state = VolumeJob(steps=job.state.steps, error=str(error), is_done=True)
     else:
         job.state = VolumeJob(steps=job.state.steps, is_done=True)

@@ -11,8 +11,8 @@ import aiohttp
 import pytest
 from yarl import URL
 
-from cluster.api.request_handler import ROUTES
 from cluster.api.tcp_endpoint import TcpEndpoint
+from tests.support.all_routes import ROUTES
 from tests.support.remote_engine import CONTAINER_ID, RemoteEngine, remote_engine
 from tests.unit.cluster.api.api_client import SERVICE
 

@@ -7,8 +7,8 @@ from aiohttp import web
 
 from cluster.api.context import RequestContext
 from cluster.api.request import ApiRequest
-from cluster.api.request_handler import ROUTES
 from cluster.api.routing import NOT_AUDITED, Route, RouteTable
+from tests.support.all_routes import ROUTES
 
 
 async def handler(api: RequestContext, request: ApiRequest) -> web.StreamResponse:

@@ -18,7 +18,6 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from cluster.api.authentication import CALLER
-from cluster.api.request_handler import ROUTES
 from cluster.api.routing import Route
 from cluster.commands.token_quota import MOST_TASKS
 from cluster.commands.tokens import disable_tokens
@@ -26,6 +25,7 @@ from cluster.model.task import TaskStatus
 from cluster.model.task_state import TaskState
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.compat.memory_node import MemoryNode
+from tests.support.all_routes import ROUTES
 from tests.support.builders import make_task
 from tests.support.manual_clock import ManualClock
 from tests.unit.cluster.api.api_client import HeaderClient, cluster_client

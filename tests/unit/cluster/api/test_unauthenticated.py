@@ -13,7 +13,6 @@ from typing import Any
 import aiohttp
 import pytest
 
-from cluster.api.request_handler import ROUTES
 from cluster.api.server import ApiServer
 from cluster.api.tcp_endpoint import TcpEndpoint
 from cluster.api.tls_protocol import server_context
@@ -22,6 +21,7 @@ from cluster.commands.tokens import Credential, create_token
 from cluster.model.units import Timestamp
 from cluster.store.transaction import Transaction
 from tests.compat.memory_node import MemoryNode, counting_ids
+from tests.support.all_routes import ROUTES
 from tests.support.certificates import TestAuthority
 from tests.support.identities import cluster_object
 from tests.support.manual_clock import ManualClock

@@ -11,7 +11,6 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
-from cluster.api.request_handler import ROUTES
 from cluster.api.routing import Route
 from cluster.model.stack import Rollout
 from cluster.model.task_state import TaskState
@@ -20,6 +19,7 @@ from cluster.model.volume import NodeVolume
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL, PAGE_HEADER
 from tests.compat.memory_node import MemoryNode
+from tests.support.all_routes import ROUTES
 from tests.support.builders import make_task
 from tests.support.manual_clock import ManualClock
 from tests.unit.cluster.api.api_client import HeaderClient, cluster_client

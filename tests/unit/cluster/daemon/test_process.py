@@ -180,7 +180,7 @@ async def test_a_locked_manager_keeps_its_state_whatever_is_requested(tmp_path: 
                 await asked
         with pytest.raises(Unavailable, match="--force"):
             await node.leave(force=False)
-        assert "is locked" in (await node.diagnose())[0].text
+        assert "is locked" in (await node.diagnose(list))[0].text
         with pytest.raises(Unauthenticated):
             await node.unlock(new_unlock_key())
         with pytest.raises(NotManager, match="needs to be unlocked"):

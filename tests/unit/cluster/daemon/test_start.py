@@ -41,7 +41,7 @@ LATER = {
 @pytest.mark.parametrize(
     ("program", "process"),
     [
-        ("stackd_command", "cluster.daemon.process"),
+        ("stackd_command", "cluster.daemon.process, cluster.daemon.feature_list"),
         ("netd_command", "cluster.network.netd_process"),
     ],
 )
@@ -51,5 +51,5 @@ def test_a_daemon_starts_without_modules_that_it_may_not_need(program: str, proc
         [sys.executable, "-c", script], capture_output=True, text=True, check=True
     )
     loaded = set(done.stdout.split())
-    assert process in loaded
+    assert set(process.split(", ")) <= loaded
     assert loaded & (NEVER | LATER[program]) == set()

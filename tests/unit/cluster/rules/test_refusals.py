@@ -22,7 +22,6 @@ import pytest
 from aiohttp import web as http
 from msgspec.structs import replace
 
-from cluster.api.request_handler import ROUTES
 from cluster.commands.token_quota import MOST_TASKS
 from cluster.model.service import ServiceSpec
 from cluster.model.volume import NodeVolume
@@ -38,6 +37,7 @@ from stack.deploy.plan import ObservedStack, make_plan
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.translate.stack_spec import StackSpec, stack_spec
 from tests.compat.memory_node import MANAGER_ID, MemoryNode
+from tests.support.all_routes import ROUTES
 from tests.support.growth import grows_too_fast, seconds_of
 from tests.support.manual_clock import ManualClock
 from tests.unit.cluster.api.api_client import HeaderClient, cluster_client

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from cluster.errors import FailedPrecondition, NotFound, Unavailable
 from cluster.features.backups.leader import recovery as volume_recovery
 from cluster.features.backups.leader.recovery import VolumeRecovery
+from cluster.features.backups.rules.lost_volumes import offer_for
 from cluster.features.doctor.findings.services import service_findings
 from cluster.features.volumes.leader.transfers import VolumeTransfers
 from cluster.locality.homes import forget_home, homes_of, set_home
@@ -105,7 +106,9 @@ class World:
 
     def schedule(self) -> Plan:
         now = self.clock.now()
-        return Scheduler().reconcile(self.store.view(), PENDING_TASKS, now, counting_ids())
+        return Scheduler([offer_for]).reconcile(
+            self.store.view(), PENDING_TASKS, now, counting_ids()
+        )
 
     @property
     def reason(self) -> str:

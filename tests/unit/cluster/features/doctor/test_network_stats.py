@@ -25,6 +25,7 @@ from cluster.model.network_counters import (
 from cluster.model.task_state import TaskState
 from cluster.rpc.messages import ReportRequest
 from tests.unit.cluster.dispatcher.peers import Peer, leading, node, task
+from tests.unit.cluster.features.leader_parts import doctor_of
 
 FRONT = Network(id=NetworkId("front"), meta=Meta(), spec=NetworkSpec(name="shop_front"))
 INGRESS = Network(id=NetworkId("ingress"), meta=Meta(), spec=NetworkSpec(ingress=True))
@@ -96,7 +97,7 @@ async def count_all(dispatcher, peers: list[Counter], *networks: Network):
     async with asyncio.TaskGroup() as group:
         lives = [group.create_task(peer.run()) for peer in peers]
         await asyncio.sleep(0.1)
-        asked = [group.create_task(dispatcher.count(network.id)) for network in networks]
+        asked = [group.create_task(doctor_of(dispatcher).count(network.id)) for network in networks]
         await asyncio.wait(asked)
         for life in lives:
             life.cancel()
@@ -154,7 +155,7 @@ async def test_a_node_that_opens_another_session_gets_its_order_again(store, dis
     async with asyncio.TaskGroup() as group:
         life = group.create_task(silent.run())
         await asyncio.sleep(0.1)
-        asked = group.create_task(dispatcher.count(FRONT.id))
+        asked = group.create_task(doctor_of(dispatcher).count(FRONT.id))
         await asyncio.sleep(1)
         assert len(silent.orders) == 1
         life.cancel()
@@ -173,7 +174,7 @@ async def test_unsolicited_responses_are_ignored(store, dispatcher) -> None:
     async with asyncio.TaskGroup() as group:
         lives = [group.create_task(one.run()) for one in (peer, other)]
         await asyncio.sleep(0.1)
-        asked = group.create_task(dispatcher.count(FRONT.id))
+        asked = group.create_task(doctor_of(dispatcher).count(FRONT.id))
         await asyncio.sleep(0.1)
         await other.respond(peer.orders[0])
         count = await asked
@@ -185,4 +186,4 @@ async def test_unsolicited_responses_are_ignored(store, dispatcher) -> None:
 @leading()
 async def test_an_unknown_network_is_not_found(store, dispatcher) -> None:
     with pytest.raises(NotFound, match="network front not found"):
-        await dispatcher.count(FRONT.id)
+        await doctor_of(dispatcher).count(FRONT.id)

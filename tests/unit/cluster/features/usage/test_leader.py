@@ -29,6 +29,7 @@ from cluster.model.usage import (
 )
 from cluster.rpc.messages import ReportRequest, SessionRequest
 from tests.unit.cluster.dispatcher.peers import Peer, leading, node
+from tests.unit.cluster.features.leader_parts import usage_of
 
 
 class Measured(Peer):
@@ -104,7 +105,7 @@ async def test_nodes_without_a_sample_are_listed_with_the_reason(store, dispatch
         Measured(dispatcher, "w4", UsageReport(error="it cannot read")),
     ]
     began = asyncio.get_running_loop().time()
-    used = await while_running(peers, dispatcher.usage)
+    used = await while_running(peers, usage_of(dispatcher).usage)
     assert TIMEOUT_S <= asyncio.get_running_loop().time() - began < TIMEOUT_S + 1
     assert [(one.hostname, one.sample.node.cores) for one in used.nodes] == [("host-w1", 4)]
     assert {one.hostname: one.reason for one in used.missing} == {
@@ -123,11 +124,11 @@ async def test_viewers_share_a_sample_for_a_second(store, dispatcher) -> None:
     async def view() -> None:
         async with asyncio.TaskGroup() as group:
             for _ in range(5):
-                group.create_task(dispatcher.usage())
-        await dispatcher.usage()
+                group.create_task(usage_of(dispatcher).usage())
+        await usage_of(dispatcher).usage()
         assert len(peer.orders) == 1
         await asyncio.sleep(1.1)
-        await dispatcher.usage()
+        await usage_of(dispatcher).usage()
 
     await while_running([peer], view)
     assert len(peer.orders) == 2
@@ -142,7 +143,7 @@ async def test_the_history_of_a_service_is_the_sum_over_nodes(store, dispatcher)
         Measured(dispatcher, "w3", UsageReport()),
     ]
     wanted = {NodeId(f"w{i}"): "web" for i in (1, 2, 3)}
-    found = await while_running(peers, lambda: dispatcher.usage_history(wanted, 0, 3))
+    found = await while_running(peers, lambda: usage_of(dispatcher).usage_history(wanted, 0, 3))
     [series] = found.series
     assert (series.id, series.cpu_cores, found.missing) == ("web", (1.5, 2.0, None), ())
     assert {peer.orders[0].times for peer in peers} == {found.times}
@@ -183,7 +184,7 @@ async def test_a_hanging_node_delays_others_only_occasionally(store, dispatcher)
         found = []
         for _ in range(4):
             began = now()
-            used = await dispatcher.usage()
+            used = await usage_of(dispatcher).usage()
             found.append((round(now() - began), len(used.nodes)))
             await asyncio.sleep(SHARED_S)
             if len(found) == 2:
@@ -191,7 +192,7 @@ async def test_a_hanging_node_delays_others_only_occasionally(store, dispatcher)
         await asyncio.sleep(SILENT_S)
         hanging.says = None
         began = now()
-        await dispatcher.usage()
+        await usage_of(dispatcher).usage()
         return [*found, (round(now() - began), 0)]
 
     times = await while_running([Measured(dispatcher, "w1", sample(4)), hanging], view)

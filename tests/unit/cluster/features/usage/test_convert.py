@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from cluster.daemon.node_metrics import add_usage
+from cluster.features.usage.convert import add_usage
 from cluster.features.usage.node.reader import RunningContainer, UsageReader
 from cluster.metrics.page import MetricsPage
 from cluster.model.ids import TaskId

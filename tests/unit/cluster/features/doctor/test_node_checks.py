@@ -6,20 +6,22 @@ import asyncio
 import socket
 from collections import Counter
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import msgspec
 import pytest
 
+from cluster.agent.query_responder import QueryResponder
 from cluster.clock import SystemClock
-from cluster.daemon.query_responder import (
-    QueryResponder,
-    diagnose,
-    read_counters,
-)
 from cluster.engine.engine import Engine
 from cluster.engine.network_process import NetworkProcessClient
 from cluster.errors import Unavailable
+from cluster.features.doctor.feature import DOCTOR
+from cluster.features.doctor.node.checks import (
+    diagnose,
+    read_counters,
+)
 from cluster.model.diagnosis import DiagnosisOrder, NetworkDiagnosis
 from cluster.model.ids import NetworkId
 from cluster.model.network_counters import (
@@ -32,6 +34,7 @@ from cluster.model.network_counters import (
 from cluster.model.node_images import ImagesOrder, ImagesReport
 from cluster.model.usage import UsageOrder, UsageReport
 from cluster.network.http_socket import Request, Response, serving
+from cluster.rpc import methods
 from cluster.rpc.messages import (
     DiagnosisRequest,
     ReportRequest,
@@ -156,8 +159,18 @@ async def test_each_order_runs_once_and_is_reported_in_the_next_session(
     async def report_usage(order: UsageOrder) -> UsageReport:
         return UsageReport(error=f"asked by {order.id}")
 
-    responder = QueryResponder(
-        leader, netd, SystemClock(), str, engine, tmp_path, clean, report_usage
+    responder = QueryResponder(leader)
+    responder.handle(ImagesOrder, clean, methods.REPORT_IMAGES)
+    responder.handle(UsageOrder, report_usage, methods.REPORT_USAGE)
+    DOCTOR.on_node(
+        SimpleNamespace(
+            queries=responder,
+            engine=engine,
+            network_process=netd,
+            clock=SystemClock(),
+            way_to=str,
+            directories=SimpleNamespace(tasks=tmp_path),
+        )
     )
     async with engine, serving(path, answer), asyncio.TaskGroup() as group:
         running_responder = group.create_task(responder.run())

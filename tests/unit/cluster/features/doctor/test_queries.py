@@ -12,6 +12,7 @@ from cluster.features.doctor.findings.cluster import TIMEOUT_S
 from cluster.model.diagnosis import DiagnosisOrder, NodeDiagnosis
 from cluster.rpc.messages import DiagnosisRequest
 from tests.unit.cluster.dispatcher.peers import Peer, leading, node
+from tests.unit.cluster.features.leader_parts import doctor_of
 
 
 class DiagnosedNode(Peer):
@@ -51,7 +52,7 @@ async def test_a_diagnosis_ends_with_the_last_response(store, dispatcher) -> Non
         sessions = [group.create_task(peer.run()) for peer in peers]
         await asyncio.sleep(0.1)
         began_s = asyncio.get_running_loop().time()
-        diagnosing = group.create_task(dispatcher.diagnose())
+        diagnosing = group.create_task(doctor_of(dispatcher).diagnose())
         for peer in peers:
             order = await peer.orders.get()
             assert order.own_address == "10.0.0.5"
@@ -74,10 +75,10 @@ async def test_one_diagnosis_runs_at_a_time_and_ends_after_its_timeout(store, di
     async with asyncio.TaskGroup() as group:
         session = group.create_task(peer.run())
         await asyncio.sleep(0.1)
-        diagnosing = group.create_task(dispatcher.diagnose())
+        diagnosing = group.create_task(doctor_of(dispatcher).diagnose())
         order = await peer.orders.get()
         with pytest.raises(Unavailable, match="a diagnosis is already running: retry"):
-            await dispatcher.diagnose()
+            await doctor_of(dispatcher).diagnose()
         await peer.respond(order, order_id="another")
         with pytest.raises(NotFound):
             await peer.respond(order, session_id="another")
@@ -94,7 +95,7 @@ async def test_an_order_is_repeated_in_the_next_session_of_a_node(store, dispatc
     async with asyncio.TaskGroup() as group:
         session = group.create_task(first.run())
         await asyncio.sleep(0.1)
-        diagnosing = group.create_task(dispatcher.diagnose())
+        diagnosing = group.create_task(doctor_of(dispatcher).diagnose())
         order = await first.orders.get()
         session.cancel()
         session = group.create_task(second.run())

@@ -1,0 +1,82 @@
+"""Plugs backups into the core; they build on the features `volumes` and `registry`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+from typing import Final
+
+from cluster.features.backups import convert
+from cluster.features.backups.findings import backup_findings
+from cluster.features.backups.leader.control import BackupControl
+from cluster.features.backups.leader.offsite import OffsiteBackups
+from cluster.features.backups.lost_findings import volume_findings
+from cluster.features.backups.node.fences import ASK_TIMEOUT_S
+from cluster.features.backups.node.hooks import BackupHooks
+from cluster.features.backups.node.restore_tests import RestoreTests
+from cluster.features.backups.node.steps import BackupSteps
+from cluster.features.backups.routes import offsite, on_nodes
+from cluster.features.backups.rules.groups import check_backups, with_backups
+from cluster.features.backups.rules.lost_volumes import offer_for
+from cluster.features.backups.rules.offsite import after_restore
+from cluster.features.backups.rules.restore_tests import restore_test_findings
+from cluster.features.interface import Feature, ManagerContext, NodeContext
+from cluster.features.registry.storage.image_store import ImageStore
+from cluster.features.volumes.leader.control import VolumeControl
+from cluster.features.volumes.node.steps import VolumeSteps
+from cluster.model.diagnosis import Finding
+from cluster.model.offsite import FEATURE as OFFSITE
+from cluster.model.units import Timestamp
+from cluster.model.volume import BACKUPS_FEATURE
+from cluster.model.volume_recovery import FEATURE as RECOVERY
+from cluster.rpc import methods
+from cluster.store.admission import Admission
+from cluster.store.state import ClusterState
+
+
+def _on_manager(manager: ManagerContext) -> None:
+    store, requests, clock = manager.store, manager.requests, manager.clock
+    volumes, images = manager.part(VolumeControl), manager.part(ImageStore)
+    control = manager.add(BackupControl(store, requests, volumes, clock, manager.new_id))
+    saver = OffsiteBackups(
+        store, requests, volumes, control.runs, images, manager.directories, clock
+    )
+    manager.duties.append(manager.add(saver).run)
+    manager.server.handle(methods.RENEW_LEASE, control.recovery.lease)
+    manager.volume_reports.additions.append(
+        lambda state, node, report: with_backups(state, node, report.backups)
+    )
+
+
+def _on_node(node: NodeContext) -> None:
+    volumes = node.part(VolumeSteps)
+    steps = BackupSteps(volumes, node.engine, node.directories.tasks, node.forbidden)
+    leases = node.run_directory.with_name(f"{node.run_directory.name}.leases")
+    ask = partial(node.session.call, methods.RENEW_LEASE, timeout_s=ASK_TIMEOUT_S)
+    node.executor.parts.hooks = hooks = BackupHooks(node.engine, leases, ask)
+    tests = RestoreTests(node.executor.parts)
+    volumes.handle(*tests.actions(steps.directories))
+    node.executor.spared = tests.running
+    node.volume_reports.list_backups = steps.directories.list
+    steps.directories.on_change = node.volume_reports.report_soon
+    node.capabilities += OFFSITE, BACKUPS_FEATURE, RECOVERY
+    node.loops += steps.run, hooks.run
+
+
+def _findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
+    yield from volume_findings(state)
+    yield from backup_findings(state, now)
+    yield from restore_test_findings(state, now)
+
+
+BACKUPS: Final = Feature(
+    name="backups",
+    routes=(*on_nodes.ROUTES, *offsite.ROUTES),
+    admission=Admission(lambda tx, spec, _: check_backups(tx, spec)),
+    findings=_findings,
+    metrics=convert.add_backups,
+    offer=offer_for,
+    on_restore=after_restore,
+    on_manager=_on_manager,
+    on_node=_on_node,
+)

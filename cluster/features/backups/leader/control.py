@@ -1,0 +1,78 @@
+"""Starts the leader's work on backups: by itself when it is due, and as jobs for the API."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from cluster.clock import Clock
+from cluster.dispatcher.node_requests import NodeRequests
+from cluster.features.backups.convert import backups_json
+from cluster.features.backups.leader.recovery import VolumeRecovery
+from cluster.features.backups.leader.restore_tests import RestoreTests
+from cluster.features.backups.leader.runs import BackupRuns
+from cluster.features.backups.rules.lost_volumes import lost_with
+from cluster.features.volumes.leader.control import VolumeControl
+from cluster.locality.homes import check_free
+from cluster.model.ids import NewId
+from cluster.model.node import Node
+from cluster.model.units import Timestamp
+from cluster.store.state import ClusterState
+from cluster.store.transaction import ClusterStore
+
+
+class BackupControl:
+    """Backup runs, restore tests and recoveries; methods that begin a job return its ID."""
+
+    def __init__(
+        self,
+        store: ClusterStore,
+        requests: NodeRequests,
+        volumes: VolumeControl,
+        clock: Clock,
+        new_id: NewId,
+    ) -> None:
+        """Add the loops to `volumes`, and the backups to its listing."""
+        self._store = store
+        self._volumes = volumes
+        self._tests = RestoreTests(store, requests, clock, new_id)
+        self.runs = BackupRuns(store, requests, clock, new_id)
+        self.recovery = VolumeRecovery(store, requests, volumes.transfers, clock)
+        fail_over = partial(self.recover, node=None, is_automatic=True)
+        volumes.loops += partial(self.recovery.run, fail_over), self._tests.run, self.runs.run
+        volumes.listings.append(_listing)
+
+    def back_up(self, name: str) -> str:
+        """Begin a backup run for a volume and the rest of its group."""
+        return self._volumes.start((), partial(self.runs.run_now, name))
+
+    def verify(self, name: str) -> str:
+        """Begin a restore test of the newest backups of a volume."""
+        return self._volumes.start((), partial(self._tests.verify, name))
+
+    def recover(self, name: str, node: Node | None, *, is_automatic: bool = False) -> str:
+        """Begin to replace a lost volume by its newest backup, or by the one on `node`."""
+        work = partial(self.recovery.recover, name, node, is_automatic=is_automatic)
+        return self._volumes.start(lost_with(self._store.view(), name), work)
+
+    async def remove(self, name: str, *, only_left: bool) -> list[Node]:
+        """Remove the backups of a volume, or those that no run renews; return their nodes.
+
+        Raises:
+            NotFound: there are none.
+            Unavailable: a node with one does not respond.
+        """
+        self._volumes.leading()
+        check_free(self._store.view(), name)
+        return await self.runs.remove(name, only_left=only_left)
+
+
+def _listing(
+    state: ClusterState, now: Timestamp, is_own: Callable[[dict[str, Any]], bool] | None
+) -> dict[str, Any]:
+    shown = list(filter(is_own, backups_json(state, now)))
+    for offsite in (one["Elsewhere"] for one in shown if is_own and "Elsewhere" in one):
+        # The error names the destination.
+        offsite["Error"] = offsite["Error"] and "an administrator sees why"
+    return {"Copies": shown}

@@ -1,0 +1,90 @@
+"""Handles requests about the backups on other nodes: run, verify, restore and remove."""
+
+from __future__ import annotations
+
+from aiohttp import web
+
+from cluster.api.context import RequestContext
+from cluster.api.convert.objects import rfc3339
+from cluster.api.error_response import json_response
+from cluster.api.query import lenient_flag
+from cluster.api.request import ApiRequest
+from cluster.api.routing import Routes
+from cluster.commands.lookup import find_node
+from cluster.errors import NotFound, Unavailable
+from cluster.features.backups.leader.control import BackupControl
+from cluster.features.backups.rules.groups import BackupSet
+from cluster.features.volumes.routes import record
+from cluster.locality.homes import homes_of
+
+ROUTES = Routes()
+
+
+@ROUTES.add("DELETE", "/stackyard/volumes/{name}/copies", audit="volume rm --copies")
+async def delete_backups(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Remove the backups that nodes keep of a volume; with ``old`` those that are not renewed."""
+    name, only_old = request.parameter("name"), lenient_flag(request.query, "old")
+    try:
+        nodes = await api.node.leading_part(BackupControl).remove(name, only_left=only_old)
+    except Unavailable:  # those on the other nodes are gone
+        await record(api, name, "updated", None)
+        raise
+    for node in nodes:
+        await record(api, name, "updated", node)
+    return json_response({"Nodes": [node.shown_name for node in nodes]})
+
+
+@ROUTES.add("GET", "/stackyard/volumes/{name}/recovery")
+async def plan_recovery(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Say which backups a recovery would take, by default the newest, and what that means."""
+    chosen, consequences = _recovery(api, request)
+    return json_response(
+        {
+            "Volumes": list(chosen.names),
+            "NodeID": chosen.node.id,
+            "Node": chosen.node.shown_name,
+            "TakenAt": rfc3339(chosen.taken_at),
+            "Consequences": consequences,
+        }
+    )
+
+
+@ROUTES.add("POST", "/stackyard/volumes/{name}/recover", audit="volume recover")
+async def recover_volume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Begin to let backups take the place of a lost volume and its companions."""
+    chosen, _ = _recovery(api, request)
+    job_id = api.node.leading_part(BackupControl).recover(request.parameter("name"), chosen.node)
+    for name in chosen.names:
+        await record(api, name, "updated", chosen.node)
+    return json_response({"ID": job_id}, status=201)
+
+
+@ROUTES.add("POST", "/stackyard/volumes/{name}/prove", audit="volume prove")
+async def verify_volume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Begin to check the newest backups of a volume, and to start its service on a clone."""
+    name = _used_volume(api, request)
+    job_id = api.node.leading_part(BackupControl).verify(name)
+    await record(api, name, "updated", None)
+    return json_response({"ID": job_id}, status=201)
+
+
+@ROUTES.add("POST", "/stackyard/volumes/{name}/backup", audit="backup run")
+async def back_up_volume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Begin to back up a volume on other nodes now."""
+    name = _used_volume(api, request)
+    job_id = api.node.leading_part(BackupControl).back_up(name)
+    await record(api, name, "updated", None)
+    return json_response({"ID": job_id}, status=201)
+
+
+def _used_volume(api: RequestContext, request: ApiRequest) -> str:
+    name = request.parameter("name")
+    if name not in homes_of(api.store.view()):
+        raise NotFound(f"volume {name} not found, or no service with one task has used it")
+    return name
+
+
+def _recovery(api: RequestContext, request: ApiRequest) -> tuple[BackupSet, list[str]]:
+    state, node_text = api.store.view(), request.query.get("node", "")
+    node = find_node(state, node_text) if node_text else None
+    return api.node.leading_part(BackupControl).recovery.plan(request.parameter("name"), node)

@@ -1,0 +1,21 @@
+"""Plugs cron jobs into the core."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.features.cron import admission, convert, findings, leader, routes
+from cluster.features.interface import Feature
+from cluster.store.admission import Admission
+
+CRON: Final = Feature(
+    name="cron",
+    routes=routes.ROUTES,
+    admission=Admission(
+        admission.check_schedule, admission.warnings, admission.take_over_schedules
+    ),
+    reconcilers=(leader.Schedules,),
+    findings=lambda state, _: findings.schedule_findings(state),
+    metrics=convert.add_schedules,
+    service_members=convert.service_members,
+)

@@ -1,0 +1,119 @@
+"""Runs the doctor's checks on this node, and reads the traffic counters of its networks."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from cluster.clock import Clock
+from cluster.dispatcher.host_check import connection_error
+from cluster.engine.engine import Engine
+from cluster.engine.network_process import NetworkProcessClient
+from cluster.errors import ClusterError
+from cluster.executor.disks import engine_directories, measure, nearly_full
+from cluster.features.doctor.node.task_limits import task_limits
+from cluster.features.interface import NodeContext
+from cluster.model.diagnosis import DiagnosisOrder, NetworkDiagnosis, NodeDiagnosis
+from cluster.model.network_counters import CountersOrder, CountersReport
+from cluster.task_group import TaskGroup
+
+COUNTERS_TIMEOUT_S: Final = 8.0
+"""Less than the leader waits, so that it gets the reason for missing counters."""
+
+ENGINE_TIMEOUT_S: Final = 5.0
+NETWORKS_TIMEOUT_S: Final = 15.0
+"""Less than the leader waits: stack-netd hangs with the engine, and the report says why."""
+
+
+class NodeChecks:
+    """The checks of one node."""
+
+    def __init__(self, node: NodeContext) -> None:
+        self._node = node
+        self._running = asyncio.Lock()  # stack-netd runs one diagnosis at a time
+
+    async def run(self, order: DiagnosisOrder) -> NodeDiagnosis:
+        """Check the engine, the disks, the limits of tasks and the networks."""
+        node = self._node
+        async with self._running, TaskGroup() as group:
+            checking = group.create_task(check_engine(node.engine, node.directories.tasks))
+            limits = group.create_task(task_limits(node.engine))
+            found = await diagnose(order, node.network_process, node.clock, node.way_to)
+        error, full_disks = checking.result()
+        return replace(found, engine_error=error, full_disks=full_disks, limits=limits.result())
+
+
+async def diagnose(
+    order: DiagnosisOrder,
+    network_process: NetworkProcessClient,
+    clock: Clock,
+    addr_of: Callable[[str], str],
+) -> NodeDiagnosis:
+    """Test the connections to managers and to other nodes' networks; read the clock."""
+    asked_at = clock.now()
+    async with TaskGroup() as group:
+        managers = group.create_task(_connect_all([addr_of(addr) for addr in order.managers]))
+        networks = group.create_task(_diagnose_networks(order, network_process))
+    network, error = networks.result()
+    return NodeDiagnosis(
+        asked_at=asked_at,
+        answered_at=clock.now(),
+        managers=dict(zip(order.managers, managers.result(), strict=True)),
+        network=network,
+        error=error,
+    )
+
+
+async def check_engine(engine: Engine, state_dir: Path) -> tuple[str, dict[str, int]]:
+    """Return why the engine does not respond, "" if it does, and disks that are nearly full."""
+    directories, problem = [str(state_dir)], ""
+    try:
+        directories[:0] = engine_directories(await engine.info(ENGINE_TIMEOUT_S))
+    except ClusterError as error:
+        problem = str(error)
+    full = nearly_full(await asyncio.to_thread(measure, directories))
+    return problem, {disk.directory: disk.free_bytes for disk in full}
+
+
+async def _diagnose_networks(
+    order: DiagnosisOrder, network_process: NetworkProcessClient
+) -> tuple[NetworkDiagnosis | None, str]:
+    if not network_process.accepts():
+        return None, "stack-netd does not run"
+    if not order.own_index:
+        return None, "the node has no network index yet"
+    try:
+        async with asyncio.timeout(NETWORKS_TIMEOUT_S):
+            return await network_process.diagnose(order), ""
+    except TimeoutError:
+        return None, f"stack-netd did not respond within {NETWORKS_TIMEOUT_S:.0f} s"
+    except ClusterError as error:
+        return None, str(error)
+
+
+async def _connect_all(addresses: Sequence[str]) -> list[str]:
+    async with TaskGroup() as group:
+        attempts = [group.create_task(connection_error(address)) for address in addresses]
+    return [one.result() for one in attempts]
+
+
+async def read_counters(
+    order: CountersOrder, network_process: NetworkProcessClient
+) -> CountersReport:
+    """Return what stack-netd has counted for a network, or why that cannot be had."""
+    if not network_process.accepts():
+        return CountersReport(error="stack-netd does not run")
+    try:
+        async with asyncio.timeout(COUNTERS_TIMEOUT_S):
+            counters = await network_process.counters()
+    except TimeoutError:
+        error = f"stack-netd did not respond within {COUNTERS_TIMEOUT_S:.0f} s"
+        return CountersReport(error=error)
+    except ClusterError as error:
+        return CountersReport(error=str(error))
+    networks = tuple(one for one in counters.networks if one.id == order.network_id)
+    return CountersReport(counters=replace(counters, networks=networks))

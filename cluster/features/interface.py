@@ -1,0 +1,141 @@
+"""Defines how a feature plugs into the core: one `Feature` value, which `cluster.daemon` lists.
+
+The core imports no feature. The daemon hands each member of the value to the part that needs it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from cluster.store.admission import Admission
+
+if TYPE_CHECKING:  # workers do not load the parts of managers
+    from contextlib import AbstractAsyncContextManager
+
+    from cluster.agent.node_lines import CarryOut
+    from cluster.agent.query_responder import QueryResponder
+    from cluster.agent.session import Session
+    from cluster.agent.volume_reports import VolumeReports
+    from cluster.agent.worker import Worker
+    from cluster.api.local_node import NodeDirectories, ServiceMembers, StateMetrics
+    from cluster.api.routing import Route
+    from cluster.ca.credentials import NodeCredentials
+    from cluster.clock import Clock
+    from cluster.control.controller import Reconciler
+    from cluster.dispatcher.dispatcher import Dispatcher
+    from cluster.dispatcher.node_requests import NodeRequests
+    from cluster.dispatcher.volume_reports import ReportedVolumes
+    from cluster.engine.engine import Engine
+    from cluster.engine.network_process import NetworkProcessClient
+    from cluster.executor.executor import DockerExecutor
+    from cluster.metrics.page import MetricsPage
+    from cluster.model.diagnosis import Finding
+    from cluster.model.ids import NewId
+    from cluster.model.node_step import NodeStep
+    from cluster.model.offsite import Destination
+    from cluster.model.pushed_image import PushedImage
+    from cluster.model.units import Timestamp
+    from cluster.rpc.channel import NodeChannel
+    from cluster.rpc.server import RpcServer
+    from cluster.scheduler.schedule import FindOffer
+    from cluster.store.state import ClusterState
+    from cluster.store.transaction import ClusterStore, Transaction
+
+T = TypeVar("T")
+Loop = Callable[[], Coroutine[Any, Any, None]]
+"""Work that runs until it is cancelled."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Feature:
+    """Everything that the core knows of a feature; all members but the name are optional.
+
+    Attributes:
+        routes: its part of the API. Handlers find their objects with `LocalNode.part`.
+        admission: its checks of services.
+        reconcilers: make its reconcilers, anew for each term of a leader.
+        findings: the problems that the doctor shows.
+        metrics: adds those that follow from the state.
+        service_members: returns further members of a service's JSON.
+        offer: says how a lost volume can come back, for the tasks that wait for it.
+        on_restore: adjusts the state of a cluster that is restored from a backup.
+        on_manager: sets up its objects when a manager starts.
+        on_node: sets up its objects when a node starts, be it a worker or a manager.
+    """
+
+    name: str
+    routes: Sequence[Route] = ()
+    admission: Admission = field(default_factory=Admission)
+    reconcilers: Sequence[Callable[[], Reconciler]] = ()
+    findings: Callable[[ClusterState, Timestamp], Iterable[Finding]] = lambda *_: ()
+    metrics: StateMetrics = lambda *_: None
+    service_members: ServiceMembers = lambda _: {}
+    offer: FindOffer = lambda *_: None
+    on_restore: Callable[[Transaction, Destination | None], None] = lambda *_: None
+    on_manager: Callable[[ManagerContext], None] = lambda _: None
+    on_node: Callable[[NodeContext], None] = lambda _: None
+
+
+@dataclass(kw_only=True)
+class _Context:
+    """What managers and nodes have in common; features append to the lists."""
+
+    clock: Clock
+    directories: NodeDirectories
+    connect: Callable[[str], NodeChannel]  # to a manager
+    loops: list[Loop] = field(default_factory=list)  # run as long as the role does
+    metrics: list[Callable[[MetricsPage], Awaitable[None]]] = field(default_factory=list)
+    _parts: dict[type, Any] = field(default_factory=dict)
+
+    def add(self, part: T) -> T:
+        """Keep an object for routes and for features later in the list, and return it."""
+        self._parts[type(part)] = part
+        return part
+
+    def part(self, kind: type[T]) -> T:
+        """Return the object of a class that was added before."""
+        found: T = self._parts[kind]
+        return found
+
+
+@dataclass(kw_only=True)
+class ManagerContext(_Context):
+    """The parts of a manager that a feature may use and extend."""
+
+    features: Sequence[Feature]
+    store: ClusterStore
+    server: RpcServer
+    dispatcher: Dispatcher
+    requests: NodeRequests
+    volume_reports: ReportedVolumes
+    new_id: NewId
+    other_managers: Callable[[], list[str]]  # host:port
+    duties: list[Loop] = field(default_factory=list)  # run while this manager leads
+    pushed_images: Callable[[str], tuple[PushedImage, ...]] = lambda _: ()  # by name
+
+
+@dataclass(kw_only=True)
+class NodeContext(_Context):
+    """The parts of a node that a feature may use and extend."""
+
+    engine: Engine
+    executor: DockerExecutor
+    agent: Worker
+    session: Session
+    queries: QueryResponder
+    volume_reports: VolumeReports
+    network_process: NetworkProcessClient
+    credentials: Callable[[], NodeCredentials]  # the newest ones
+    listening_host: Callable[[], str]
+    way_to: Callable[[str], str]  # the address at which this node reaches a manager
+    own_manager: str  # host:port, "" on a worker
+    run_directory: Path  # of this node alone, and empty after a reboot
+    forbidden: frozenset[str]  # by --forbid
+    step_kinds: Mapping[str, type[NodeStep]] = field(default_factory=dict)  # that the leader sends
+    carry_out: CarryOut = lambda *_: asyncio.sleep(0)  # those steps
+    capabilities: list[str] = field(default_factory=list)  # reported to the managers
+    servers: list[Callable[[], AbstractAsyncContextManager[None]]] = field(default_factory=list)

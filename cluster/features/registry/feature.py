@@ -1,0 +1,65 @@
+"""Plugs the built-in registry into the core."""
+
+from __future__ import annotations
+
+import asyncio
+import zlib
+from collections.abc import Sequence
+from typing import Final
+
+from cluster.features.interface import Feature, ManagerContext, NodeContext
+from cluster.features.registry import routes
+from cluster.features.registry.blob_source import BlobSource
+from cluster.features.registry.leader import NodeImages
+from cluster.features.registry.node import PullRegistry
+from cluster.features.registry.storage.image_store import ImageStore
+from cluster.features.registry.storage.replication import ImageReplication
+from cluster.metrics import of_managers
+from cluster.metrics.page import MetricsPage
+from cluster.model.node_images import ImagesOrder, ImagesReport
+from cluster.rpc import methods
+
+
+def _on_manager(manager: ManagerContext) -> None:
+    files = manager.add(ImageStore(manager.directories.images, manager.clock))
+    images = ImageReplication(files, manager.store, manager.other_managers, manager.connect)
+
+    async def add_metrics(page: MetricsPage) -> None:
+        page.add(of_managers.PUSHED_IMAGES, len(images.images))
+
+    manager.add(images).serve_on(manager.server)
+    manager.add(NodeImages(manager.store, manager.dispatcher, manager.new_id))
+    manager.loops.append(images.run)
+    manager.metrics.append(add_metrics)
+    manager.pushed_images = images.named
+
+
+def _on_node(node: NodeContext) -> None:
+    registry = PullRegistry(BlobSource(lambda: _sources(node), node.connect))
+    cleaning = asyncio.Lock()
+
+    async def clean(order: ImagesOrder) -> ImagesReport:
+        async with cleaning:
+            return await node.executor.clean_images(order)
+
+    node.executor.parts.images.pushed = registry
+    node.servers.append(registry.serving)
+    node.queries.handle(ImagesOrder, clean, methods.REPORT_IMAGES)
+
+
+def _sources(node: NodeContext) -> Sequence[str]:
+    """Return the managers to fetch images from, the one on this node first.
+
+    Workers begin with different ones, as many may need the same image at the same time.
+    """
+    found, first = [manager.addr for manager in node.agent.managers], 0
+    if node.own_manager in found:
+        first = found.index(node.own_manager)
+    elif found:
+        first = zlib.crc32(node.credentials().identity.node_id.encode()) % len(found)
+    return [*found[first:], *found[:first]]
+
+
+REGISTRY: Final = Feature(
+    name="registry", routes=routes.ROUTES, on_manager=_on_manager, on_node=_on_node
+)

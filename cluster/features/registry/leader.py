@@ -1,0 +1,53 @@
+"""Has all nodes count the images of their engines, and remove the unused ones."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final, NamedTuple
+
+from cluster.dispatcher.dispatcher import Dispatcher
+from cluster.dispatcher.node_queries import why_missing
+from cluster.model.ids import NewId
+from cluster.model.node_images import ImagesOnNode, ImagesOrder, ImagesReport
+from cluster.store.transaction import ClusterStore
+
+IMAGES_TIMEOUT_S: Final = 15.0
+PRUNE_TIMEOUT_S: Final = 35.0
+"""Removing many images takes long. A prune counts first, and clients wait a minute for both."""
+
+
+class NodeImages(NamedTuple):
+    """The leader's query about images."""
+
+    store: ClusterStore
+    dispatcher: Dispatcher
+    new_id: NewId
+
+    async def node_images(
+        self, used: Iterable[str], spare: Iterable[str] = (), *, prune: bool
+    ) -> tuple[ImagesOnNode, ...]:
+        """Return the images of each node.
+
+        Args:
+            used: images that stay.
+            spare: those of them about which nodes say whether they have them for nothing else.
+            prune: remove what can be pulled again.
+        """
+        nodes = tuple(self.store.view().nodes)
+        order = ImagesOrder(
+            id=self.new_id(), used=tuple(sorted(used)), spare=tuple(sorted(spare)), prune=prune
+        )
+        timeout_s = PRUNE_TIMEOUT_S if prune else IMAGES_TIMEOUT_S
+        responses = await self.dispatcher.queries.run(
+            {node.id: order for node in nodes}, ImagesReport, timeout_s=timeout_s
+        )
+        return tuple(
+            ImagesOnNode(
+                node_id=node.id,
+                node=node.shown_name,
+                answer=responses[node.id].content
+                if node.id in responses
+                else ImagesReport(error=why_missing(node, timeout_s)),
+            )
+            for node in sorted(nodes, key=lambda node: (node.hostname, node.id))
+        )

@@ -1,0 +1,35 @@
+"""Plugs the work on volumes into the core."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.features.interface import Feature, ManagerContext, NodeContext
+from cluster.features.volumes import routes
+from cluster.features.volumes.leader.control import VolumeControl
+from cluster.features.volumes.leader.holds import VolumeHolds
+from cluster.features.volumes.node.direct_links import DirectLinks
+from cluster.features.volumes.node.steps import VolumeSteps
+from cluster.model.volume import FEATURE
+
+
+def _on_manager(manager: ManagerContext) -> None:
+    control = VolumeControl(manager.store, manager.requests, manager.clock, manager.new_id)
+    manager.duties.append(manager.add(control).run)
+
+
+def _on_node(node: NodeContext) -> None:
+    steps = node.add(VolumeSteps(node.engine, node.directories.tasks))
+    node.capabilities.append(FEATURE)
+    node.loops.append(steps.recover)
+    node.step_kinds = steps.kinds
+    node.carry_out = DirectLinks(steps.carry_out, node.credentials, node.listening_host).carry_out
+
+
+VOLUMES: Final = Feature(
+    name="volumes",
+    routes=routes.ROUTES,
+    reconcilers=(VolumeHolds,),
+    on_manager=_on_manager,
+    on_node=_on_node,
+)

@@ -1,0 +1,16 @@
+"""The objects of features that query nodes, beside a dispatcher of the tests."""
+
+from functools import cache
+
+from cluster.features.doctor.leader.queries import Doctor
+from cluster.features.usage.leader import UsageQueries
+
+
+@cache
+def doctor_of(dispatcher) -> Doctor:
+    return Doctor(dispatcher._store, dispatcher, dispatcher._clock, dispatcher._new_id)
+
+
+@cache
+def usage_of(dispatcher) -> UsageQueries:
+    return UsageQueries(dispatcher._store, dispatcher, dispatcher._clock, dispatcher._new_id)
