@@ -179,10 +179,10 @@ class RequestHandler:
             InvalidArgument: an unsupported version.
         """
         http = request.http
-        elsewhere = _version_of_first_node(http)
-        request.newest = elsewhere or request.newest
+        of_first_node = _version_of_first_node(http)
+        request.newest = of_first_node or request.newest
         text, _ = split_path(http.rel_url.raw_path)
-        request.version = check_version(text, elsewhere or offered)
+        request.version = check_version(text, of_first_node or offered)
         if http.headers.get("Expect", "").lower() == "100-continue":
             await http.writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
 

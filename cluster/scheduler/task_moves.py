@@ -72,10 +72,10 @@ class _Spread:
             by_node[task.node_id] = task  # the highest slot of each node
         sources = [load for node_id in by_node if (load := self._nodes.nodes.get(node_id))]
         sources.sort(key=lambda n: ([[-c for c in x[0]] for _, x in self._choices_to(n)], n.id))
-        found = (n.id for n in sources if n.is_ready and self._is_better_elsewhere(n))
+        found = (n.id for n in sources if n.is_ready and self._has_better_node(n))
         return next((by_node[node_id] for node_id in found), None)
 
-    def _is_better_elsewhere(self, source: NodeLoad) -> bool:
+    def _has_better_node(self, source: NodeLoad) -> bool:
         """Whether a task that leaves the node would get a better place, and not just another."""
         for prefix, (fullness, name) in self._choices_to(source):
             left = tuple(count - 1 for count in fullness)

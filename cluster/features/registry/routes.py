@@ -115,14 +115,14 @@ async def push(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     check_digest(wanted.digest)
     who, token, before = api.caller.name, api.caller.token, images.images
     stacks = () if token is None else token.stacks
-    copies = await api.run_to_completion(images.push(wanted.name, wanted.digest, who, stacks))
-    pushed = copies.image
+    result = await api.run_to_completion(images.push(wanted.name, wanted.digest, who, stacks))
+    pushed = result.image
     former = [one for one in before if (one.name, one.token) == (pushed.name, pushed.token)]
     newest = max(former, key=lambda one: one.pushed_at, default=None)
     if newest is None or newest.digest != wanted.digest:  # clients ask again until all have it
         await _record(api, pushed, is_new=newest is None)
-    counts = {"Managers": copies.managers, "Copies": copies.copies, "Pending": copies.pending}
-    return json_response({**_image_json(copies.image), **counts, "Warnings": copies.refusals})
+    counts = {"Managers": result.managers, "Copies": result.copies, "Pending": result.pending}
+    return json_response({**_image_json(result.image), **counts, "Warnings": result.refusals})
 
 
 @ROUTES.add("POST", "/stackyard/images/prune", audit="image prune")
