@@ -200,12 +200,14 @@ OPERATIONS: dict[str, str] = {
 
 _REVISIONS = "e2e/test_stacks.py::test_each_deployment_is_a_revision_that_can_be_restored"
 _LEASES = "e2e/test_stacks.py::test_an_operator_can_break_the_lock_of_a_deployment"
-_ELSEWHERE = "e2e/test_elsewhere.py::test_a_destroyed_cluster_comes_back_on_other_hosts"
+_ELSEWHERE = "e2e/test_offsite_backups.py::test_a_destroyed_cluster_comes_back_on_other_hosts"
 _VOLUME_DATA = "e2e/test_volumes.py::test_a_database_keeps_its_rows_while_its_volume_moves"
 _RECOVERY = (
-    "e2e/test_recovery.py::test_a_database_and_files_have_all_writes_from_before_their_copies"
+    "e2e/test_recovery.py::test_a_database_and_files_have_all_writes_from_before_their_backups"
 )
-_VOLUMES = "unit/cluster/api/test_volumes.py::test_volumes_are_listed_filtered_and_forgotten"
+_VOLUMES = (
+    "unit/cluster/features/volumes/test_routes.py::test_volumes_are_listed_filtered_and_forgotten"
+)
 _TOKENS = "unit/cluster/api/test_token_access.py::test_an_invalid_or_removed_token_gets_status_401"
 _ACTIONS = (
     "unit/cluster/api/test_viewers.py::test_scaling_and_restarting_from_the_page_keep_variables"
@@ -215,8 +217,8 @@ _TOKENS_SHOWN = (
 )
 _CLUSTER_BACKUP = "e2e/test_identity.py::test_a_cluster_is_restored_from_its_backup_on_another_host"
 
-_IMAGES = "unit/cluster/api/routes/test_pushed_images.py::test_a_pushed_image_is_pinned_by_its_name"
-_BLOBS = "unit/cluster/api/routes/test_pushed_images.py::test_an_interrupted_push_is_continued"
+_IMAGES = "unit/cluster/features/registry/test_routes.py::test_a_pushed_image_is_pinned_by_its_name"
+_BLOBS = "unit/cluster/features/registry/test_routes.py::test_an_interrupted_push_is_continued"
 
 _REACHED = (
     "e2e/test_remote_containers.py::test_commands_have_equal_results_on_local_and_remote_tasks"
@@ -280,7 +282,7 @@ OWN_OPERATIONS: dict[str, str] = {
     "POST /stackyard/volumes/{name}/use": _VOLUMES,
     "POST /stackyard/volumes/{name}/move": _VOLUME_DATA,
     "GET /stackyard/volumes/{name}/recovery": _RECOVERY,
-    "POST /stackyard/volumes/{name}/prove": "e2e/test_proofs.py::test_a_database_is_proven_on_a_clone_and_a_damaged_file_turns_it_red",
+    "POST /stackyard/volumes/{name}/prove": "e2e/test_restore_tests.py::test_a_database_is_verified_on_a_clone_and_a_damaged_file_turns_it_red",
     "POST /stackyard/volumes/{name}/recover": _RECOVERY,
     "GET /stackyard/volumes/{name}/archive": _VOLUME_DATA,
     "POST /stackyard/volumes/{name}/load": _VOLUME_DATA,
@@ -290,7 +292,7 @@ OWN_OPERATIONS: dict[str, str] = {
     "GET /metrics": "unit/cluster/api/test_metrics.py::test_a_manager_shows_the_cluster_and_its_engine",
     "POST /stackyard/services/{id}/scale": _ACTIONS,
     "POST /stackyard/services/{id}/restart": _ACTIONS,
-    "POST /stackyard/services/{id}/run": "e2e/test_schedules.py::test_jobs_run_at_their_times_and_by_hand_but_never_by_a_deployment",
+    "POST /stackyard/services/{id}/run": "e2e/test_cron_jobs.py::test_jobs_run_at_their_times_and_by_hand_but_never_by_a_deployment",
     "POST /stackyard/services/{id}/redeploy": (
         "unit/cluster/api/test_viewers.py::test_a_redeployed_service_gets_the_current_digest_of_its_tag"
     ),
@@ -309,14 +311,14 @@ OWN_OPERATIONS: dict[str, str] = {
     "POST /stackyard/elsewhere/save": _ELSEWHERE,
     "GET /stackyard/networks/{id}/counters": "e2e/network/test_doctor.py::test_counters_of_a_network_come_from_all_its_nodes",
     "GET /stackyard/images": _IMAGES,
-    "GET /stackyard/images/nodes": "unit/cluster/api/routes/test_pushed_images.py::test_only_used_images_survive_a_prune",
+    "GET /stackyard/images/nodes": "unit/cluster/features/registry/test_routes.py::test_only_used_images_survive_a_prune",
     "POST /stackyard/images/push": _IMAGES,
-    "POST /stackyard/images/prune": "unit/cluster/api/routes/test_pushed_images.py::test_only_used_images_survive_a_prune",
+    "POST /stackyard/images/prune": "unit/cluster/features/registry/test_routes.py::test_only_used_images_survive_a_prune",
     "GET /stackyard/images/blobs/{digest}": _BLOBS,
     "POST /stackyard/images/blobs/{digest}": _BLOBS,
     "GET /stackyard/changes": "unit/cluster/api/test_changes.py::test_the_first_response_is_complete_and_later_ones_are_differences",
-    "GET /stackyard/usage": "unit/cluster/api/routes/test_usage.py::test_the_newest_samples_are_listed_by_node_and_task",
-    "GET /stackyard/usage/history": "unit/cluster/api/routes/test_usage.py::test_a_history_has_a_value_or_null_for_each_time",
+    "GET /stackyard/usage": "unit/cluster/features/usage/test_routes.py::test_the_newest_samples_are_listed_by_node_and_task",
+    "GET /stackyard/usage/history": "unit/cluster/features/usage/test_routes.py::test_a_history_has_a_value_or_null_for_each_time",
     "GET /stackyard/entry": "e2e/test_proxy.py::test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_lost",
     "POST /stackyard/diagnosis": "e2e/network/test_doctor.py::test_closed_ports_are_found_between_the_affected_nodes",
 }  # fmt: skip

@@ -342,7 +342,7 @@ def _(stage: Stage, trial: Trial) -> None:
                 trial.does(f"GET {route.pattern}", status == 200)
 
 
-@party("a web page from elsewhere, in the browser of an administrator")
+@party("a web page of another origin, in the browser of an administrator")
 def _(stage: Stage, trial: Trial) -> None:
     as_browser = partial(stage.ask, has_certificate=True, **ELSEWHERE)
     for route in ROUTES.routes:
@@ -356,7 +356,7 @@ def _(stage: Stage, trial: Trial) -> None:
             trial.fails(f"see {route.pattern}", "access-control-allow" not in text.lower())
 
 
-@party("a browser in which the page is open")
+@party("a browser in which the dashboard is open")
 def _(stage: Stage, trial: Trial) -> None:
     cluster = stage.cluster
     service = cluster.service("shop_api")["ID"]
