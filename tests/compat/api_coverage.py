@@ -276,8 +276,12 @@ OWN_OPERATIONS: dict[str, str] = {
     "GET /stackyard/volumes": _VOLUMES,
     "DELETE /stackyard/volumes/{name}": _VOLUMES,
     "DELETE /stackyard/volumes/{name}/copies": (
-        "e2e/test_copies.py::"
-        "test_copies_begin_with_a_deployment_survive_kills_and_stay_until_they_are_removed"
+        "e2e/test_backups.py::"
+        "test_backups_begin_with_a_deployment_survive_kills_and_stay_until_they_are_removed"
+    ),
+    "POST /stackyard/volumes/{name}/backup": (
+        "e2e/test_backups.py::"
+        "test_backups_begin_with_a_deployment_survive_kills_and_stay_until_they_are_removed"
     ),
     "POST /stackyard/volumes/{name}/use": _VOLUMES,
     "POST /stackyard/volumes/{name}/move": _VOLUME_DATA,
