@@ -7,12 +7,11 @@ the data of one, and `cluster.locality.places` where they may run.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Annotated, Any, Final, Literal
+from typing import Annotated, Final, Literal
 
 import msgspec
 
 from cluster.model.ids import NodeId
-from cluster.model.offsite import Destination, OffsiteSnapshot
 from cluster.model.spec_struct import Labels, ObjectStruct
 from cluster.model.units import Timestamp
 from stack.engine_api.well_known import SCRATCH, VOLUME_LABEL
@@ -146,42 +145,6 @@ class VolumeHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
     # Why the failover has not happened, until the node is back.
     failover_error: str = msgspec.field(default="", name="recovery_error")
     restore_test: RestoreTest | None = msgspec.field(default=None, name="proof")  # the last one
-
-
-class _FormerStep(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """One step on a node's volumes; `cluster.features.volumes.node.steps` lists the actions.
-
-    Steps with the same `copy` belong together.  Some work on `volume`, others on all `volumes`.
-    """
-
-    action: str
-    volume: str = ""
-    volumes: tuple[str, ...] = ()
-    copy: str = ""
-    labels: Labels = {}
-    repository: Destination | None = None  # elsewhere
-    saved: OffsiteSnapshot = OffsiteSnapshot()  # what is saved to it, or fetched
-    is_move: bool = False
-    is_mirrored: bool = False  # the step reads the volume's mirror, not the volume
-    pause_s: float = 0.0  # containers are paused, at most for so long
-    is_final: bool = False  # no container may run with the volume
-    keep_s: float = 0.0  # the mirror stays so long, for the next copy
-    record: VolumeBackup | None = None  # the copy that the step is about
-    replaces: tuple[str, ...] = ()  # the ID of a copy that it may build on
-    attempt: int = 0  # of a transfer: each trusts less in what the target has
-    task_id: str = ""  # in whose container `command` runs
-    command: tuple[str, ...] = ()
-    service: str = ""  # the name of the one that restores a dump
-    link: str = (
-        ""  # the data goes from node to node; see `cluster.features.volumes.node.direct_links`
-    )
-
-    @property
-    def is_bulk(self) -> bool:
-        return self.action in ("push", "copy")
-
-
-VolumeStep: Any = _FormerStep  # transitional
 
 
 class Measures(ObjectStruct, frozen=True, kw_only=True, gc=False):

@@ -6,13 +6,12 @@ staging directory beside the volume on the target node. `node.steps` carries the
 
 from __future__ import annotations
 
-from typing import Any, ClassVar
+from typing import ClassVar
 
 import msgspec
 
 from cluster.model.node_step import NodeStep
 from cluster.model.spec_struct import Labels
-from cluster.model.volume import VolumeStep
 
 
 class TransferStep(NodeStep, frozen=True, kw_only=True):
@@ -108,10 +107,6 @@ class Create(TransferStep, frozen=True, kw_only=True, tag="create"):
 
     labels: Labels = {}
     is_move: bool = False
-
-    def __call__(self, **members: Any) -> Any:
-        """Transitional."""
-        return VolumeStep(volume=self.volume, copy=self.transfer_id, **members)
 
 
 class ReceiveArchive(TransferStep, frozen=True, kw_only=True, tag="receive"):

@@ -65,7 +65,7 @@ async def fetch_cluster(
     """
     restic = Restic(source.repository(CLUSTER), state_dir.tasks)
     try:
-        chosen = rules.choose({CLUSTER: await restic.generations()}, snapshot)[CLUSTER]
+        chosen = rules.choose({CLUSTER: await restic.snapshots()}, snapshot)[CLUSTER]
         backup = await restic.read(chosen.id, _BACKUP)
         state = await asyncio.to_thread(decrypt_backup, backup, source.password)
         state_dir.images.mkdir(mode=0o700, exist_ok=True)
@@ -154,7 +154,7 @@ class OffsiteBackups:
         state, restic = self._store.view(), self._restic(destination, CLUSTER)
         assert state.cluster is not None
         await restic.create()
-        found, former = await restic.generations(), rules.offsite_of(state)
+        found, former = await restic.snapshots(), rules.offsite_of(state)
         if any(one.cluster_id != state.cluster.id for one in found):
             raise FailedPrecondition(
                 f"{destination.url} has the backups of another cluster: choose another directory,"
@@ -197,7 +197,7 @@ class OffsiteBackups:
         """Return the snapshots of a volume or of `CLUSTER`, the newest last."""
         destination = rules.the_offsite(self._store.view()).destination
         try:
-            return await self._restic(destination, name).generations()
+            return await self._restic(destination, name).snapshots()
         except NotFound:
             await self._restic(destination, CLUSTER).open()
             raise NotFound(f"{destination.url} has no volume {name}") from None
@@ -258,7 +258,7 @@ class OffsiteBackups:
                 await self._forget(setting, name, line, is_ordered=is_ordered)
 
     async def _check_line(self, setting: Offsite) -> None:
-        found = await self._restic(setting.destination, CLUSTER).generations()
+        found = await self._restic(setting.destination, CLUSTER).snapshots()
         if any(one.line > setting.line for one in found):
             await self._store.update(lambda tx: rules.pause(tx, is_replaced=True))
             raise FailedPrecondition("a cluster that was restored from here writes there now")

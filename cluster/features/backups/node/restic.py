@@ -131,8 +131,6 @@ class Restic:
         except ValueError as error:
             raise self._error(f"its list of snapshots is invalid: {error}") from None
 
-    generations = snapshots  # transitional
-
     async def save(
         self,
         directory: Path,

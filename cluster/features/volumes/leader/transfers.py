@@ -67,7 +67,6 @@ LIVE_PASSES: Final = 4
 _POLL_S: Final = 0.02
 _CHANGED: Final = "the volumes of the services have changed meanwhile"
 
-Step = steps.Create  # transitional
 Report = Callable[[str], None]
 """Takes a text that shows users the progress."""
 
@@ -205,7 +204,7 @@ class VolumeTransfers:
         self,
         volumes: Mapping[str, Labels],
         node: Node,
-        fill: Callable[[steps.Create], Awaitable[None]],
+        fill: Callable[[steps.TransferStep], Awaitable[None]],
         report: Report,
         settle: Callable[[Transaction], None] = lambda _: None,
         *,

@@ -27,7 +27,7 @@ from msgspec.structs import replace
 from cluster.clock import SystemClock
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import ClusterError, FailedPrecondition, Unavailable
-from cluster.features.volumes.leader import transfers as volume_copies
+from cluster.features.volumes.leader import transfers
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.node.container_pauses import ContainerPauses
 from cluster.features.volumes.node.files import exchange
@@ -358,7 +358,7 @@ async def test_repeated_chunks_of_an_upload_count_once_and_a_missing_one_ends_it
 async def test_a_transfer_is_aborted_when_its_client_stalls(
     lab: Lab, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(volume_copies, "CLIENT_TIMEOUT_S", 0.1)
+    monkeypatch.setattr(transfers, "CLIENT_TIMEOUT_S", 0.1)
     lab.a.engine.run("1")
     with pytest.raises(Unavailable, match="the other end of the transfer does not continue"):
         await lab.control.save(
