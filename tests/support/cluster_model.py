@@ -61,7 +61,7 @@ class ClusterModel:
     ) -> None:
         """Begin with some objects; `behaviours` are by image, others have the default one."""
         self.now = START
-        self.state = ClusterState()
+        self.state = ClusterState(admission=tuple(one.admission for one in FEATURES))
         self.behaviours = behaviours or {}
         self.checks: list[Callable[[ClusterModel], None]] = []
         self.unreachable: set[str] = set()  # nodes whose agents neither hear nor report

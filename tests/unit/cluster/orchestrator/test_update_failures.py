@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from cluster.features.proxy.feature import PROXY
 from cluster.model.container import ConfigReference, ContainerSpec, SecretReference
 from cluster.model.ids import ConfigId, NetworkId, SecretId
 from cluster.model.meta import Meta
@@ -233,11 +234,15 @@ def test_no_rollback_to_a_spec_whose_secret_config_or_network_was_removed(gone: 
 
 
 @pytest.mark.parametrize(("stack", "state"), [("shop", "rollback_started"), ("other", "paused")])
-def test_no_rollback_takes_a_name_from_another_stack(stack: str, state: str) -> None:
+def test_no_rollback_takes_a_domain_from_another_stack(stack: str, state: str) -> None:
     named = {EXTENSION_LABEL: '{"http": [{"name": "a.test", "port": 80}]}'}
     service, other = web("rollback"), make_service("api")
     before = replace(service.spec, labels={**named, NAMESPACE_LABEL: "shop"})
     other = replace(other, spec=replace(other.spec, labels={**named, NAMESPACE_LABEL: stack}))
-    found = judge_in(make_state(other), replace(service, previous_spec=before), ended(3))
+    found = judge_in(
+        replace(make_state(other), admission=(PROXY.admission,)),
+        replace(service, previous_spec=before),
+        ended(3),
+    )
     assert state_and_message(found)[0] == state
-    assert ("another stack has a.test" in state_and_message(found)[1]) == (state == "paused")
+    assert ("a.test belongs to service api" in state_and_message(found)[1]) == (state == "paused")
