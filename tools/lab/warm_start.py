@@ -100,9 +100,7 @@ def load(what: str) -> Callable[[], object]:
     if what == "stackd":
         import cluster.daemon.process
         from cluster.daemon.stackd_command import stackd as start
-        from cluster.engine.sdk_calls import load_sdk
 
-        load_sdk()
     else:
         import cluster.network.netd_process  # noqa: F401
         from cluster.daemon.netd_command import netd as start
