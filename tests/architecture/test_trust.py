@@ -83,7 +83,7 @@ CANNOT = {
         ),
         "change anything": (f"{UNIT}api/test_viewers.py::test_a_read_only_token_changes_nothing",),
     },
-    "a browser in which the page is open": {
+    "a browser in which the dashboard is open": {
         "do anything else": (
             f"{UNIT}api/test_viewers.py::test_the_page_may_send_only_its_own_requests",
         ),
@@ -91,7 +91,7 @@ CANNOT = {
             f"{UNIT}api/test_viewers.py::test_viewers_see_no_secret_values",
         ),
     },
-    "a web page from elsewhere, in the browser of an administrator": {
+    "a web page of another origin, in the browser of an administrator": {
         "see the responses": (TRIAL,),
         "change or stop anything": (
             f"{UNIT}api/test_foreign_pages.py::test_another_page_cannot_send_requests_with_effects",

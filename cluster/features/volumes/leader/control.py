@@ -163,7 +163,7 @@ class VolumeControl:
 
     def _find(self, job_id: str) -> _Job:
         if job_id not in self._jobs:
-            raise NotFound("the leader has changed since, and the copy has ended: run it again")
+            raise NotFound("the leader has changed since, and the transfer has ended: run it again")
         return self._jobs[job_id]
 
     def _start(
@@ -223,4 +223,4 @@ async def _carry_out(job: _Job, work: Callable[[_Job], Awaitable[None]]) -> None
         job.state = VolumeJob(steps=job.state.steps, is_done=True)
     finally:
         if job.data is not None:
-            job.data.end(Unavailable("the copy has ended"))
+            job.data.end(Unavailable("the transfer has ended"))

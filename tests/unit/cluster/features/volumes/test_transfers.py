@@ -334,7 +334,7 @@ async def test_an_upload_is_aborted_when_its_leader_stops(
             await asyncio.sleep(0.01)
         await asyncio.sleep(0.5)
         assert len(sent) < 30, "little is kept in memory"
-    assert errors == ["the copy has ended"]
+    assert errors == ["the transfer has ended"]
 
 
 async def test_repeated_chunks_of_an_upload_count_once_and_a_missing_one_ends_it(lab: Lab) -> None:
