@@ -11,8 +11,10 @@ from typing import Final, Literal
 
 from cluster.model.ids import NodeId
 from cluster.model.network_view import DEFAULT_DATA_PORT, PeerNode
+from cluster.model.node import Node
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.units import Timestamp
+from cluster.model.volume import VolumeHome
 
 Severity = Literal["error", "warning"]
 
@@ -134,3 +136,17 @@ class Finding(ObjectStruct, frozen=True, kw_only=True, gc=False):
     node: str
     text: str
     remedy: str = ""
+
+
+def finding(
+    severity: Severity, check: str, node: Node | VolumeHome | None, text: str, remedy: str
+) -> Finding:
+    """Return a problem of a node, of the node that has a volume, or of none."""
+    node_id, name = NodeId(""), ""
+    if isinstance(node, Node):
+        node_id, name = node.id, node.shown_name
+    elif node is not None:
+        node_id, name = node.node_id, node.node_name
+    return Finding(
+        severity=severity, check=check, node_id=node_id, node=name, text=text, remedy=remedy
+    )

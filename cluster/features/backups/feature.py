@@ -7,10 +7,9 @@ from functools import partial
 from typing import Final
 
 from cluster.features.backups import convert
-from cluster.features.backups.findings import backup_findings
+from cluster.features.backups.findings import backup_findings, volume_findings
 from cluster.features.backups.leader.control import BackupControl
 from cluster.features.backups.leader.offsite import OffsiteBackups
-from cluster.features.backups.lost_findings import volume_findings
 from cluster.features.backups.node.fences import ASK_TIMEOUT_S
 from cluster.features.backups.node.hooks import BackupHooks
 from cluster.features.backups.node.restore_tests import RestoreTests

@@ -1,20 +1,23 @@
-"""Finds backups of volumes that are too old, missing or left over, for `stack cluster doctor`."""
+"""Finds lost volumes, and backups that are too old, missing or left over, for the doctor; pure."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
-from cluster.features.backups.rules.groups import backed_up_names, left_backups
+from cluster.features.backups.rules.groups import backed_up_names, backup_sets, left_backups
 from cluster.features.backups.rules.health import healths
 from cluster.features.backups.rules.lost_volumes import age_of
 from cluster.features.backups.rules.offsite import PAUSED
 from cluster.features.backups.rules.offsite_health import offsite_statuses
 from cluster.features.backups.rules.plans import lack_of_nodes, targets
 from cluster.features.volumes.rules import companions
-from cluster.model.diagnosis import Finding, Severity
+from cluster.locality.homes import homes_of, left_volumes
+from cluster.model.diagnosis import Finding, Severity, finding
 from cluster.model.ids import NodeId
 from cluster.model.units import Timestamp
 from cluster.model.volume import LINK_PORT
+from cluster.model.volume_mounts import volumes_of_service
+from cluster.model.volume_recovery import ASIDE_LABEL
 from cluster.store.state import ClusterState
 
 
@@ -70,3 +73,53 @@ def _finding(severity: Severity, node_id: NodeId, node: str, text: str, remedy: 
     return Finding(
         severity=severity, check="volumes", node_id=node_id, node=node, text=text, remedy=remedy
     )
+
+
+def volume_findings(state: ClusterState) -> Iterator[Finding]:
+    """Yield the volumes that services need and miss, and those that recoveries have left."""
+    yield from _left_findings(state)
+    needed = {
+        name
+        for service in state.services
+        if service.spec.is_global or service.spec.replicas
+        for name in volumes_of_service(service)
+    }
+    for name, home in homes_of(state).items():
+        node = state.node(home.node_id)
+        if name not in needed or home.may_create:
+            continue
+        if node is None:
+            text = f"volume {name} was on this node, which was removed from the cluster"
+        elif node.volumes is not None and all(volume.name != name for volume in node.volumes):
+            text = f"volume {name} is missing, and its services wait for it"
+        else:
+            continue
+        way = (
+            "backup restore {}"
+            if backup_sets(state, [name])
+            else "volume load {} -i FILE --node NODE"
+        )
+        yield finding(
+            "error",
+            "volumes",
+            home,
+            text,
+            f"stack {way.format(name)}, or begin empty: stack volume use {name} NODE",
+        )
+
+
+def _left_findings(state: ClusterState) -> Iterator[Finding]:
+    left = {(one.name, node.id) for one, node in left_volumes(state)}
+    for node in state.nodes:
+        for volume in node.volumes or () if node.status.state == "ready" else ():
+            name = volume.name
+            if (name, node.id) in left:
+                text = f"volume {name} was recovered on another node, and is not set aside here yet"
+                remedy = "stop the containers that have it there, or see the leader's log"
+                yield finding("warning", "volumes", node, text, remedy)
+            elif former := volume.labels.get(ASIDE_LABEL):
+                text = (
+                    f"volume {name} was set aside: it has what {former} had here after its backup"
+                )
+                remedy = f"save what you need of it, then: stack volume rm {name}"
+                yield finding("warning", "volumes", node, text, remedy)

@@ -6,8 +6,7 @@ from collections.abc import Iterator
 
 from cluster.features.cron.admission import why_not_followed
 from cluster.model.cron import time_text
-from cluster.model.diagnosis import Finding, Severity
-from cluster.model.ids import NodeId
+from cluster.model.diagnosis import Finding, Severity, finding
 from cluster.model.service import Service
 from cluster.model.timetable import schedule_of
 from cluster.orchestrator.scheduled_services import has_swarm_cronjob
@@ -19,13 +18,8 @@ def schedule_findings(state: ClusterState) -> Iterator[Finding]:
     for service in state.services:
         if found := _of_service(state, service):
             severity, text, remedy = found
-            yield Finding(
-                severity=severity,
-                check="schedules",
-                node_id=NodeId(""),
-                node="",
-                text=f"service {service.spec.name}: {text}",
-                remedy=remedy,
+            yield finding(
+                severity, "schedules", None, f"service {service.spec.name}: {text}", remedy
             )
 
 

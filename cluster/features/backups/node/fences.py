@@ -162,10 +162,5 @@ class VolumeFences:
             )
 
 
-async def no_lease(_: Lease) -> Lease:
-    """Ask nobody, and get nothing."""
-    return Lease()
-
-
 def _since_boot_s() -> float:
     return time.clock_gettime(time.CLOCK_BOOTTIME)

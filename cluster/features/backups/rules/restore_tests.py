@@ -19,7 +19,7 @@ from cluster.features.backups.rules.groups import (
 )
 from cluster.locality.homes import homes_of, set_home
 from cluster.model.cron import next_time, schedule_problem, time_text
-from cluster.model.diagnosis import Finding, Severity
+from cluster.model.diagnosis import Finding, Severity, finding
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import RestoreTest, VolumeBackup
 from cluster.store.state import ClusterState
@@ -95,11 +95,4 @@ def restore_test_findings(state: ClusterState, now: Timestamp) -> Iterator[Findi
             remedy = f"see why: stack backup verify {name}"
         else:
             continue
-        yield Finding(
-            severity=severity,
-            check="volumes",
-            node_id=home.node_id,
-            node=home.node_name,
-            text=f"volume {name}: {text}",
-            remedy=remedy,
-        )
+        yield finding(severity, "volumes", home, f"volume {name}: {text}", remedy)

@@ -38,6 +38,7 @@ from cluster.model.diagnosis import (
     NodeDiagnosis,
     PeerReach,
     Severity,
+    finding,
 )
 from cluster.model.encryption import ENCRYPTION_OVERHEAD_BYTES, encryption_port
 from cluster.model.engine_version import keeps_internal_names
@@ -193,7 +194,7 @@ def _lagging_managers(state: ClusterState, lagging: Sequence[ManagerLag]) -> Ite
         node = by_raft_id.get(lag.raft_id)
         if node is not None:
             remedy = "check its disk and network; stop no other manager until it has caught up"
-            yield _finding("error", "managers", node, f"is {lag}", remedy)
+            yield finding("error", "managers", node, f"is {lag}", remedy)
 
 
 def _typed_name(node: Node, state: ClusterState) -> str:
@@ -208,11 +209,11 @@ def _of_node(
 ) -> Iterator[Finding]:
     if node.status.has_left:
         remedy = f"remove its entry: stack node rm {_typed_name(node, state)}"
-        yield _finding("warning", "nodes", node, "has left the cluster", remedy)
+        yield finding("warning", "nodes", node, "has left the cluster", remedy)
         return
     yield from _certificate(node, state, now)
     if response is None:
-        yield _finding("error", "nodes", node, "did not respond in time", "check the node's log")
+        yield finding("error", "nodes", node, "did not respond in time", "check the node's log")
         return
     yield from _of_ready_node(node, response, state)
 
@@ -222,7 +223,7 @@ def _of_ready_node(
 ) -> Iterator[Finding]:
     if node.status.message and node.manager_status is None:
         remedy = f"stack node promote {quote(node.shown_name)}"
-        yield _finding("warning", "nodes", node, node.status.message, remedy)
+        yield finding("warning", "nodes", node, node.status.message, remedy)
     diagnosis = response.content
     yield from _engine(node, diagnosis)
     down = {  # they have a finding of their own, and no port of this node is the cause
@@ -234,7 +235,7 @@ def _of_ready_node(
         if error and addr not in down:
             text = f"cannot connect to the manager at {addr}: {error}"
             remedy = f"open TCP {addr.rpartition(':')[2]} from this node to the manager"
-            yield _finding("error", "manager port", node, text, remedy)
+            yield finding("error", "manager port", node, text, remedy)
     yield from _clock(node, response)
     yield from _internal_names(node, state)
     if diagnosis.network is None and diagnosis.engine_error:
@@ -242,20 +243,20 @@ def _of_ready_node(
     if diagnosis.network is None:
         text = f"gets no tasks with networks: {diagnosis.error}"
         remedy = "start stack-netd, then the Docker Engine, then stackd"
-        yield _finding("error", "stack-netd", node, text, remedy)
+        yield finding("error", "stack-netd", node, text, remedy)
         return
     for problem in diagnosis.network.firewall:
         if problem in FIREWALLS:  # a later release may report others
-            yield _finding("warning", "firewall", node, *FIREWALLS[problem])
+            yield finding("warning", "firewall", node, *FIREWALLS[problem])
     for leftover in diagnosis.network.leftovers:
         text = f"leftover: {leftover}"
         remedy = "stack-netd removes it within two minutes; if not, check its log"
-        yield _finding("warning", "leftovers", node, text, remedy)
+        yield finding("warning", "leftovers", node, text, remedy)
     for where, problem in sorted(diagnosis.network.problems.items()):
         text = f"network {where} is not set up correctly: {problem}"
-        yield _finding("error", "networks", node, text, "check the log of stack-netd")
+        yield finding("error", "networks", node, text, "check the log of stack-netd")
     for problem in diagnosis.network.ports:  # it contains the remedy
-        yield _finding("error", "networks", node, problem, "")
+        yield finding("error", "networks", node, problem, "")
 
 
 def _absence(
@@ -298,7 +299,7 @@ def _absence(
         managers = [other for other in state.nodes if other.manager_status is not None]
         up = sum(other.is_reporting for other in managers)
         text += f"; {up} of {len(managers)} managers are up, {majority(len(managers))} are needed"
-    yield _finding("error", "nodes", node, text, remedy)
+    yield finding("error", "nodes", node, text, remedy)
 
 
 def _is_locking(state: ClusterState) -> bool:
@@ -309,12 +310,12 @@ def _is_locking(state: ClusterState) -> bool:
 def _engine(node: Node, diagnosis: NodeDiagnosis) -> Iterator[Finding]:
     if diagnosis.engine_error:
         remedy = "see 'journalctl -u docker' there, and restart the Docker Engine"
-        yield _finding("error", "engine", node, diagnosis.engine_error, remedy)
+        yield finding("error", "engine", node, diagnosis.engine_error, remedy)
     for directory in sorted({*diagnosis.full_disks, *node.full_disks}):
         free = diagnosis.full_disks.get(directory)
         amount = "" if free is None else f": {free // 1_000_000} MB are free"
         text = f"the disk of {directory} is nearly full{amount}; it gets no new tasks or images"
-        yield _finding("error", "disk", node, text, FREE_SPACE)
+        yield finding("error", "disk", node, text, FREE_SPACE)
 
 
 def _versions(state: ClusterState) -> Iterator[Finding]:
@@ -328,7 +329,7 @@ def _versions(state: ClusterState) -> Iterator[Finding]:
         if node.stackd_version != usual:
             text = f"runs stackd {node.stackd_version or 'of an older release'}, others {usual}"
             remedy = "finish the upgrade: install the same release on all nodes"
-            yield _finding("warning", "versions", node, text, remedy)
+            yield finding("warning", "versions", node, text, remedy)
 
 
 def _clock(node: Node, response: Response[NodeDiagnosis]) -> Iterator[Finding]:
@@ -339,7 +340,7 @@ def _clock(node: Node, response: Response[NodeDiagnosis]) -> Iterator[Finding]:
     severity: Severity = "error" if least_s >= SKEW_ERROR_S else "warning"
     relation = "ahead of" if offset_s > 0 else "behind"
     text = f"its clock is {abs(offset_s):.1f} s {relation} the cluster's"
-    yield _finding(severity, "clock", node, text, "synchronize the clocks of all nodes with NTP")
+    yield finding(severity, "clock", node, text, "synchronize the clocks of all nodes with NTP")
 
 
 def _internal_names(node: Node, state: ClusterState) -> Iterator[Finding]:
@@ -350,7 +351,7 @@ def _internal_names(node: Node, state: ClusterState) -> Iterator[Finding]:
         remedy = (
             "install Docker Engine 26.1.3 or newer, or add a second, non-internal network to them"
         )
-        yield _finding("error", "networks", node, text, remedy)
+        yield finding("error", "networks", node, text, remedy)
 
 
 def _certificate(node: Node, state: ClusterState, now: Timestamp) -> Iterator[Finding]:
@@ -360,11 +361,11 @@ def _certificate(node: Node, state: ClusterState, now: Timestamp) -> Iterator[Fi
     left_ns = node.certificates[0].not_after - now
     remedy = "find the reason in the node's log; once it has expired, leave and join again"
     if left_ns <= 0:
-        yield _finding("error", "certificates", node, "its certificate has expired", remedy)
+        yield finding("error", "certificates", node, "its certificate has expired", remedy)
     elif left_ns < cluster.node_cert_expiry_ns * RENEWAL_OVERDUE:
         hours = left_ns / SECOND_NS / 3600
         text = f"its certificate expires in {hours:.1f} hours and should have been renewed"
-        yield _finding("warning", "certificates", node, text, remedy)
+        yield finding("warning", "certificates", node, text, remedy)
 
 
 def _between(
@@ -397,21 +398,21 @@ def _of_pairs(
         if family != other_family:
             text = f"uses {family} and {name} {other_family}: their networks are apart"
             remedy = f"{ONE_FAMILY}: start stackd on one of them with another --advertise-addr"
-            yield _finding("error", "data port", node, text, remedy)
+            yield finding("error", "data port", node, text, remedy)
         elif not (reach.has_small or back.has_small):
             text = f"and {name} do not reach each other's {networks}"
             remedy = f"open UDP {port} between the nodes, in both directions"
-            yield _finding("error", "data port", node, text, remedy)
+            yield finding("error", "data port", node, text, remedy)
         elif any(one.has_small and not one.has_large for one in (reach, back)):
             ways = ((own.mtu, reach), (others.mtu, back))
             size, passing = max((mtu, way.largest) for mtu, way in ways if not way.has_large)
             text = f"and {name} lose packets of {size} bytes, which tasks may send"
             remedy = _smaller_mtu(passing, family, encryption_bytes)
-            yield _finding("error", "mtu", node, text, remedy)
+            yield finding("error", "mtu", node, text, remedy)
         elif own.mtu != others.mtu:
             text = f"has {networks} with an MTU of {own.mtu}, {name} of {others.mtu}"
             remedy = "set the same MTU on all nodes, or a fixed one on networks"
-            yield _finding("warning", "mtu", node, text, remedy)
+            yield finding("warning", "mtu", node, text, remedy)
 
 
 def _smaller_mtu(passing: int, family: str, encryption_bytes: int) -> str:
@@ -430,14 +431,3 @@ def _smaller_mtu(passing: int, family: str, encryption_bytes: int) -> str:
 
 def _reach(diagnosis: NetworkDiagnosis, index: int) -> PeerReach:
     return next((p for p in diagnosis.peers if p.index == index), PeerReach(index=index))
-
-
-def _finding(severity: Severity, check: str, node: Node, text: str, remedy: str) -> Finding:
-    return Finding(
-        severity=severity,
-        check=check,
-        node_id=node.id,
-        node=node.shown_name,
-        text=text,
-        remedy=remedy,
-    )

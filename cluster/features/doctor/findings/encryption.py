@@ -7,8 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from cluster.model.diagnosis import Finding
-from cluster.model.ids import NodeId
+from cluster.model.diagnosis import Finding, finding
 from cluster.store.encryption import why_excluded, why_plain
 from cluster.store.state import ClusterState
 
@@ -20,24 +19,16 @@ def encryption_findings(state: ClusterState) -> Iterator[Finding]:
     for network in state.networks:
         if found := why_plain(network, state):
             text, remedy = found
-            yield Finding(
-                severity="warning",
-                check=CHECK,
-                node_id=NodeId(""),
-                node="",
-                text=text,
-                remedy=remedy,
-            )
+            yield finding("warning", CHECK, None, text, remedy)
     encrypted = [network for network in state.networks if network.is_encrypted]
     has_ingress = any(network.spec.ingress for network in encrypted)
     lacks = "gets no tasks of encrypted networks" + (", and publishes no ports" * has_ingress)
     for node in state.nodes if encrypted else ():
         if node.status.state == "ready" and (found := why_excluded(node)):
-            yield Finding(
-                severity="error" if has_ingress else "warning",
-                check=CHECK,
-                node_id=node.id,
-                node=node.shown_name,
-                text=f"{found[0]}: it {lacks}",
-                remedy=found[1],
+            yield finding(
+                "error" if has_ingress else "warning",
+                CHECK,
+                node,
+                f"{found[0]}: it {lacks}",
+                found[1],
             )

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 from cluster.dispatcher.node_queries import Response
-from cluster.model.diagnosis import Finding, NodeDiagnosis, TaskLimits
+from cluster.model.diagnosis import Finding, NodeDiagnosis, TaskLimits, finding
 from cluster.model.ids import NodeId, ServiceId
 from cluster.model.node import Node
 from cluster.store.state import ClusterState
@@ -32,24 +32,21 @@ def limit_findings(
         for node, one in found:
             if one.log_bytes >= LARGE_LOG_BYTES:
                 text = f"service {name}: a log has {one.log_bytes // 1_000_000} MB and no limit"
-                yield _warning(node, text, "deploy it with logging: {options: {max-size: 50m}}")
+                yield finding(
+                    "warning",
+                    "engine",
+                    node,
+                    text,
+                    "deploy it with logging: {options: {max-size: 50m}}",
+                )
         files = sorted(((one.open_files, n) for n, one in found if one.open_files), key=_number)
         if files and files[0][0] != files[-1][0]:
             (least, node), (most, other) = files[0], files[-1]
             text = f"service {name}: may open {least} files here, and {most} on {other.shown_name}"
-            yield _warning(node, text, f"deploy it with ulimits: {{nofile: {least}}}")
+            yield finding(
+                "warning", "engine", node, text, f"deploy it with ulimits: {{nofile: {least}}}"
+            )
 
 
 def _number(limit: tuple[int, Node]) -> int:
     return limit[0]
-
-
-def _warning(node: Node, text: str, remedy: str) -> Finding:
-    return Finding(
-        severity="warning",
-        check="engine",
-        node_id=node.id,
-        node=node.shown_name,
-        text=text,
-        remedy=remedy,
-    )

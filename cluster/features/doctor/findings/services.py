@@ -10,10 +10,9 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from cluster.locality.mount_conflicts import other_options, other_writers
-from cluster.model.diagnosis import Finding, Severity
+from cluster.model.diagnosis import Finding, Severity, finding
 from cluster.model.hooks import IS_RUNNING
 from cluster.model.ids import NodeId, TaskId
-from cluster.model.node import Node
 from cluster.model.stack import Rollout, stack_of
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.orchestrator.rollout_outcome import service_facts
@@ -81,21 +80,10 @@ def mount_findings(state: ClusterState) -> Iterator[Finding]:
             name = one.mount.source
             text = f"volume {name} has {one.text}, which service {service.spec.name} asks for"
             severity: Severity = "error" if one.is_other_data else "warning"
-            yield _of_volume(one.node, severity, text, way_out(name))
+            yield finding(severity, "volumes", one.node, text, way_out(name))
         if service.spec.is_global or service.spec.replicas:
             for node, text, remedy in other_writers(state, service.spec):
-                yield _of_volume(node, "warning", text, remedy)
-
-
-def _of_volume(node: Node, severity: Severity, text: str, remedy: str) -> Finding:
-    return Finding(
-        severity=severity,
-        check="volumes",
-        node_id=node.id,
-        node=node.shown_name,
-        text=text,
-        remedy=remedy,
-    )
+                yield finding("warning", "volumes", node, text, remedy)
 
 
 def _not_running(state: ClusterState, facts: ServiceFacts) -> Iterator[Finding]:

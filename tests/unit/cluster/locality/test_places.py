@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition
-from cluster.features.backups.lost_findings import volume_findings
+from cluster.features.backups.findings import volume_findings
 from cluster.features.volumes.convert import volumes_json
 from cluster.locality.homes import (
     check_free,
