@@ -193,7 +193,7 @@ class OffsiteBackups:
         if any(errors):
             raise FailedPrecondition("; ".join(dict.fromkeys(filter(None, errors))))
 
-    async def generations(self, name: str) -> list[OffsiteSnapshot]:
+    async def snapshots(self, name: str) -> list[OffsiteSnapshot]:
         """Return the snapshots of a volume or of `CLUSTER`, the newest last."""
         destination = rules.the_offsite(self._store.view()).destination
         try:
@@ -204,7 +204,7 @@ class OffsiteBackups:
 
     async def choose(self, names: Sequence[str], wanted: str) -> dict[str, OffsiteSnapshot]:
         """Return the snapshot to restore for each volume, as `rules.choose` does."""
-        return rules.choose({name: await self.generations(name) for name in names}, wanted)
+        return rules.choose({name: await self.snapshots(name) for name in names}, wanted)
 
     def restore(self, chosen: Mapping[str, OffsiteSnapshot], node: Node) -> str:
         """Begin to restore snapshots on a node, and return the ID of the job."""

@@ -105,9 +105,7 @@ async def save(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
 @ROUTES.add("GET", "/stackyard/elsewhere/generations", audit=NOT_AUDITED)
 async def list_snapshots(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """List the snapshots of the first of ``volumes``, or of the cluster; the newest is last."""
-    found = await api.node.leading_part(OffsiteBackups).generations(
-        (*_volumes(request), CLUSTER)[0]
-    )
+    found = await api.node.leading_part(OffsiteBackups).snapshots((*_volumes(request), CLUSTER)[0])
     return json_response([{"ID": one.id, "Time": rfc3339(one.at)} for one in found])
 
 
