@@ -21,6 +21,7 @@ import sys
 from collections.abc import Mapping
 from contextlib import AsyncExitStack
 from pathlib import Path
+from typing import TypeVar
 
 from cluster.agent.node_networks import NodeNetworks
 from cluster.agent.session import Session
@@ -32,8 +33,6 @@ from cluster.api.local_node import (
     LocalNodeInfo,
     LogSource,
     NetworkAttachments,
-    NodeQueries,
-    PushedImages,
 )
 from cluster.api.server import ApiServer
 from cluster.ca.credentials import NodeCredentials
@@ -42,8 +41,9 @@ from cluster.clock import SystemClock
 from cluster.daemon.addresses import NodeAddresses
 from cluster.daemon.cluster_init import join_cluster
 from cluster.daemon.config import DaemonConfig
+from cluster.daemon.feature_list import FEATURES
 from cluster.daemon.manager_role import ManagerRole
-from cluster.daemon.process import new_id
+from cluster.daemon.process import extensions_of, new_id
 from cluster.daemon.stackd_command import SWITCH_INTERVAL_S
 from cluster.daemon.state_dir import Membership, StateDir
 from cluster.daemon.worker_role import RoleContext
@@ -66,6 +66,8 @@ from tests.support.idle_executor import IdleExecutor
 from tests.support.local_states import local_state
 from tests.support.new_cluster import new_cluster
 
+T = TypeVar("T")
+
 HOST = "127.0.0.1"
 JOINING_AT_ONCE = 8
 JOIN_PAUSE_S = 0.5
@@ -78,6 +80,7 @@ class LoneManager:
     def __init__(self, membership: Membership, role: ManagerRole) -> None:
         self._membership = membership
         self._role = role
+        self.extensions = extensions_of(FEATURES)
 
     def info(self) -> LocalNodeInfo:
         own = self._membership
@@ -101,8 +104,11 @@ class LoneManager:
     def replica(self) -> ClusterStore:
         return self._role.store
 
-    def images(self) -> PushedImages:
-        return self._role.images
+    def part(self, kind: type[T]) -> T:
+        return self._role.features.part(kind)
+
+    def leading_part(self, kind: type[T]) -> T:
+        return self.part(kind)
 
     async def wait_news(self) -> None:
         await asyncio.Event().wait()  # it leads as long as it runs
@@ -110,11 +116,8 @@ class LoneManager:
     async def ensure_current(self) -> None:
         pass
 
-    async def diagnose(self) -> tuple[Finding, ...]:
+    async def diagnose(self, on_leader: object) -> tuple[Finding, ...]:
         return ()
-
-    def queries(self) -> NodeQueries:
-        return self._role.dispatcher
 
     def attachments(self) -> NetworkAttachments:
         raise NotFound("this node has no plain containers")
@@ -153,6 +156,7 @@ async def manage(directory: Path, port: int) -> None:
             clock=clock,
             rng=random.Random(),
             new_id=new_id,
+            features=FEATURES,
         ),
         membership,
         credentials,
