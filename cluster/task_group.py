@@ -1,4 +1,4 @@
-"""The task group in which all tasks of the daemon live.
+"""The task group in which all tasks of the daemon live, and ways to wait for them.
 
 When a task of `asyncio.TaskGroup` fails while the group is cancelled from outside, Python before
 3.13 raises the failure and forgets the cancellation.  A loop that tries again after such failures
@@ -11,6 +11,7 @@ A group raises a failure only when all its tasks have ended, which may be never.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import sys
 from collections.abc import Awaitable, Coroutine
 from contextvars import ContextVar
@@ -93,3 +94,10 @@ async def run_beside(work: Awaitable[T], *beside: Coroutine[Any, Any, object]) -
     except ExceptionGroup as failures:
         raise failures.exceptions[0] from None
     return result
+
+
+async def wait_at_most(seconds: float | None, waiting: Awaitable[object]) -> None:
+    """Wait for something, but give up silently after some seconds; None sets no limit."""
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(seconds):
+            await waiting

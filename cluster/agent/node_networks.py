@@ -9,7 +9,6 @@ no node sends connections to them any more.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections.abc import Awaitable, Callable, Mapping
 
 from cluster.engine.network_process import NetworkProcessClient, NetworkProcessFailure
@@ -21,7 +20,7 @@ from cluster.model.network_view_change import ViewChange, merge, only_adds_backe
 from cluster.model.port_guard import ContainerGuards
 from cluster.model.task import Task
 from cluster.rpc.messages import AssignmentsMessage
-from cluster.task_group import TaskGroup
+from cluster.task_group import TaskGroup, wait_at_most
 
 RETRY_PAUSE_S = 2.0
 
@@ -243,9 +242,7 @@ class NodeNetworks:
             if is_available and self._has_lost_networks:
                 self._has_lost_networks = view is not self._view
                 self._removal_due.set()
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(PACE_S):
-                    await self._is_urgent.wait()
+            await wait_at_most(PACE_S, self._is_urgent.wait())
 
     async def _settle(self) -> None:
         """Acknowledge applied views when no client connects to withdrawn tasks any more.
@@ -338,9 +335,7 @@ class NodeNetworks:
         """
         has_leftovers = False
         while True:
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(RETRY_PAUSE_S if has_leftovers else None):
-                    await self._removal_due.wait()
+            await wait_at_most(RETRY_PAUSE_S if has_leftovers else None, self._removal_due.wait())
             self._removal_due.clear()
             try:
                 await self._remove_unused(self._is_wanted)

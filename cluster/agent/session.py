@@ -8,7 +8,6 @@ keep running as they were last assigned.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import random
 from collections.abc import AsyncIterator, Callable, Sequence
 from typing import NoReturn, Protocol, TypeVar
@@ -43,7 +42,7 @@ from cluster.rpc.messages import (
     UpdateTaskStatusRequest,
 )
 from cluster.rpc.methods import Method
-from cluster.task_group import TaskGroup
+from cluster.task_group import TaskGroup, wait_at_most
 
 Request = TypeVar("Request")
 Response = TypeVar("Response")
@@ -530,9 +529,7 @@ class Session:
             await asyncio.sleep(self._times.engine_retry_s)
 
     async def _wait_description_due(self) -> None:
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(self._times.describe_every_s):
-                await self._node.wait_unreachable()
+        await wait_at_most(self._times.describe_every_s, self._node.wait_unreachable())
 
     async def _describe_with_retries(self) -> NodeDescription:
         """Describe the node, and retry while its engine may be restarting."""

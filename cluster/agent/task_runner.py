@@ -7,7 +7,6 @@ which controls the task's container.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any
 
@@ -32,7 +31,7 @@ from cluster.log import log
 from cluster.model.ids import TaskId
 from cluster.model.task import ContainerStatus, Task, TaskStatus
 from cluster.model.task_state import TaskState
-from cluster.task_group import TaskGroup
+from cluster.task_group import TaskGroup, wait_at_most
 from stack.engine_api.rollout_rules import NOT_HEALTHY_YET
 
 RETRY_PAUSE_S = 1.0  # before a failed step is repeated
@@ -193,9 +192,7 @@ class TaskRunner:
             if output and (text := NOT_HEALTHY_YET + output) != self._status.error:
                 self._report_hook(self._status.hooks_done, text)
         pause = pause_s(self._status, self._controller.container, self._clock.now())
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(pause):
-                await self._wake.wait()
+        await wait_at_most(pause, self._wake.wait())
 
     async def _act(self, step: Step) -> ClusterError | None:
         try:

@@ -18,7 +18,7 @@ from cluster.errors import ClusterError, Unimplemented
 from cluster.model.volume import NodeVolume, VolumeBackup
 from cluster.rpc import methods
 from cluster.rpc.messages import VolumesReport
-from cluster.task_group import TaskGroup
+from cluster.task_group import TaskGroup, wait_at_most
 
 CALL_TIMEOUT_S: Final = 10.0
 RETRY_S: Final = 1.0
@@ -101,9 +101,7 @@ class VolumeReports:
 
     async def _report(self) -> None:
         while True:
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(REPORT_EVERY_S):
-                    await self._is_due.wait()
+            await wait_at_most(REPORT_EVERY_S, self._is_due.wait())
             await asyncio.sleep(SETTLE_S)
             self._is_due.clear()
             removed = tuple(sorted(self._removed))

@@ -45,7 +45,7 @@ from cluster.model.units import SECOND_NS, Timestamp, after
 from cluster.store.change import Change, Created, Deleted, Plan, Updated
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Subscription, Transaction
-from cluster.task_group import TaskGroup
+from cluster.task_group import TaskGroup, wait_at_most
 
 MAX_CHANGES_A_TURN = 1000
 """Keeps a log entry near a megabyte."""
@@ -265,11 +265,7 @@ class Controller:
             if due is not None and due <= now:
                 return
             pause_s = None if due is None else min(LONGEST_SLEEP_S, (due - now) / SECOND_NS)
-            try:
-                async with asyncio.timeout(pause_s):
-                    await self._woken.wait()
-            except TimeoutError:
-                continue
+            await wait_at_most(pause_s, self._woken.wait())
 
 
 def _changes_of(plan: Plan) -> tuple[Change, ...]:

@@ -74,10 +74,8 @@ def _refuse_options(ctx: click.Context, command: str) -> None:
 async def _run(config: DaemonConfig) -> None:
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
     from cluster.daemon.feature_list import FEATURES
-    from cluster.daemon.process import NodeProcess  # --help does not need these
-    from cluster.engine.sdk_calls import load_sdk
+    from cluster.daemon.process import NodeProcess  # --help does not need it
 
-    load_sdk()
     gc.freeze()  # or each full collection would visit all modules
     async with TaskGroup() as group:
         trimming = group.create_task(return_free_memory(TRIM_INTERVAL_S))

@@ -11,11 +11,14 @@ import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
-from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from urllib.parse import quote, urlencode
 
+import docker
 import msgspec
+from docker.auth import encode_header
+from docker.types import IPAMConfig
+from docker.utils import parse_repository_tag
 
 from cluster.engine.api_version import ApiVersion
 from cluster.engine.client import EngineClient, RunningEngine
@@ -31,9 +34,6 @@ from cluster.model.logs import ALL_LINES, LogLine, LogOptions
 from cluster.model.registry_login import decode_registry_auth
 from cluster.model.units import SECOND_NS
 from stack.engine_api.log_frames import STDOUT, split_frames
-
-if TYPE_CHECKING:
-    import docker
 
 Json = dict[str, Any]
 
@@ -71,14 +71,9 @@ class Engine:
         await self._client.__aenter__()
         return self
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         self._sdk.close()
-        await self._client.__aexit__(kind, error, trace)
+        await self._client.__aexit__()
 
     async def running(self) -> RunningEngine:
         """Return the engine that runs now, with its API version."""
@@ -218,8 +213,6 @@ class Engine:
         """Create a network as ``POST /networks/create`` describes it, and return its ID."""
 
         def work(sdk: docker.APIClient) -> Json:
-            from docker.types import IPAMConfig
-
             created: Json = sdk.create_network(
                 payload["Name"],
                 driver=payload["Driver"],
@@ -334,17 +327,11 @@ class Engine:
             ClusterError: the registry's message.
         """
         auth = decode_registry_auth(encoded_auth or "")
-
-        def request(_: docker.APIClient) -> tuple[str, dict[str, str]]:  # imports, so in a thread
-            from docker.auth import encode_header
-            from docker.utils import parse_repository_tag
-
-            name, tag = parse_repository_tag(image)
-            query = urlencode({"fromImage": name, "tag": tag or "latest"})
-            return f"/images/create?{query}", {"X-Registry-Auth": encode_header(auth).decode()}
-
+        name, tag = parse_repository_tag(image)
+        path = "/images/create?" + urlencode({"fromImage": name, "tag": tag or "latest"})
+        headers = {"X-Registry-Auth": encode_header(auth).decode()}
         async with self._pulls:
-            path, headers = await self._sdk.call(request)
+            await self.running()  # with the patience of a call, as a busy engine answers late
             async with self._client.chunks("POST", path, headers=headers) as chunks:
                 async for progress in _json_lines(chunks):
                     if failure := _pull_failure(progress):

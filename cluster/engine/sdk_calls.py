@@ -1,8 +1,7 @@
 """Runs calls of the docker SDK in a few threads, in the API version of the engine that runs now.
 
 `engine` makes its calls on containers, networks and images through it.  The SDK blocks, so streams
-are left to `client`, which also knows the version.  The import of the SDK takes long: `stackd`
-does it at its start, and in other programs the first call does it in its thread.
+are left to `client`, which also knows the version.
 """
 
 from __future__ import annotations
@@ -11,15 +10,15 @@ import asyncio
 import contextlib
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import Final, TypeVar
+
+import docker
+import requests
+from docker.errors import APIError, DockerException
 
 from cluster.engine.client import EngineClient
 from cluster.engine.errors import response_error, unreachable
 from cluster.errors import ClusterError, Unavailable
-
-if TYPE_CHECKING:
-    import docker
-    from docker.errors import APIError
 
 T = TypeVar("T")
 
@@ -68,9 +67,6 @@ class SdkCalls:
             raise
 
     def _run(self, work: Callable[[docker.APIClient], T], version: str) -> T:
-        import requests
-        from docker.errors import APIError, DockerException
-
         try:
             sdk = self._sdk_client(version)
             try:
@@ -86,8 +82,6 @@ class SdkCalls:
             raise unreachable(str(self._client.socket), _root_cause(error)) from error
 
     def _sdk_client(self, version: str) -> docker.APIClient:
-        import docker
-
         with contextlib.suppress(IndexError):  # other threads take idle clients too
             while True:
                 idle = self._idle.pop()
@@ -111,8 +105,7 @@ class SdkCalls:
 
 
 def load_sdk() -> None:
-    """Import the SDK now, so that the first call does not wait for it."""
-    import docker  # noqa: F401
+    """Do nothing; the lab calls it, and importing this module has loaded the SDK."""
 
 
 def _root_cause(error: BaseException) -> BaseException:

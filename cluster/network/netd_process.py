@@ -45,7 +45,7 @@ from cluster.network.node_network import NodeNetwork
 from cluster.network.plugin import Plugin
 from cluster.network.probe import try_peers
 from cluster.network.wireguard import CONTROL_SOCKET
-from cluster.task_group import TaskGroup
+from cluster.task_group import TaskGroup, wait_at_most
 
 T = TypeVar("T")
 
@@ -260,9 +260,7 @@ class NetworkProcess:
             self._may_expect_keys.clear()
             with contextlib.suppress(ClusterError, OSError):  # `_verify` reports it, and retries
                 while (pause_s := await self._call(network.follow_keys)) is not None:
-                    with contextlib.suppress(TimeoutError):
-                        async with asyncio.timeout(pause_s):
-                            await self._may_expect_keys.wait()
+                    await wait_at_most(pause_s, self._may_expect_keys.wait())
                     self._may_expect_keys.clear()
 
     async def _sweep(self, network: NodeNetwork) -> None:

@@ -47,7 +47,7 @@ PROTOCOL: Final = 200
 RTM_LINK, RTM_ADDR, RTM_ROUTE, RTM_NEIGH, RTM_RULE = 16, 20, 24, 28, 32
 NEW, DEL, GET, SET = range(4)  # added to one of these
 IFLA_ADDRESS, IFLA_IFNAME, IFLA_MTU, IFLA_LINKINFO, IFLA_NET_NS_FD = 1, 3, 4, 18, 28
-IFLA_CARRIER, IFLA_INFO_KIND, IFLA_INFO_DATA, VETH_INFO_PEER, IFF_UP = 33, 1, 2, 1, 1
+IFLA_INFO_KIND, IFLA_INFO_DATA, VETH_INFO_PEER, IFF_UP = 1, 2, 1, 1
 VXLAN_ID, VXLAN_LOCAL, VXLAN_LEARNING, VXLAN_PORT, VXLAN_LOCAL6 = 1, 4, 7, 15, 17
 IFA_ADDRESS, IFA_LOCAL, IFA_FLAGS, IFA_F_NODAD, IFA_F_NOPREFIXROUTE = 1, 2, 8, 0x2, 0x200
 RTA_DST, RTA_OIF, RTA_GATEWAY, RTA_PREFSRC, RTA_TABLE = 1, 4, 5, 7, 15
@@ -75,7 +75,6 @@ class Link(msgspec.Struct, frozen=True, kw_only=True):
     index: int
     mtu: int
     is_up: bool
-    has_carrier: bool
 
 
 class Netlink:
@@ -103,7 +102,6 @@ class Netlink:
                 index=index,
                 mtu=_number(has, IFLA_MTU),
                 is_up=bool(flags & IFF_UP),
-                has_carrier=bool(_number(has, IFLA_CARRIER)),
             )
         return found
 

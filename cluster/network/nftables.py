@@ -7,6 +7,7 @@ A context belongs to the namespace in which it was created and works from any th
 from __future__ import annotations
 
 import ctypes
+import functools
 import json
 import re
 from contextlib import AbstractContextManager, closing, nullcontext
@@ -135,12 +136,10 @@ def parse_counters(listing: str) -> dict[str, int]:
 
 
 _COUNTER: Final = re.compile(r"counter (\S+) \{\s*packets (\d+)")
-_loaded: list[Any] = []
 
 
+@functools.cache
 def _load() -> Any:
-    if _loaded:
-        return _loaded[0]
     try:
         library = ctypes.CDLL(find_library("nftables") or "libnftables.so.1")
     except OSError as error:
@@ -158,5 +157,4 @@ def _load() -> Any:
     for name in ("nft_ctx_get_error_buffer", "nft_ctx_get_output_buffer"):
         getattr(library, name).argtypes = [pointer]
         getattr(library, name).restype = text
-    _loaded.append(library)
     return library

@@ -39,7 +39,6 @@ When `run` ends, it has closed the storage, and further messages and proposals a
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections import deque
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -66,7 +65,7 @@ from cluster.raft.ready import ReadState, Ready, Role, SoftState
 from cluster.replication.member_tracker import MemberTracker
 from cluster.replication.snapshot_policy import SnapshotPolicy
 from cluster.replication.storage import RaftStorage
-from cluster.task_group import TaskGroup
+from cluster.task_group import TaskGroup, wait_at_most
 
 T = TypeVar("T")
 
@@ -487,9 +486,7 @@ class Driver:
             await asyncio.sleep(self._options.tick_s)
             return
         self._has_peers.clear()
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(IDLE_TICKS * self._options.tick_s):
-                await self._has_peers.wait()
+        await wait_at_most(IDLE_TICKS * self._options.tick_s, self._has_peers.wait())
 
     async def _work(self, machine: StateMachine, group: TaskGroup) -> None:
         while True:

@@ -31,7 +31,7 @@ from cluster.rpc import methods
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.error_status import DeadlineExceeded, NotConnected
 from cluster.rpc.messages import BatchChunk, RaftBatch
-from cluster.task_group import TaskGroup
+from cluster.task_group import TaskGroup, wait_at_most
 
 CALL_TIMEOUT_S: Final = 1.5
 SLOW_CALL_TIMEOUT_S: Final = 4.0
@@ -224,10 +224,7 @@ class MemberLink:
         self._open_calls += 1
         self._has_replies.clear()
         try:
-            async with asyncio.timeout(REPLY_DELAY_S):
-                await self._has_replies.wait()
-        except TimeoutError:
-            pass
+            await wait_at_most(REPLY_DELAY_S, self._has_replies.wait())
         finally:
             self._open_calls -= 1
         replies = tuple(self._replies)

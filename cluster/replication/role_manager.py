@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections.abc import Callable
 from typing import Final
 
@@ -28,7 +27,7 @@ from cluster.replication.role_changes import (
 )
 from cluster.store.change import Change
 from cluster.store.transaction import ClusterStore, Subscription, Transaction
-from cluster.task_group import TaskGroup
+from cluster.task_group import TaskGroup, wait_at_most
 
 POLL_INTERVAL_S: Final = 0.1
 """The polling interval while a step has to wait for something that is not in the state."""
@@ -72,9 +71,7 @@ class RoleManager:
                 changed.clear()
                 pause_s = await self._advance()
                 if pause_s:
-                    with contextlib.suppress(TimeoutError):
-                        async with asyncio.timeout(pause_s):
-                            await changed.wait()
+                    await wait_at_most(pause_s, changed.wait())
 
     async def _advance(self) -> float:
         """Carry out the next step, if there is one; return how long to wait for a change."""

@@ -39,7 +39,6 @@ import secrets
 import socket
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import aclosing, contextmanager, suppress
-from types import TracebackType
 from typing import Any, Final, NoReturn, TypeVar
 
 import grpc
@@ -272,12 +271,7 @@ class RpcServer:
         await self._server.start()
         return self
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         assert self._server is not None
         await self._server.stop(_STOP_GRACE_S)
 
