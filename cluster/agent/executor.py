@@ -13,7 +13,6 @@ from typing import Protocol
 from cluster.model.hooks import HookResult
 from cluster.model.ids import TaskId
 from cluster.model.logs import LogLine, LogOptions
-from cluster.model.node import NodeDescription
 from cluster.model.observed_container import ObservedContainer
 from cluster.model.task import Task
 from stack.engine_api.extensions import Hook
@@ -115,14 +114,6 @@ class TaskController(Protocol):
 
 class Executor(Protocol):
     """Turns tasks into containers on this node."""
-
-    async def describe(self) -> NodeDescription:
-        """Describe this node, without the TLS part.
-
-        Raises:
-            Unavailable: the engine cannot be reached.
-        """
-        ...
 
     async def wait_synced(self) -> None:
         """Wait until the controllers know their containers, also after an outage of the engine."""

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from typing import Any, Final
 
 import aiohttp
@@ -29,7 +29,7 @@ from cluster.errors import NotManager, Unavailable
 from cluster.model.units import Timestamp
 from cluster.store.change import StoredObject
 from cluster.store.transaction import ClusterStore
-from cluster.task_group import TaskGroup
+from cluster.task_group import TaskGroup, wait_at_most
 
 _FORMS_SINCE: Final = ApiVersion(1, 52)
 _SEQUENCE: Final = "application/json-seq"  # RFC 7464
@@ -103,9 +103,7 @@ class ClusterEvents:
             reading.cancel()
 
     async def _wait_news(self) -> None:
-        with suppress(TimeoutError):
-            async with asyncio.timeout(_CHECK_S):
-                await self._node.wait_news()
+        await wait_at_most(_CHECK_S, self._node.wait_news())
 
     async def _read(self, store: ClusterStore) -> None:
         async with store.subscribe() as feed:

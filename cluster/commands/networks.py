@@ -26,6 +26,7 @@ from cluster.rules.networks import network_problems
 from cluster.rules.problem import refuse
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.wording import name_some
 
 _MAX_NAMED = 3
 
@@ -75,9 +76,8 @@ def remove_network(tx: Transaction, network_text: str) -> Network:
 def _container_names(state: ClusterState, plain: Sequence[Attachment]) -> str:
     """Return plain containers with their nodes, such as "container debug on h1"."""
     names = []
-    for attachment in plain[:_MAX_NAMED]:
+    for attachment in plain:
         node = state.node(attachment.node_id)
         name = attachment.endpoint.name if attachment.endpoint is not None else "(being created)"
         names.append(f"container {name} on {(node and node.hostname) or attachment.node_id}")
-    further = len(plain) - _MAX_NAMED
-    return ", ".join(names) + (f" and {further} more" if further > 0 else "")
+    return name_some(names, _MAX_NAMED)

@@ -24,8 +24,9 @@ from cluster.rules.services import fixed_address_problem, service_problems
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import NetworkExtensions, port_settings_of
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
+from stack.engine_api.wording import name_some
 
-_MAX_NAMED_NODES: Final = 3
+_MAX_NAMED: Final = 3
 
 
 def service_warnings(state: ClusterState, spec: ServiceSpec) -> tuple[str, ...]:
@@ -67,14 +68,9 @@ def _ports_on_older_nodes(state: ClusterState, spec: ServiceSpec) -> Iterator[st
     nodes = state.nodes if guarded else ()
     if older := sorted(n.shown_name for n in nodes if n.description and not n.supports(PORTS)):
         yield (
-            f"service {spec.name}: ports with x-allow answer only on 127.0.0.1 of {_named(older)}, "
-            "whose release does not know it: upgrade stackd there"
+            f"service {spec.name}: ports with x-allow answer only on 127.0.0.1 of "
+            f"{name_some(older, _MAX_NAMED)}, whose release does not know it: upgrade stackd there"
         )
-
-
-def _named(nodes: list[str]) -> str:
-    further = len(nodes) - _MAX_NAMED_NODES
-    return ", ".join(nodes[:_MAX_NAMED_NODES]) + (f" and {further} more" if further > 0 else "")
 
 
 def _missing_volumes(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
@@ -131,5 +127,6 @@ def _unsupported_by_engines(state: ClusterState, spec: ServiceSpec) -> Iterator[
     if older:
         yield (
             "TaskTemplate.ContainerSpec.Healthcheck.StartInterval: needs Docker Engine 25 or "
-            f"newer; tasks on {_named(older)} are checked at the ordinary interval while they start"
+            f"newer; tasks on {name_some(older, _MAX_NAMED)} are checked at the ordinary "
+            "interval while they start"
         )

@@ -28,6 +28,7 @@ from cluster.log import log
 from cluster.model.generation import generation_of
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.store.state import ClusterState
+from cluster.task_group import wait_at_most
 
 KEPT_DAYS: Final = 7
 LOOK_EVERY_S: Final = 3600.0
@@ -53,9 +54,7 @@ class StateArchiver:
         while True:
             kept = await asyncio.to_thread(self._former.sweep, self._clock.now(), self._filled)
             report(await asyncio.to_thread(self._former.note, kept, mine()))
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(LOOK_EVERY_S):
-                    await self.changed.wait()
+            await wait_at_most(LOOK_EVERY_S, self.changed.wait())
             self.changed.clear()
 
     async def keep(self) -> None:

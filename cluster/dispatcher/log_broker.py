@@ -31,6 +31,7 @@ from cluster.rpc.server import RpcServer
 from cluster.store.change import Deleted
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
+from cluster.task_group import wait_at_most
 from stack.engine_api.log_frames import STDERR
 
 FULL_LINES: Final = 4_000
@@ -214,9 +215,7 @@ class LogBroker:
             del reader.open[request.task_id]
             reader.wake()
             return PublishLogsResponse()
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(READER_TIMEOUT_S):
-                await reader.wait_for_room()
+        await wait_at_most(READER_TIMEOUT_S, reader.wait_for_room())
         return PublishLogsResponse(
             is_wanted=request.log_id in self._readers, is_full=reader.is_full
         )

@@ -67,15 +67,11 @@ class Table(Generic[O]):
         """Return the number of objects under `key` of an index."""
         return len(self._indexes[index].get(key, Map()))
 
-    def members(self, index: str, key: str) -> Map[str, None] | None:
-        """Return the IDs under `key` of an index, None if there are none.
-
-        The same object is returned until an ID is added or removed.
-        """
-        return self._indexes[index].get(key)
-
     def index(self, name: str) -> Map[str, Map[str, None]]:
-        """Return an index, for many look-ups like those of `members`."""
+        """Return an index: the IDs under each key that has any.
+
+        Those of a key are the same object until an ID is added or removed.
+        """
         return self._indexes[name]
 
     def put(self, item: O) -> Table[O]:
