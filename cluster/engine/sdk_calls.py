@@ -104,10 +104,6 @@ class SdkCalls:
         return response_error(response.status_code, response.content)
 
 
-def load_sdk() -> None:
-    """Do nothing; the lab calls it, and importing this module has loaded the SDK."""
-
-
 def _root_cause(error: BaseException) -> BaseException:
     """Return the innermost error: the outer ones only repeat it with addresses of objects."""
     while (inner := error.__cause__ or error.__context__) is not None:
