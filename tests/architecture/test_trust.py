@@ -33,11 +33,11 @@ CANNOT = {
             f"{UNIT}rpc/test_authorization.py::test_the_state_decides_who_is_a_manager",
         ),
         "write to another node's disk with a volume that moves there": (
-            f"{UNIT}executor/test_volume_files.py::test_a_second_archive_does_not_write_through_a_link_of_the_first",
-            f"{UNIT}executor/test_volume_files.py::test_programs_see_nothing_of_the_host_but_its_programs",
-            f"{UNIT}executor/test_volume_mirror.py::test_patches_of_another_node_stay_in_their_directory",
-            f"{UNIT}executor/test_recovery_steps.py::test_no_link_beside_a_dump_is_followed",
-            f"{UNIT}executor/test_volume_files.py::test_devices_that_give_access_to_the_host_are_not_copied",
+            f"{UNIT}features/volumes/test_files.py::test_a_second_archive_does_not_write_through_a_link_of_the_first",
+            f"{UNIT}features/volumes/test_files.py::test_programs_see_nothing_of_the_host_but_its_programs",
+            f"{UNIT}features/volumes/test_mirror.py::test_patches_of_another_node_stay_in_their_directory",
+            f"{UNIT}features/backups/test_recovery_steps.py::test_no_link_beside_a_dump_is_followed",
+            f"{UNIT}features/volumes/test_files.py::test_devices_that_give_access_to_the_host_are_not_copied",
         ),
     },
     "the worker join token": {
@@ -63,8 +63,8 @@ CANNOT = {
             f"{UNIT}commands/test_token_scope.py::test_a_token_cannot_mount_a_volume_that_may_belong_to_another_stack",
         ),
         "replace images that they run": (
-            f"{UNIT}api/routes/test_pushed_images.py::test_an_image_pushed_by_a_token_is_used_only_by_its_stacks",
-            f"{UNIT}api/routes/test_pushed_images.py::test_an_image_that_another_stack_runs_is_not_replaced",
+            f"{UNIT}features/registry/test_routes.py::test_an_image_pushed_by_a_token_is_used_only_by_its_stacks",
+            f"{UNIT}features/registry/test_routes.py::test_an_image_that_another_stack_runs_is_not_replaced",
         ),
         "reach into the nodes": (
             f"{UNIT}commands/test_token_policy.py::test_a_setting_that_reaches_beyond_the_container_needs_its_permission",
@@ -114,7 +114,7 @@ CANNOT = {
             "integration/network/test_recovery.py::test_containers_on_a_node_without_networks_cannot_send_to_tunnels",
         ),
         "get files of the node into a copy of its volume": (
-            f"{UNIT}executor/test_volume_files.py::test_nothing_outside_of_a_volume_is_packed_while_a_container_swaps_directories",
+            f"{UNIT}features/volumes/test_files.py::test_nothing_outside_of_a_volume_is_packed_while_a_container_swaps_directories",
         ),
     },
     "the network between nodes": {
@@ -140,18 +140,18 @@ CANNOT = {
 
 IMAGES_SHOWN_BY = {
     "a node": (
-        f"{UNIT}images/test_replication.py::test_a_node_downloads_from_the_next_manager_if_one_fails",
+        f"{UNIT}features/registry/test_replication.py::test_a_node_downloads_from_the_next_manager_if_one_fails",
     ),
     "local users and containers in the host's network, who reach the port from which the engine pulls": (
-        f"{UNIT}images/test_replication.py::test_only_the_engine_can_pull_from_the_registry",
+        f"{UNIT}features/registry/test_replication.py::test_only_the_engine_can_pull_from_the_registry",
     ),
     "other users of the machine on which `stack` pushes": (
         "unit/stack/deploy/test_image_push.py::test_other_users_of_the_machine_cannot_push",
     ),
     "a deploy token": (
-        f"{UNIT}api/routes/test_pushed_images.py::test_a_deploy_token_pushes_only_for_its_stacks",
-        f"{UNIT}api/routes/test_pushed_images.py::test_an_image_pushed_by_a_token_is_used_only_by_its_stacks",
-        f"{UNIT}api/routes/test_pushed_images.py::test_an_image_that_another_stack_runs_is_not_replaced",
+        f"{UNIT}features/registry/test_routes.py::test_a_deploy_token_pushes_only_for_its_stacks",
+        f"{UNIT}features/registry/test_routes.py::test_an_image_pushed_by_a_token_is_used_only_by_its_stacks",
+        f"{UNIT}features/registry/test_routes.py::test_an_image_that_another_stack_runs_is_not_replaced",
     ),
 }
 

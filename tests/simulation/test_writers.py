@@ -17,6 +17,7 @@ from tests.support.cluster_model import check_writes
 from tests.support.shared_members import SHARED_MEMBERS
 
 
+@pytest.mark.with_features
 def test_members_with_several_writers_have_a_reason() -> None:
     writers = Counter(member for one in all_reconcilers(FEATURES) for member in one.writes)
     assert {member for member, number in writers.items() if number > 1} == SHARED_MEMBERS.keys()

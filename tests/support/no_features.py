@@ -1,5 +1,16 @@
-"""A pytest plugin that empties the list of features: `pytest -p tests.support.no_features`."""
+"""A pytest plugin that empties the list of features, and leaves out the tests that need one.
+
+pytest -p tests.support.no_features tests/unit/cluster tests/scenarios tests/simulation
+"""
 
 from cluster.daemon import feature_list
 
 feature_list.FEATURES = ()
+
+
+def pytest_collection_modifyitems(items):
+    items[:] = [
+        one
+        for one in items
+        if "/features/" not in one.nodeid and not one.get_closest_marker("with_features")
+    ]

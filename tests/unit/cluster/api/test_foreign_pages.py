@@ -111,6 +111,7 @@ FOREIGN = ({"Sec-Fetch-Site": "cross-site"}, {"Sec-Fetch-Site": "same-site"}, {"
 
 
 @pytest.mark.parametrize("sender", FOREIGN)
+@pytest.mark.with_features
 async def test_another_page_cannot_send_requests_with_effects(
     reached: RemoteEngine, sender: dict[str, str]
 ) -> None:
@@ -129,6 +130,7 @@ async def test_another_page_cannot_send_requests_with_effects(
 
 
 @pytest.mark.parametrize("sender", FOREIGN)
+@pytest.mark.with_features
 async def test_another_page_can_send_requests_that_only_read(
     reached: RemoteEngine, sender: dict[str, str]
 ) -> None:

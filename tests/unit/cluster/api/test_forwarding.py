@@ -47,6 +47,7 @@ class Follower(MemoryNode):
         (409, b'{"message":"page not found"}\n', "page not found"),
     ],
 )
+@pytest.mark.with_features
 async def test_a_leader_of_an_older_release_is_named_if_it_lacks_a_route(
     tmp_path: Path, status: int, body: bytes, message: str
 ) -> None:
@@ -57,6 +58,7 @@ async def test_a_leader_of_an_older_release_is_named_if_it_lacks_a_route(
     assert (found, said["message"].startswith(message)) == (status, True), said
 
 
+@pytest.mark.with_features
 async def test_volume_requests_are_rejected_until_the_leader_is_upgraded(tmp_path: Path) -> None:
     node = Follower()
     async with cluster_client(HeaderClient, node, ManualClock(), tmp_path) as client:
@@ -68,6 +70,7 @@ async def test_volume_requests_are_rejected_until_the_leader_is_upgraded(tmp_pat
     )
 
 
+@pytest.mark.with_features
 async def test_an_older_leader_can_still_choose_the_node_of_a_volume(tmp_path: Path) -> None:
     node = Follower()
     async with cluster_client(HeaderClient, node, ManualClock(), tmp_path) as client:

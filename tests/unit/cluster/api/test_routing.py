@@ -39,6 +39,7 @@ def test_a_route_with_an_audit_action_is_not_for_read_only_tokens() -> None:
         RouteTable((Route("GET", "/things", handler, audit="thing save", page="look"),))
 
 
+@pytest.mark.with_features
 def test_some_requests_have_an_effect_although_their_method_reads() -> None:
     found = {
         f"{r.method} {r.pattern}" for r in ROUTES.routes if r.effect({"sizes": "1"}) is not None

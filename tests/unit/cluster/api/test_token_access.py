@@ -121,6 +121,7 @@ async def test_lists_show_only_the_stacks_of_the_token(api: Client) -> None:
     assert "RemoteManagers" not in info["Swarm"]
 
 
+@pytest.mark.with_features
 async def test_objects_of_other_stacks_are_refused(api: Client) -> None:
     api.token = await api.create_token()
     for method, path in (

@@ -145,6 +145,7 @@ async def responses_to(
 
 
 @pytest.mark.parametrize("who", ["the page", "a token"])
+@pytest.mark.with_features
 async def test_viewers_see_no_secret_values(api: HeaderClient, who: str) -> None:
     headers = PAGE if who == "the page" else {}
     if not headers:
@@ -308,6 +309,7 @@ async def test_a_revision_is_compared_with_the_running_spec(api: HeaderClient) -
     assert present["TaskTemplate"]["ContainerSpec"]["Env"][0] == "PASSWORD=(not shown)"
 
 
+@pytest.mark.with_features
 async def test_a_scheduled_service_is_run_only_by_callers_who_may_deploy_it(
     api: HeaderClient,
 ) -> None:

@@ -193,6 +193,10 @@ REFUSED = [
     volume("x-stack.prove_at", "is no schedule", "x-stack:\n      backups: 1\n      prove_at: soon #!"),
     volume("x-stack.every", "1s is not between", "x-stack: {backups: 1, every: 1s} #!"),
     volume("x-stack", "scratch volume has no data", "x-stack: {backups: 1, scratch: true} #!"),
+    volume("x-stack", "a lasting name", "x-stack: {backups: 1} #!\n    name: 'd-{{.Node.ID}}'"),
+    volume("x-stack", "own driver or device", "x-stack: {backups: 1} #!\n    driver: far"),
+    Slip("volumes.data.x-stack", "on each of its nodes", "volumes: [data:/d]\ndeploy: {mode: global}\n--\nvolumes:\n  data:\n    x-stack: {backups: 1} #!"),
+    Slip("volumes.data.x-stack", "no lasting slot", "volumes: [data:/d]\ndeploy: {mode: replicated-job}\n--\nvolumes:\n  data:\n    x-stack: {backups: 1} #!\n    name: 'd{{.Task.Slot}}'"),
 ]
 """What managers have refused for as long as they know the key."""
 

@@ -489,7 +489,7 @@ NOT_FROM_FILES = {
         "both updates and removes", "its label says stack", "is not base64",
         "write it as in a hosts file", "is none of {modes}", "NamedResourceSpec", "name must be provided", "only one service mode",
         "'TaskTemplate.ContainerSpec', 'it is required'", "'Name', 'it is required'", "_of_networks: (yield Problem(f'{place}.Target'",
-        "describes the same port", "is for a port with allow", "has a zone", "_of_allowed: (yield Problem(f'{place}.host_ips'",
+        "describes the same port", "is not of the form {{\"copies\"", "is for a port with allow", "has a zone", "_of_allowed: (yield Problem(f'{place}.host_ips'",
         "nothing else is said of the port", "stack_problems: (yield (kind, number, Problem(place, text)))",
     ),
     "of the proxy's own service; see proxy/test_admission.py": ("route_problems: (yield Problem('Mode'",),
