@@ -21,7 +21,7 @@ from urllib.parse import unquote
 
 from aiohttp import web
 
-from cluster.api.page_session import token_of_cookie
+from cluster.api.dashboard_session import token_of_cookie
 from cluster.clock import Clock
 from cluster.errors import Unauthenticated
 from cluster.log import log
@@ -59,18 +59,18 @@ class Origin(NamedTuple):
 class Caller(NamedTuple):
     """The sender of a request: a name for logs, and the token that restricts it, if any.
 
-    `is_page` restricts it further, to what the dashboard can do.
+    `is_dashboard` restricts it further, to what the dashboard can do.
     """
 
     name: str
     token: DeployToken | None = None
     origin: Origin = Origin()
-    is_page: bool = False
+    is_dashboard: bool = False
 
     @property
     def sees_values(self) -> bool:
         """Whether responses may have values of variables and the contents of configs."""
-        return not self.is_page and (self.token is None or not self.token.is_read_only)
+        return not self.is_dashboard and (self.token is None or not self.token.is_read_only)
 
 
 def token_of(http: web.BaseRequest) -> str:

@@ -28,10 +28,10 @@ import msgspec
 from aiohttp import web
 
 from cluster.api.authentication import is_administrator, is_local_administrator
+from cluster.api.dashboard_session import COOKIE
 from cluster.api.engine_relay import EngineRelay
 from cluster.api.foreign_pages import check_page
 from cluster.api.http_framing import Head, MalformedMessage, MessageScanner
-from cluster.api.page_session import COOKIE
 from cluster.api.remote_relay import RemoteRelay
 from cluster.api.tls_protocol import UNAUTHENTICATED_CLIENT
 from cluster.engine.client import EngineClient

@@ -4,7 +4,7 @@ A browser shows its client certificate to a server whichever page makes it send 
 reaches the ports that only its machine reaches. A page cannot read responses of another server, but
 it could change things there, and talk to containers over WebSockets. `request_handler` therefore
 checks each request that only its connection authenticates, and `client_connection` each upgrade
-before it relays it. The dashboard's sessions have stricter rules (`page_session`).
+before it relays it. The dashboard's sessions have stricter rules (`dashboard_session`).
 
 Only browsers send the header fields that are checked. Programs such as docker-py send an ``Origin``
 with a WebSocket, which names the server itself. Proxies pass on what browsers say, and may change

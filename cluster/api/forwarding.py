@@ -91,7 +91,7 @@ async def _forwarded(request: ApiRequest, caller: Caller) -> ForwardRequest:
     headers = [(str(n), v) for n, v in http.headers.items() if n.lower() in _FORWARDED_HEADERS]
     if caller.token is not None:  # from the header, or from the cookie of the dashboard
         headers.append(("Authorization", f"Bearer {token_of(http)}"))
-    if caller.is_page:
+    if caller.is_dashboard:
         headers.append((PAGE_HEADER, "1"))
     target, body = http.raw_path, await request.body()
     newest = max(request.newest, request.version)  # an older release takes no newer one

@@ -16,8 +16,8 @@ Requests with a deploy token are stricter: all but those for the engine go to th
 alone knows the latest tokens, and are refused unless the route is open to them. A response that
 takes long, such as a log, is cut off when the token ends.
 
-The dashboard and read-only tokens may send what a route opens to them (`routing.PageAccess`), and
-get responses without values of variables and contents of configs. Any manager answers what they
+The dashboard and read-only tokens may send what a route opens to them (`routing.DashboardAccess`),
+and get responses without values of variables and contents of configs. Any manager answers what they
 read.
 
 Errors of `cluster.errors` become responses here and nowhere else (`error_response`). Upgraded
@@ -40,6 +40,8 @@ from cluster.api.authentication import (
     token_of,
 )
 from cluster.api.context import RequestContext
+from cluster.api.dashboard_files import SESSION, DashboardFiles, is_dashboard_file
+from cluster.api.dashboard_session import check_origin, check_sender, is_dashboard, token_of_cookie
 from cluster.api.engine_compatibility import adapt_request, create_in_networks
 from cluster.api.error_response import (
     error_response,
@@ -51,18 +53,16 @@ from cluster.api.error_response import (
 from cluster.api.foreign_pages import check_page
 from cluster.api.forwarding import check_not_forwarded, forward_to_leader
 from cluster.api.local_node import LeaderRequired
-from cluster.api.page_files import SESSION, PageFiles, is_page_file
-from cluster.api.page_session import check_origin, check_sender, is_page, token_of_cookie
 from cluster.api.passthrough import pass_through
 from cluster.api.request import ApiRequest
 from cluster.api.routes import (
     audit,
     changes,
     containers,
+    dashboard,
     images,
     networks,
     nodes,
-    page,
     pruning,
     secrets_configs,
     service_actions,
@@ -114,7 +114,7 @@ CORE_ROUTES = (
     *tokens.ROUTES,
     *audit.ROUTES,
     *images.ROUTES,
-    *page.ROUTES,
+    *dashboard.ROUTES,
     *service_actions.ROUTES,
     *changes.ROUTES,
 )
@@ -135,13 +135,13 @@ class RequestHandler:
         self.routes = RouteTable((*CORE_ROUTES, *context.node.extensions.routes))
         self._own_socket = own_socket
         self._failures = AuthenticationFailures(context.clock)
-        self._page = PageFiles()
+        self._dashboard = DashboardFiles()
         self._memory = TokenMemory()
 
     async def handle(self, http: web.BaseRequest) -> web.StreamResponse:
         """Answer a request, also one that has no credentials or ends in an error."""
-        if is_page_file(http.rel_url.raw_path):
-            return self._page.answer(http)
+        if is_dashboard_file(http.rel_url.raw_path):
+            return self._dashboard.answer(http)
         engine = self._context.engine
         served_there = await engine.newest_version()
         offered = offered_version(served_there)
@@ -201,7 +201,7 @@ class RequestHandler:
                 check_page(
                     lambda name: http.headers.get(name, ""), http.transport, has_effect=has_effect
                 )
-                return caller._replace(is_page=is_page(http))
+                return caller._replace(is_dashboard=is_dashboard(http))
             if token_of_cookie(http):
                 check_sender(http, text, has_effect=has_effect)
             await self._context.node.ensure_current()
@@ -213,30 +213,32 @@ class RequestHandler:
         unauthenticated = http.transport and http.transport.get_extra_info(UNAUTHENTICATED_CLIENT)
         if unauthenticated:
             unauthenticated.release()  # from here on it may be idle
-        return Caller(f"token {token.name}", token, origin_of(http), is_page=is_page(http))
+        return Caller(
+            f"token {token.name}", token, origin_of(http), is_dashboard=is_dashboard(http)
+        )
 
     async def _change_session(self, request: ApiRequest) -> web.StreamResponse:
         """Sign a user of the dashboard in or out, who needs no credentials for that."""
         check_origin(request.http, has_effect=True)
         if request.method == "DELETE":
-            return page.signed_out()
-        text = await page.token_to_sign_in(request)
+            return dashboard.signed_out()
+        text = await dashboard.token_to_sign_in(request)
         try:
             await self._context.node.ensure_current()
             token = self._authenticate(text)
         except Unauthenticated as error:
             await self._failures.record(origin_of(request.http).place, str(error))
             raise
-        caller = Caller(f"token {token.name}", token, origin_of(request.http), is_page=True)
+        caller = Caller(f"token {token.name}", token, origin_of(request.http), is_dashboard=True)
         log.info("signed in to the dashboard", token=token.name, origin=caller.origin.place)
-        return page.signed_in(caller, text)
+        return dashboard.signed_in(caller, text)
 
     async def _answer(self, request: ApiRequest, caller: Caller) -> web.StreamResponse:
         if caller.token is not None:
             with self._memory.request(caller.token) as request.memory:
                 return await self._answer_in_memory(caller.token, request, caller, request.memory)
         match = self.routes.find(request.method, request.path)
-        if caller.is_page and (match is None or match.route.page == "never"):
+        if caller.is_dashboard and (match is None or match.route.dashboard == "never"):
             raise PermissionDenied(
                 f"the dashboard may not send {request.method} {request.path[:80]}: use `stack`"
             )
@@ -365,7 +367,7 @@ def _match_for_token(
     if token.is_read_only:
         return routes.find_to_look(method, path)
     match = TOKEN_ROUTES.find_for_token(method, path) or routes.find_for_token(method, path)
-    if caller.is_page and match is not None and match.route.page == "never":
+    if caller.is_dashboard and match is not None and match.route.dashboard == "never":
         return None
     return match
 

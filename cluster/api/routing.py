@@ -38,7 +38,7 @@ also on a node that does not lead, because only the engine there is involved, or
 the handler itself checks the token against the current state.
 """
 
-PageAccess = Literal["never", "look", "act"]
+DashboardAccess = Literal["never", "look", "act"]
 """Whether the dashboard may send a request: never; to look at something, and then a read-only token
 may, too; or to change something, if its user may.
 
@@ -83,7 +83,7 @@ class Route(NamedTuple):
     owner: Owner = "cluster"
     audit: Audit = None
     tokens: TokenAccess = "never"
-    page: PageAccess = "never"
+    dashboard: DashboardAccess = "never"
     is_plain: bool = False
 
     def action(self, query: Mapping[str, str]) -> str:
@@ -115,13 +115,13 @@ class Routes(list[Route]):
         owner: Owner = "cluster",
         audit: Audit = None,
         tokens: TokenAccess = "never",
-        page: PageAccess = "never",
+        dashboard: DashboardAccess = "never",
         is_plain: bool = False,
     ) -> Callable[[Handler], Handler]:
         """Return a decorator that adds a `Route` to the handler below it."""
 
         def add(handler: Handler) -> Handler:
-            self.append(Route(method, pattern, handler, owner, audit, tokens, page, is_plain))
+            self.append(Route(method, pattern, handler, owner, audit, tokens, dashboard, is_plain))
             return handler
 
         return add
@@ -144,7 +144,7 @@ class RouteTable:
         for route in self.routes:
             name = f"{route.method} {route.pattern}"
             assert route.audit is not None or route.method in _READING, f"{name}: name its action"
-            assert route.page != "look" or not route.effect({}), f"{name}: does more than look"
+            assert route.dashboard != "look" or not route.effect({}), f"{name}: does more than look"
             key = (route.method, _first_word(route.pattern))
             self._found.setdefault(key, []).append((route, _compiled(route.pattern)))
         self._words_of_cluster = {
@@ -167,7 +167,7 @@ class RouteTable:
     def find_to_look(self, method: str, path: str) -> Match | None:
         """Return the route as `find` does, None also if a read-only token may not use it."""
         match = self.find(method, path)
-        return match if match is not None and match.route.page == "look" else None
+        return match if match is not None and match.route.dashboard == "look" else None
 
     def has_effect(self, method: str, path: str, query: Mapping[str, str]) -> bool:
         """Whether a request is guarded as a change; an unknown one is."""

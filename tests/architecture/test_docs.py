@@ -175,7 +175,7 @@ def routes_block() -> str:
         action = route.effect({}) or ""
         path = route.pattern.removesuffix("/?")
         rows.append(
-            f"| `{route.method} {path}` | {action} | {TOKENS[route.tokens]} | {PAGE[route.page]} |"
+            f"| `{route.method} {path}` | {action} | {TOKENS[route.tokens]} | {PAGE[route.dashboard]} |"
         )
     rows = [re.sub(r"\|  (?=\|)", "| ", row) for row in rows]
     head = "| route | in the audit log | deploy tokens | dashboard |"

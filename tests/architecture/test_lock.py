@@ -36,6 +36,6 @@ def test_every_dependency_is_locked_in_a_suitable_version() -> None:
 
 def test_the_list_of_packages_equals_the_lock_file() -> None:
     components = json.loads((ROOT / "sbom.json").read_text())["components"]
-    libraries = json.loads((ROOT / "cluster/api/page/vendor/versions.json").read_text())
+    libraries = json.loads((ROOT / "cluster/api/dashboard/vendor/versions.json").read_text())
     versions = {name: library["version"] for name, library in libraries.items()}
     assert {one["name"]: one["version"] for one in components} == locked() | versions

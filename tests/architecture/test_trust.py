@@ -85,7 +85,7 @@ CANNOT = {
     },
     "a browser in which the dashboard is open": {
         "do anything else": (
-            f"{UNIT}api/test_viewers.py::test_the_page_may_send_only_its_own_requests",
+            f"{UNIT}api/test_viewers.py::test_the_dashboard_may_send_only_its_own_requests",
         ),
         "see values of variables": (
             f"{UNIT}api/test_viewers.py::test_viewers_see_no_secret_values",

@@ -102,7 +102,7 @@ def dashboard_texts() -> Iterator[tuple[str, str]]:
     """Yield the dashboard's source without its comments and the members that it reads."""
     comments = r"(?s:/\*.*?\*/)|(?<!:)//.*"
     members = r"""(?<=[\w)\]?])\.\w+|(?<![">])\b(Proof|Copies|Elsewhere)\b"""
-    for path in _files("cluster/api/page/*.js", "cluster/api/page/views/*.js"):
+    for path in _files("cluster/api/dashboard/*.js", "cluster/api/dashboard/views/*.js"):
         yield path, re.sub(f"{comments}|{members}", " ", (ROOT / path).read_text())
 
 

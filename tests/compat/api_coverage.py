@@ -1,7 +1,7 @@
 """Which members of a service's spec are applied, and the tests that show it, for the documents.
 
-`traces/service-members-1.50.txt` lists all members that API 1.50 knows.  A row here is for one of them and all
-below it, unless they have a row of their own.
+`traces/service-members-1.50.txt` lists all members that API 1.50 knows.  A row here is for one of
+them and all below it, unless they have a row of their own.
 """
 
 from __future__ import annotations
@@ -209,9 +209,7 @@ _VOLUMES = (
     "unit/cluster/features/volumes/test_routes.py::test_volumes_are_listed_filtered_and_forgotten"
 )
 _TOKENS = "unit/cluster/api/test_token_access.py::test_an_invalid_or_removed_token_gets_status_401"
-_ACTIONS = (
-    "unit/cluster/api/test_viewers.py::test_scaling_and_restarting_from_the_page_keep_variables"
-)
+_ACTIONS = "unit/cluster/api/test_viewers.py::test_scaling_and_restarting_from_the_dashboard_keep_variables"
 _TOKENS_SHOWN = (
     "unit/cluster/api/test_token_access.py::test_a_token_is_shown_only_when_it_is_created"
 )
@@ -292,7 +290,7 @@ OWN_OPERATIONS: dict[str, str] = {
     "POST /stackyard/volumes/{name}/load": _VOLUME_DATA,
     "GET /stackyard/volume-jobs/{id}": _VOLUME_DATA,
     "POST /stackyard/volume-jobs/{id}/data": _VOLUME_DATA,
-    "GET /ui/session": "unit/cluster/api/test_page.py::test_a_user_of_the_socket_has_a_session_without_signing_in",
+    "GET /ui/session": "unit/cluster/api/test_dashboard.py::test_a_user_of_the_socket_has_a_session_without_signing_in",
     "GET /metrics": "unit/cluster/api/test_metrics.py::test_a_manager_shows_the_cluster_and_its_engine",
     "POST /stackyard/services/{id}/scale": _ACTIONS,
     "POST /stackyard/services/{id}/restart": _ACTIONS,

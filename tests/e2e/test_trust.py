@@ -31,8 +31,8 @@ from cluster.network.namespaces import inside
 from cluster.replication.backup_file import decrypt_backup
 from cluster.rpc.methods import ALL_METHODS, MANAGERS
 from tests.e2e.network.test_stack_networks import addresses
+from tests.e2e.test_dashboard_access import opened
 from tests.e2e.test_identity import is_wrapped
-from tests.e2e.test_page_access import opened
 from tests.e2e.test_tokens import Pipeline
 from tests.support.all_routes import ROUTES
 from tests.support.identities import credentials
@@ -330,7 +330,7 @@ def _(stage: Stage, trial: Trial) -> None:
 def _(stage: Stage, trial: Trial) -> None:
     token = stage.token("tv", "--read-only")
     for route in ROUTES.routes:
-        if route.page != "look":
+        if route.dashboard != "look":
             status, text = stage.ask(route.method, filled(route), {}, token=token)
             trial.fails(f"{route.method} {route.pattern}", status == 403)
         elif route.method == "GET" and route.pattern not in NOT_ASKED:
@@ -386,7 +386,7 @@ def _(stage: Stage, trial: Trial) -> None:
         assert set_availability("active") == 200
         trial.fails("see values", VARIABLE not in json.dumps(page("GET", "/services")))
         for route in ROUTES.routes:
-            if route.page == "never":
+            if route.dashboard == "never":
                 sent = status(route.method, filled(route), None if route.method == "GET" else {})
                 trial.fails(f"{route.method} {route.pattern}", sent in (403, 405))
     cluster.stack("service", "scale", "shop_api=1")

@@ -25,7 +25,7 @@ _BLOCK = re.compile(r"^(?:<!-- (\w+) -->\n)?```(\w+)\n(.*?)^```$", re.MULTILINE 
 
 _INSTALLS = "installs the package; scripts/bootstrap has done so for the tests"
 _SERVICES = "tests/integration/test_install.py does, on a host with systemd"
-_PAGE = "tests/e2e/test_page_access.py does, with a browser's requests"
+_PAGE = "tests/e2e/test_dashboard_access.py does, with a browser's requests"
 _SSH = "tests/e2e/test_node_add.py does, on hosts with systemd and sshd"
 _SYSTEMD = "a host of the lab has no systemd"
 
@@ -47,7 +47,7 @@ NOT_TYPED: Final = {
     ),
     "stack node add root@h1 root@h2 root@h3": _SSH,
     "stack node uninstall h3": _SSH,
-    "stack dashboard": "tests/e2e/managers/test_page.py does, with a browser",
+    "stack dashboard": "tests/e2e/managers/test_dashboard.py does, with a browser",
     "stack token create wallboard --read-only --expires 90d": _PAGE,
     **dict.fromkeys(
         (

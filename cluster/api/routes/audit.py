@@ -17,7 +17,7 @@ from cluster.model.audit import COPYING, ENTERING, AuditedChange, AuditEntry
 ROUTES = Routes()
 
 
-@ROUTES.add("GET", "/stackyard/audit", page="look", is_plain=True)
+@ROUTES.add("GET", "/stackyard/audit", dashboard="look", is_plain=True)
 async def show_audit(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """List entries of the audit log, the newest first; all without a `limit` or with 0."""
     since = read_timestamp("since", request.query.get("since")) or 0

@@ -40,7 +40,9 @@ _CHECK_S: Final = 0.2
 _VARIANT: Final = "overview"
 
 
-@ROUTES.add("GET", "/stackyard/changes", owner="node", tokens="stack", page="look", is_plain=True)
+@ROUTES.add(
+    "GET", "/stackyard/changes", owner="node", tokens="stack", dashboard="look", is_plain=True
+)
 async def show_changes(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Return the nodes, services and tasks that changed since the answer with the tag `since`.
 

@@ -54,7 +54,7 @@ _ON_WORKER = (
 )
 
 
-@ROUTES.add("GET", "/networks/?", owner="both", tokens="stack", page="look")
+@ROUTES.add("GET", "/networks/?", owner="both", tokens="stack", dashboard="look")
 async def list_networks(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """List the networks of both kinds that match the filters."""
     state = api.state_or_none()
@@ -72,7 +72,7 @@ async def list_networks(api: RequestContext, request: ApiRequest) -> web.StreamR
     return json_response(clusters + [n for n in answer.json() if not represents_cluster_network(n)])
 
 
-@ROUTES.add("GET", "/networks/{id}", owner="both", tokens="stack", page="look")
+@ROUTES.add("GET", "/networks/{id}", owner="both", tokens="stack", dashboard="look")
 async def inspect_network(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Show one network; the parameter ``scope`` selects the kind."""
     state = api.state_or_none()

@@ -32,7 +32,7 @@ _POLL_INTERVAL_S = 0.05
 _MEMBERSHIPS = ("accepted", "pending")
 
 
-@ROUTES.add("GET", "/nodes", tokens="stack", page="look", is_plain=True)
+@ROUTES.add("GET", "/nodes", tokens="stack", dashboard="look", is_plain=True)
 async def list_nodes(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """List the nodes that match the filters."""
     state = api.state
@@ -44,13 +44,13 @@ async def list_nodes(api: RequestContext, request: ApiRequest) -> web.StreamResp
     return raw_json_response(json_list(encoded_node(api, node) for node in nodes))
 
 
-@ROUTES.add("GET", "/nodes/{id}", tokens="stack", page="look", is_plain=True)
+@ROUTES.add("GET", "/nodes/{id}", tokens="stack", dashboard="look", is_plain=True)
 async def inspect_node(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Show one node."""
     return raw_json_response(encoded_node(api, find_node(api.state, request.parameter("id"))))
 
 
-@ROUTES.add("POST", "/nodes/{id}/update", audit="node update", page="act")
+@ROUTES.add("POST", "/nodes/{id}/update", audit="node update", dashboard="act")
 async def change_node(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Update a node's spec."""
     store = api.store

@@ -27,8 +27,8 @@ _SPECS: Final[Mapping[FileKind, type[FileSpec]]] = {"secret": SecretSpec, "confi
 _FILTERS = ("id", "name", "names", "label")
 
 
-@ROUTES.add("GET", "/secrets", tokens="stack", page="look")
-@ROUTES.add("GET", "/configs", tokens="stack", page="look")
+@ROUTES.add("GET", "/secrets", tokens="stack", dashboard="look")
+@ROUTES.add("GET", "/configs", tokens="stack", dashboard="look")
 async def list_files(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """List the secrets or configs that match the filters."""
     state = api.state
@@ -37,8 +37,8 @@ async def list_files(api: RequestContext, request: ApiRequest) -> web.StreamResp
     return json_response([file_json(one) for one in files if _fits(one, filters)])
 
 
-@ROUTES.add("GET", "/secrets/{id}", tokens="stack", page="look")
-@ROUTES.add("GET", "/configs/{id}", tokens="stack", page="look")
+@ROUTES.add("GET", "/secrets/{id}", tokens="stack", dashboard="look")
+@ROUTES.add("GET", "/configs/{id}", tokens="stack", dashboard="look")
 async def inspect_file(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Show one secret or config."""
     return json_response(file_json(find_file(api.state, _kind(request), request.parameter("id"))))

@@ -32,7 +32,7 @@ class _Scale(SpecStruct, frozen=True, kw_only=True, gc=False):
 
 
 @ROUTES.add(
-    "POST", "/stackyard/services/{id}/scale", audit="service scale", tokens="stack", page="act"
+    "POST", "/stackyard/services/{id}/scale", audit="service scale", tokens="stack", dashboard="act"
 )
 async def scale_service(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Change the number of a service's tasks."""
@@ -43,7 +43,11 @@ async def scale_service(api: RequestContext, request: ApiRequest) -> web.StreamR
 
 
 @ROUTES.add(
-    "POST", "/stackyard/services/{id}/restart", audit="service restart", tokens="stack", page="act"
+    "POST",
+    "/stackyard/services/{id}/restart",
+    audit="service restart",
+    tokens="stack",
+    dashboard="act",
 )
 async def restart_service(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Replace all tasks of a service, with the same settings."""
@@ -55,7 +59,7 @@ async def restart_service(api: RequestContext, request: ApiRequest) -> web.Strea
     "/stackyard/services/{id}/redeploy",
     audit="service redeploy",
     tokens="stack",
-    page="act",
+    dashboard="act",
 )
 async def redeploy_service(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Let a service run what its image's tag stands for now.

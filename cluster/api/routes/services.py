@@ -45,7 +45,7 @@ _MODES = ("replicated", "global", "replicated-job", "global-job")
 _STATUS_SINCE = ApiVersion(1, 41)
 
 
-@ROUTES.add("GET", "/services", tokens="stack", page="look", is_plain=True)
+@ROUTES.add("GET", "/services", tokens="stack", dashboard="look", is_plain=True)
 async def list_services(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """List the services that match the filters, with counts of tasks if requested."""
     state = api.state
@@ -67,7 +67,7 @@ async def list_services(api: RequestContext, request: ApiRequest) -> web.StreamR
     return raw_json_response(json_list(shown))
 
 
-@ROUTES.add("GET", "/services/{id}", tokens="stack", page="look", is_plain=True)
+@ROUTES.add("GET", "/services/{id}", tokens="stack", dashboard="look", is_plain=True)
 async def inspect_service(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Show one service, with the defaults of missing settings if requested."""
     insert_defaults = strict_flag(request.query, "insertDefaults")
@@ -98,7 +98,7 @@ def _update_action(query: Mapping[str, str]) -> str:
     return "service rollback" if query.get("rollback") == "previous" else "service update"
 
 
-@ROUTES.add("POST", "/services/{id}/update", audit=_update_action, tokens="stack", page="act")
+@ROUTES.add("POST", "/services/{id}/update", audit=_update_action, tokens="stack", dashboard="act")
 async def change_service(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Update a service's spec, or restore the previous one."""
     store = api.leased_store(request)
@@ -116,7 +116,7 @@ async def delete_service(api: RequestContext, request: ApiRequest) -> web.Stream
     return empty_response()
 
 
-@ROUTES.add("GET", "/services/{id}/logs", tokens="stack", page="look", is_plain=True)
+@ROUTES.add("GET", "/services/{id}/logs", tokens="stack", dashboard="look", is_plain=True)
 async def service_logs(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Stream the logs of a service's tasks from all nodes."""
     service = find_service(api.state, request.parameter("id"))
@@ -153,7 +153,7 @@ async def _requested_change(
 ) -> Callable[[Transaction], Accepted]:
     service_text = request.parameter("id")
     rolls_back = wants_rollback(request.query)
-    if api.caller.is_page and not rolls_back:
+    if api.caller.is_dashboard and not rolls_back:
         # it would store what stands for the values that it did not see
         raise InvalidArgument(
             "the dashboard does not see whole specs: use /stackyard/services/ID/scale, restart or "

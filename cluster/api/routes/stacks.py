@@ -50,7 +50,7 @@ from stack.engine_api.well_known import taken_by_local_network
 ROUTES = Routes()
 
 
-@ROUTES.add("GET", "/stacks", tokens="stack", page="look")
+@ROUTES.add("GET", "/stacks", tokens="stack", dashboard="look")
 async def list_stacks(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """List all stacks, also those that other clients deployed."""
     state, now = api.state, api.clock.now()
@@ -62,7 +62,7 @@ async def list_stacks(api: RequestContext, request: ApiRequest) -> web.StreamRes
     return json_response([stack_json(state, n, services[n], now) for n in sorted(services)])
 
 
-@ROUTES.add("GET", "/stacks/{name}", tokens="stack", page="look")
+@ROUTES.add("GET", "/stacks/{name}", tokens="stack", dashboard="look")
 async def inspect_stack(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Show one stack, or with ``try`` only whether the caller can use `try_revision`.
 
@@ -77,7 +77,7 @@ async def inspect_stack(api: RequestContext, request: ApiRequest) -> web.StreamR
     return json_response(stack_json(state, name, services, api.clock.now()))
 
 
-@ROUTES.add("GET", "/stacks/{name}/logs", tokens="stack", page="look", is_plain=True)
+@ROUTES.add("GET", "/stacks/{name}/logs", tokens="stack", dashboard="look", is_plain=True)
 async def stack_logs(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Stream the logs of all services of a stack, in frames also where they have a terminal."""
     name = request.parameter("name")
@@ -86,7 +86,7 @@ async def stack_logs(api: RequestContext, request: ApiRequest) -> web.StreamResp
     return await stream_logs(api, request, LogSelection(stack=name), TaskSpec())
 
 
-@ROUTES.add("GET", "/stacks/{name}/revisions", tokens="stack", page="look")
+@ROUTES.add("GET", "/stacks/{name}/revisions", tokens="stack", dashboard="look")
 async def stack_history(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """List the kept revisions of a stack, also of a removed one, the newest first."""
     state, name = api.state, request.parameter("name")
@@ -96,7 +96,7 @@ async def stack_history(api: RequestContext, request: ApiRequest) -> web.StreamR
     return json_response([revision_json(state, one) for one in reversed(revisions)])
 
 
-@ROUTES.add("GET", "/stacks/{name}/revisions/{number}", tokens="stack", page="look")
+@ROUTES.add("GET", "/stacks/{name}/revisions/{number}", tokens="stack", dashboard="look")
 async def inspect_revision(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Show a revision with the specs of its services, or ``present`` beside those of now."""
     state = api.state
@@ -189,7 +189,9 @@ def _check_named(api: RequestContext, wanted: Deployment) -> None:
         api.check_own("network", network.spec.name, network.spec.labels)
 
 
-@ROUTES.add("POST", "/stacks/{name}/rollback", audit="stack rollback", tokens="stack", page="act")
+@ROUTES.add(
+    "POST", "/stacks/{name}/rollback", audit="stack rollback", tokens="stack", dashboard="act"
+)
 async def return_to_revision(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Roll a stack back to a revision in one transaction."""
     store, name = api.store, request.parameter("name")

@@ -52,8 +52,8 @@ _BUILDKIT_SINCE = ApiVersion(1, 42)
 """Engines of this version and later enable BuildKit in clients by default."""
 
 
-@ROUTES.add("HEAD", "/_ping", owner="node", tokens="engine", page="look", is_plain=True)
-@ROUTES.add("GET", "/_ping", owner="node", tokens="engine", page="look", is_plain=True)
+@ROUTES.add("HEAD", "/_ping", owner="node", tokens="engine", dashboard="look", is_plain=True)
+@ROUTES.add("GET", "/_ping", owner="node", tokens="engine", dashboard="look", is_plain=True)
 async def ping(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Respond to a ping; the headers show the node's role."""
     headers = {**_PING_HEADERS, "Swarm": _swarm_header(api.node.info())}
@@ -62,7 +62,7 @@ async def ping(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     return web.Response(body=b"" if request.method == "HEAD" else b"OK", headers=headers)
 
 
-@ROUTES.add("GET", "/version", owner="node", tokens="engine", page="look", is_plain=True)
+@ROUTES.add("GET", "/version", owner="node", tokens="engine", dashboard="look", is_plain=True)
 async def version(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Show the versions of engine and daemon, and the API versions that are served here."""
     content = await api.engine.version()
@@ -79,7 +79,7 @@ async def version(api: RequestContext, request: ApiRequest) -> web.StreamRespons
     return json_response(content)
 
 
-@ROUTES.add("GET", "/info", owner="node", tokens="engine", page="look")
+@ROUTES.add("GET", "/info", owner="node", tokens="engine", dashboard="look")
 async def info(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Show the engine's information with that of the cluster."""
     path = await api.engine.path_for(request.http.raw_path)
@@ -104,7 +104,7 @@ async def containers(api: RequestContext, request: ApiRequest) -> web.StreamResp
     return await list_containers(api.engine, request)
 
 
-@ROUTES.add("GET", "/events", owner="node", page="look", is_plain=True)
+@ROUTES.add("GET", "/events", owner="node", dashboard="look", is_plain=True)
 async def events(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Stream the events of the engine and of the cluster."""
     redact = None if api.caller.sees_values else _without_values
@@ -172,7 +172,7 @@ def _swarm_part(api: RequestContext) -> dict[str, Any]:
     return part
 
 
-@ROUTES.add("GET", "/metrics", owner="node", page="look", is_plain=True)
+@ROUTES.add("GET", "/metrics", owner="node", dashboard="look", is_plain=True)
 async def show_metrics(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Show all metrics of this node, its engine and, on a manager, the cluster.
 

@@ -38,7 +38,7 @@ _FILTERS = ("id", "name", "label", "service", "node", "desired-state", "_up-to-d
 _STATES = frozenset(state.spelled for state in TaskState)
 
 
-@ROUTES.add("GET", "/tasks", tokens="stack", page="look", is_plain=True)
+@ROUTES.add("GET", "/tasks", tokens="stack", dashboard="look", is_plain=True)
 async def list_tasks(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """List the tasks that match the filters.
 
@@ -56,7 +56,7 @@ async def list_tasks(api: RequestContext, request: ApiRequest) -> web.StreamResp
     return raw_json_response(json_list(tasks + [_shown(api, a) for a in chosen.attachments()]))
 
 
-@ROUTES.add("GET", "/tasks/{id}", tokens="stack", page="look", is_plain=True)
+@ROUTES.add("GET", "/tasks/{id}", tokens="stack", dashboard="look", is_plain=True)
 async def inspect_task(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Show one task, or the attachment of a plain container to a network."""
     found = find_task_or_attachment(api.state, request.parameter("id"))
@@ -64,7 +64,7 @@ async def inspect_task(api: RequestContext, request: ApiRequest) -> web.StreamRe
     return raw_json_response(shown)
 
 
-@ROUTES.add("GET", "/tasks/{id}/logs", tokens="stack", page="look", is_plain=True)
+@ROUTES.add("GET", "/tasks/{id}/logs", tokens="stack", dashboard="look", is_plain=True)
 async def task_logs(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Stream the logs of a task from its node."""
     task = find_task_or_attachment(api.state, request.parameter("id"))
@@ -77,7 +77,7 @@ async def task_logs(api: RequestContext, request: ApiRequest) -> web.StreamRespo
 
 
 @ROUTES.add(
-    "POST", "/stackyard/tasks/{id}/restart", audit="task restart", tokens="stack", page="act"
+    "POST", "/stackyard/tasks/{id}/restart", audit="task restart", tokens="stack", dashboard="act"
 )
 async def replace_task(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Restart one task: a new one takes its place."""

@@ -13,7 +13,9 @@ from cluster.features.cron.admission import run_now
 ROUTES = Routes()
 
 
-@ROUTES.add("POST", "/stackyard/services/{id}/run", audit="service run", tokens="stack", page="act")
+@ROUTES.add(
+    "POST", "/stackyard/services/{id}/run", audit="service run", tokens="stack", dashboard="act"
+)
 async def run_service(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Start a run of a scheduled service now."""
     text = request.parameter("id")

@@ -18,14 +18,14 @@ from cluster.model.network_counters import CountedOnNode
 ROUTES = Routes()
 
 
-@ROUTES.add("POST", "/stackyard/diagnosis", audit=NOT_AUDITED, page="look", is_plain=True)
+@ROUTES.add("POST", "/stackyard/diagnosis", audit=NOT_AUDITED, dashboard="look", is_plain=True)
 async def diagnose(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Run a diagnosis on all nodes, which takes some seconds, and return its findings."""
     found = await api.node.diagnose(lambda: api.node.part(Doctor).diagnose())
     return json_response([all_members(finding) for finding in found])
 
 
-@ROUTES.add("GET", "/stackyard/networks/{id}/counters", page="look", is_plain=True)
+@ROUTES.add("GET", "/stackyard/networks/{id}/counters", dashboard="look", is_plain=True)
 async def show_counters(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Query the nodes in a network for its statistics, and list those that did not respond."""
     network = find_network(api.state, request.parameter("id"))

@@ -23,7 +23,7 @@ from cluster.store.state import ClusterState
 ROUTES = Routes()
 
 
-@ROUTES.add("GET", "/stackyard/entry", tokens="stack", page="look", is_plain=True)
+@ROUTES.add("GET", "/stackyard/entry", tokens="stack", dashboard="look", is_plain=True)
 async def show_proxy(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Show whether the proxy runs, and the routes of the services that the caller may see."""
     state, own = api.node.replica().view(), api.state.services

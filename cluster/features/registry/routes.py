@@ -49,7 +49,7 @@ class _PushBody(SpecStruct, frozen=True, kw_only=True, gc=False):
     digest: str = ""
 
 
-@ROUTES.add("GET", "/stackyard/images", page="look", is_plain=True)
+@ROUTES.add("GET", "/stackyard/images", dashboard="look", is_plain=True)
 async def list_images(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """List the images that were pushed to the cluster."""
     images = sorted(
@@ -153,7 +153,7 @@ async def prune(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     )
 
 
-@ROUTES.add("GET", "/stackyard/images/nodes", page="look", is_plain=True)
+@ROUTES.add("GET", "/stackyard/images/nodes", dashboard="look", is_plain=True)
 async def list_nodes(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Show how many images each node's engine has, and how many a prune would remove."""
     _ = api.store

@@ -35,7 +35,7 @@ DEFAULT_POINTS: Final = 240
 MAX_POINTS: Final = 1000
 
 
-@ROUTES.add("GET", "/stackyard/usage", tokens="stack", page="look", is_plain=True)
+@ROUTES.add("GET", "/stackyard/usage", tokens="stack", dashboard="look", is_plain=True)
 async def show_usage(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Show the newest sample of every node, or of what the query names."""
     state, query = api.state, request.query
@@ -66,7 +66,7 @@ async def show_usage(api: RequestContext, request: ApiRequest) -> web.StreamResp
     )
 
 
-@ROUTES.add("GET", "/stackyard/usage/history", tokens="stack", page="look", is_plain=True)
+@ROUTES.add("GET", "/stackyard/usage/history", tokens="stack", dashboard="look", is_plain=True)
 async def show_history(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Show what a node, service or task has used in the last day; without one, each node."""
     series = _series(api, request.query)

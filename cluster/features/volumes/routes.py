@@ -38,7 +38,7 @@ ROUTES = Routes()
     "/stackyard/volumes",
     audit=lambda query: NOT_AUDITED if "sizes" in query else None,
     tokens="stack",
-    page="look",
+    dashboard="look",
 )
 async def list_volumes(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """List the named volumes of all nodes; with ``sizes`` the nodes add up their files.
@@ -174,7 +174,7 @@ async def take_data(api: RequestContext, request: ApiRequest) -> web.StreamRespo
     return empty_response(204)
 
 
-@ROUTES.add("GET", "/stackyard/volume-jobs/{id}", page="look", is_plain=True)
+@ROUTES.add("GET", "/stackyard/volume-jobs/{id}", dashboard="look", is_plain=True)
 async def show_job(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Show how far a job on a volume is."""
     job = api.node.leading_part(VolumeControl).job(request.parameter("id"))

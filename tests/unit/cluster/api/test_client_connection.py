@@ -111,7 +111,7 @@ async def test_a_persistent_connection_can_be_upgraded_later(tmp_path: Path) -> 
         writer.close()
 
 
-async def test_requests_of_the_page_are_never_relayed(tmp_path: Path) -> None:
+async def test_requests_of_the_dashboard_are_never_relayed(tmp_path: Path) -> None:
     cookie = b"\r\nCookie: a=b; __Host-stackyard=stk_x\r\nUpgrade"
     async with _front(tmp_path, _echo) as socket:
         reader, writer = await asyncio.open_unix_connection(str(socket))

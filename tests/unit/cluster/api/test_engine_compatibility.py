@@ -119,7 +119,9 @@ async def test_requests_are_translated_on_their_way_to_an_older_engine(with_engi
     assert answer[1]["message"].startswith("platforms: needs an engine")
 
 
-async def test_the_page_cannot_create_a_container_on_an_older_engine(with_engine: Client) -> None:
+async def test_the_dashboard_cannot_create_a_container_on_an_older_engine(
+    with_engine: Client,
+) -> None:
     endpoints = {"EndpointsConfig": {"one": {}, "two": {}}}
     async with with_engine.session.post(
         f"http://d/v1.45{CREATE}",

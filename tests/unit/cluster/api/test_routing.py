@@ -36,7 +36,7 @@ def test_a_route_that_writes_must_name_its_audit_action() -> None:
 
 def test_a_route_with_an_audit_action_is_not_for_read_only_tokens() -> None:
     with pytest.raises(AssertionError, match="GET /things: does more than look"):
-        RouteTable((Route("GET", "/things", handler, audit="thing save", page="look"),))
+        RouteTable((Route("GET", "/things", handler, audit="thing save", dashboard="look"),))
 
 
 @pytest.mark.with_features

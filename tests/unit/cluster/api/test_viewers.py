@@ -150,7 +150,9 @@ async def test_viewers_see_no_secret_values(api: HeaderClient, who: str) -> None
     headers = PAGE if who == "the page" else {}
     if not headers:
         await use_read_only_token(api)
-    seen = await responses_to(api, (one for one in ROUTES.routes if one.page == "look"), **headers)
+    seen = await responses_to(
+        api, (one for one in ROUTES.routes if one.dashboard == "look"), **headers
+    )
     for path, (_, text) in seen.items():
         assert SECRET not in text, path
         assert "b3Blbi1zZXNhbWU" not in text, path
@@ -187,7 +189,7 @@ async def test_events_show_an_exec_without_its_command(api: HeaderClient) -> Non
 async def test_a_read_only_token_changes_nothing(api: HeaderClient) -> None:
     await use_read_only_token(api)
     for route in ROUTES.routes:
-        if route.page == "look":
+        if route.dashboard == "look":
             continue
         path = route.pattern.replace("{id}", "shop_web").replace("{name}", "shop")
         status, said = await api(route.method, path, {})
@@ -201,7 +203,7 @@ async def test_a_read_only_token_changes_nothing(api: HeaderClient) -> None:
     assert "read-only" in entries[0]["Refusal"]
 
 
-async def test_the_page_may_send_only_its_own_requests(api: HeaderClient) -> None:
+async def test_the_dashboard_may_send_only_its_own_requests(api: HeaderClient) -> None:
     for method, path in (
         ("POST", "/containers/create"),
         ("GET", "/containers/json"),
@@ -227,7 +229,7 @@ async def test_another_page_in_the_same_browser_makes_no_changes(
     assert (await api("POST", "/services/create", evil, **own))[0] == 201
 
 
-async def test_the_page_cannot_store_a_redacted_spec(api: HeaderClient) -> None:
+async def test_the_dashboard_cannot_store_a_redacted_spec(api: HeaderClient) -> None:
     _, [service] = await api("GET", "/services", **PAGE)
     path = f"/services/shop_web/update?version={service['Version']['Index']}"
     status, said = await api("POST", path, service["Spec"], **PAGE)
@@ -239,7 +241,7 @@ async def spec(api: HeaderClient) -> Any:
     return service["Spec"]
 
 
-async def test_scaling_and_restarting_from_the_page_keep_variables(api: HeaderClient) -> None:
+async def test_scaling_and_restarting_from_the_dashboard_keep_variables(api: HeaderClient) -> None:
     before = await spec(api)
     path = "/stackyard/services/shop_web"
     assert await api("POST", f"{path}/scale", {"Replicas": 5}, **PAGE) == (200, {"Warnings": []})

@@ -1,4 +1,4 @@
-// The dashboard's pure modules; `test_page_modules.py` runs this with Node.
+// The dashboard's pure modules; `test_dashboard_modules.py` runs this with Node.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";

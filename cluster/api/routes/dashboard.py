@@ -1,7 +1,7 @@
 """Handles the session of the dashboard: who its user is, and what they may do.
 
-`page_session` recognizes the requests of a session, and `request_handler` signs in and out, since
-both need no credentials.
+`dashboard_session` recognizes the requests of a session, and `request_handler` signs in and out,
+since both need no credentials.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ from aiohttp import web
 
 from cluster.api.authentication import Caller
 from cluster.api.context import RequestContext
+from cluster.api.dashboard_session import csrf_token, has_tls, sign_in, sign_out, token_of_cookie
 from cluster.api.error_response import empty_response, json_response
-from cluster.api.page_session import csrf_token, has_tls, sign_in, sign_out, token_of_cookie
 from cluster.api.payloads.decoding import decode_body
 from cluster.api.request import ApiRequest
 from cluster.api.routing import Routes
@@ -31,7 +31,7 @@ class _SignIn(SpecStruct, frozen=True, kw_only=True, gc=False):
     token: str = ""
 
 
-@ROUTES.add("GET", "/ui/session", owner="node", tokens="engine", page="look", is_plain=True)
+@ROUTES.add("GET", "/ui/session", owner="node", tokens="engine", dashboard="look", is_plain=True)
 async def show_session(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Show who uses the dashboard, and the token that its changes have to carry.
 
@@ -40,7 +40,7 @@ async def show_session(api: RequestContext, request: ApiRequest) -> web.StreamRe
             the browser could use them.
         NotManager: this node has nothing to show.
     """
-    if not api.caller.is_page:
+    if not api.caller.is_dashboard:
         raise Unauthenticated("sign in with a token, or use `stack dashboard`")
     try:
         api.node.replica()

@@ -93,7 +93,7 @@ async def browser(tmp_path: Path) -> AsyncIterator[Browser]:
             yield Browser(session, url, node)
 
 
-async def test_a_token_opens_the_page_until_it_is_removed(browser: Browser) -> None:
+async def test_a_token_opens_the_dashboard_until_it_is_removed(browser: Browser) -> None:
     assert (await browser("GET", "/ui/session"))[0] == 401
     assert (await browser("GET", "/services"))[0] == 401
     user = await browser.sign_in(await browser.token("tv"))
@@ -115,7 +115,7 @@ async def test_signing_out_needs_no_valid_token(browser: Browser) -> None:
     assert (status, "needs a deploy token" in said["message"]) == (401, True)
 
 
-async def test_a_stream_to_the_page_ends_when_its_token_is_removed(browser: Browser) -> None:
+async def test_a_stream_to_the_dashboard_ends_when_its_token_is_removed(browser: Browser) -> None:
     await browser.sign_in(await browser.token("ci", "shop"))
     await browser.node.memory.update(add_service)
     url = f"{browser._url}/services/shop_web/logs?stdout=1&follow=1"
@@ -181,7 +181,7 @@ async def test_the_authorization_header_takes_precedence_over_the_cookie(browser
     assert status == 401
 
 
-async def test_opening_the_page_without_a_session_is_not_logged(
+async def test_opening_the_dashboard_without_a_session_is_not_logged(
     browser: Browser, capsys: pytest.CaptureFixture[str]
 ) -> None:
     for path in ("/ui/session", "/nodes"):

@@ -1,4 +1,4 @@
-"""Runs the tests of the dashboard's pure modules, which are in `page_modules.mjs`."""
+"""Runs the tests of the dashboard's pure modules, which are in `dashboard_modules.mjs`."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 
 from stack.engine_api.rollout_rules import AFTER_FAILURE, ROLLBACK_TO
 
-PAGE = Path(__file__).parents[4] / "cluster/api/page"
+PAGE = Path(__file__).parents[4] / "cluster/api/dashboard"
 LIMIT_S = 60
 
 
@@ -21,7 +21,7 @@ def test_pure_modules(tmp_path: Path) -> None:
     (tmp_path / "package.json").write_text('{"type": "module"}')  # as browsers read them
     notes = {"AFTER_FAILURE": AFTER_FAILURE, "ROLLBACK_TO": ROLLBACK_TO}
     done = subprocess.run(
-        ["node", "--test", str(Path(__file__).with_name("page_modules.mjs"))],
+        ["node", "--test", str(Path(__file__).with_name("dashboard_modules.mjs"))],
         env={**os.environ, "PAGE": str(tmp_path / "page"), **notes},
         capture_output=True,
         text=True,

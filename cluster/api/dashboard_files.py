@@ -22,9 +22,9 @@ ROOT: Final = "/ui/"
 """Where the dashboard is."""
 
 SESSION: Final = "/ui/session"
-"""The one path below it that is no file (`cluster.api.routes.page`)."""
+"""The one path below it that is no file (`cluster.api.routes.dashboard`)."""
 
-_DIRECTORY: Final = Path(__file__).parent / "page"
+_DIRECTORY: Final = Path(__file__).parent / "dashboard"
 _TYPES: Final = {
     ".html": "text/html; charset=utf-8",
     ".js": "text/javascript; charset=utf-8",
@@ -47,12 +47,12 @@ SECURITY_HEADERS: Final[Mapping[str, str]] = {
 """What the dashboard may do in a browser: load its own files and use the API it came from."""
 
 
-def is_page_file(path: str) -> bool:
+def is_dashboard_file(path: str) -> bool:
     """Whether a path is a file of the dashboard, which needs no credentials, not its session."""
     return path == ROOT.rstrip("/") or (path.startswith(ROOT) and path != SESSION)
 
 
-class PageFile:
+class DashboardFile:
     """One file in memory."""
 
     def __init__(self, path: Path) -> None:
@@ -66,12 +66,12 @@ class PageFile:
         return gzip.compress(self.body, mtime=0)
 
 
-class PageFiles:
+class DashboardFiles:
     """The files of the dashboard by their paths below ``/ui/``."""
 
     def __init__(self, directory: Path = _DIRECTORY) -> None:
         self._files = {
-            path.relative_to(directory).as_posix(): PageFile(path)
+            path.relative_to(directory).as_posix(): DashboardFile(path)
             for path in sorted(directory.rglob("*"))
             if path.is_file() and path.suffix in _TYPES
         }

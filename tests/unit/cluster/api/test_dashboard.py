@@ -11,7 +11,7 @@ from stack.engine_api.well_known import PAGE_HEADER
 from tests.unit.cluster.api.api_client import Client
 
 
-async def test_the_page_has_a_strict_content_security_policy(api: Client) -> None:
+async def test_the_dashboard_has_a_strict_content_security_policy(api: Client) -> None:
     async with api.session.get("http://d/ui/") as answer:
         text = await answer.text()
         headers = answer.headers
@@ -40,9 +40,9 @@ async def test_a_library_is_compressed_and_cached(api: Client) -> None:
 @pytest.mark.parametrize(
     "path",
     [
-        "/ui/../page_files.py",
-        "/ui/%2e%2e/page_files.py",
-        "/ui/..%2fpage_files.py",
+        "/ui/../dashboard_files.py",
+        "/ui/%2e%2e/dashboard_files.py",
+        "/ui/..%2fdashboard_files.py",
         "/ui//etc/passwd",
         "/ui/vendor",
         "/ui/vendor/",

@@ -31,7 +31,7 @@ COOKIE: Final = "__Host-stackyard"
 _ATTRIBUTES: Final = "Path=/; Secure; HttpOnly; SameSite=Strict"
 
 
-def is_page(http: web.BaseRequest) -> bool:
+def is_dashboard(http: web.BaseRequest) -> bool:
     """Whether a request comes from the dashboard."""
     return PAGE_HEADER in http.headers or bool(token_of_cookie(http))
 

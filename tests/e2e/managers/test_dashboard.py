@@ -16,7 +16,7 @@ import pytest
 
 from tests.support.browser import WIDE, WatchedPage, chromium, opened
 from tests.support.certificates import TestAuthority
-from tests.support.page_server import page_address
+from tests.support.dashboard_server import dashboard_address
 from tools.lab.client_host import ClientHost
 from tools.lab.cluster import idle, lean, wait_for
 from tools.lab.manager_group import MANAGERS, WORKERS, ManagerGroup, healed
@@ -101,11 +101,11 @@ class Shop:
     browser: Browser
 
     @contextmanager
-    def page_at(self, host: int, size: tuple[int, int] = WIDE) -> Iterator[View]:
+    def dashboard_at(self, host: int, size: tuple[int, int] = WIDE) -> Iterator[View]:
         """Open the dashboard of a manager through `stack dashboard`."""
         socket = self.group.lab.host(host).stackd_socket
         with (
-            page_address(socket, self.client.argv()) as address,
+            dashboard_address(socket, self.client.argv()) as address,
             opened(self.browser, address, size=size) as watched,
         ):
             watched.page.locator("h1").wait_for()
@@ -186,7 +186,7 @@ def shop(five_hosts: ManagerGroup) -> Iterator[Shop]:
 def view(shop: Shop) -> Iterator[View]:
     """The dashboard of a manager that does not lead."""
     leader = shop.group.leader()
-    with shop.page_at(next(host for host in MANAGERS if host != leader)) as view:
+    with shop.dashboard_at(next(host for host in MANAGERS if host != leader)) as view:
         yield view
 
 
@@ -195,7 +195,7 @@ def test_every_view_shows_its_data_and_markup_stays_text(shop: Shop, view: View)
 
 
 def test_nothing_is_clipped_on_a_phone(shop: Shop) -> None:
-    with shop.page_at(MANAGERS[0], PHONE) as view:
+    with shop.dashboard_at(MANAGERS[0], PHONE) as view:
         visit_all(shop, view)
         view.watched.page.locator("main p").last.evaluate("one => one.style.width = '500px'")
         assert view.watched.clipped()
@@ -249,7 +249,7 @@ def test_a_failed_update_shows_its_reason_and_the_way_back(shop: Shop) -> None:
     deploy("true", "true")
     [good] = shop.group.wait_running(name, 1)
     try:
-        with shop.page_at(MANAGERS[0], PHONE) as view:
+        with shop.dashboard_at(MANAGERS[0], PHONE) as view:
             deploy("true", "echo no $$((6 * 7)); false")
             view.go(shop.service(name), "health check failed", "no 42", "stack rollback blog 1")
             deploy("echo missing $$((2 * 4)); exit 3", "true")
@@ -296,7 +296,7 @@ def test_a_cron_job_shows_its_runs_and_is_run_by_a_button(shop: Shop) -> None:
     job = {**lean(), "command": [MARKUP], "x-stack": {"schedule": "0 3 29 2 *"}}
     del job["deploy"]
     shop.group.deploy("night", {"job": job})
-    with shop.page_at(MANAGERS[0]) as view:
+    with shop.dashboard_at(MANAGERS[0]) as view:
         view.go(shop.service("night_job"), "scheduled", "0 3 29 2 *", "next run", "No runs yet")
         view.act("Run now", said="night_job runs")
         view.go(shop.service("night_job"), "last run failed", "by hand", MARKUP)
@@ -315,7 +315,7 @@ def test_the_backups_of_a_volume_and_their_restore_test_are_shown(shop: Shop) ->
         "a restore test",
         lambda: not group.stack("backup", "verify", "kept_rows", code=None).returncode,
     )
-    with shop.page_at(MANAGERS[0], PHONE) as view:
+    with shop.dashboard_at(MANAGERS[0], PHONE) as view:
         view.go("volumes", "Kept on", "healthy", "It is not backed up off-site")
         view.go("", "kept_rows", "is not backed up off-site")
     group.stack("rm", "kept")
@@ -346,7 +346,7 @@ def test_the_dashboard_continues_after_the_leader_was_killed(shop: Shop) -> None
     leader = group.leader()
     follower = next(host for host in MANAGERS if host != leader)
     service = shop.service("shop_db")
-    with shop.page_at(leader) as lost, shop.page_at(follower) as kept:
+    with shop.dashboard_at(leader) as lost, shop.dashboard_at(follower) as kept:
         lost.go("nodes", "5 nodes, all ready")
         kept.go("nodes", "5 nodes, all ready")
         with healed(group):

@@ -1,6 +1,6 @@
 """The dashboard in a browser: through ``stack ui`` over the socket and SSH, and over TCP.
 
-What it looks like is tried in `tests/e2e/managers/test_page.py`.
+What it looks like is tried in `tests/e2e/managers/test_dashboard.py`.
 """
 
 from __future__ import annotations

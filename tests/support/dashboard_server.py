@@ -13,7 +13,7 @@ STOP_LIMIT_S = 20
 
 
 @contextlib.contextmanager
-def page_address(socket: Path, place: Sequence[str] = ()) -> Iterator[str]:
+def dashboard_address(socket: Path, place: Sequence[str] = ()) -> Iterator[str]:
     """Run `stack dashboard` for the API at `socket`, and give the address that it prints.
 
     The address lets one browser in. `place` is a command that runs another one elsewhere.

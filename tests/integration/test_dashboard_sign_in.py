@@ -18,7 +18,7 @@ from stack.engine.dashboard_relay import DashboardRelay
 from stack.engine.endpoint import Endpoint
 from tests.support.browser import chromium
 from tests.support.remote_engine import remote_engine
-from tests.unit.cluster.api.test_page_session import Browser
+from tests.unit.cluster.api.test_dashboard_session import Browser
 from tests.unit.cluster.api.test_unauthenticated import accepting_tokens
 
 if TYPE_CHECKING:
@@ -79,7 +79,7 @@ def manager(tmp_path: Path) -> Iterator[Manager]:
         yield Manager(url, token, remove)
 
 
-def test_a_pasted_token_opens_the_page_until_it_is_removed(manager: Manager) -> None:
+def test_a_pasted_token_opens_the_dashboard_until_it_is_removed(manager: Manager) -> None:
     with chromium() as browser:
         context = browser.new_context(ignore_https_errors=True)
         page = context.new_page()
