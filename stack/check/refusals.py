@@ -8,20 +8,18 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
+from stack.check.project import Place
+from stack.compose.loader import Loaded
+from stack.compose.tree import Mapping as Tree
 from stack.compose.tree import entries_at, items_at, text_at
 from stack.engine.payloads import Json
 from stack.engine_api.well_known import EXTENSION_LABEL, PLAIN_IMAGE
 from stack.errors import ComposeError
 from stack.translate.stack_spec import StackSpec, stack_spec
-
-if TYPE_CHECKING:
-    from stack.check.project import Place
-    from stack.compose.loader import Loaded
-    from stack.compose.tree import Mapping as Tree
 
 _INSTEAD: Final = {
     ("service", "Name"): "rename the service; an alias in its networks can keep the old name",

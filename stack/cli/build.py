@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import os
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 import click
 
 from stack.check.refusals import misnamed_images
 from stack.cli.deployable import deployable
+from stack.compose.builds import Build
 from stack.console.command_context import api_client
+from stack.console.image_options import ImageOptions
 from stack.console.project import ProjectOptions, load_project, project_options
 from stack.console.terminal import show_progress
 from stack.deploy.build import build_images, images_without_registry, pin_images
@@ -22,10 +23,6 @@ from stack.engine.local_engine import LocalEngine, find_local_engine
 from stack.errors import ComposeError, EngineError
 from stack.features.registry.push import as_if_pushed, check_server, push_images
 from stack.translate.stack_spec import StackSpec
-
-if TYPE_CHECKING:
-    from stack.compose.builds import Build
-    from stack.console.image_options import ImageOptions
 
 
 @click.command()

@@ -4,6 +4,11 @@ from __future__ import annotations
 
 import click
 
+from stack.check.check import check as find
+from stack.check.report import json_report, text_report
+from stack.check.rule import Severity
+from stack.check.rules import RULES
+from stack.check.sarif import sarif_report
 from stack.console.project import ProjectOptions, source_options
 from stack.console.terminal import say
 from stack.errors import UsageError
@@ -51,12 +56,6 @@ def check(
     Reports errors in the files, and settings that do not work as on one machine, with a suggested
     fix for each. Several FILEs are merged, as with -c. Nothing is sent to a cluster.
     """
-    from stack.check.check import check as find
-    from stack.check.report import json_report, text_report
-    from stack.check.rule import Severity
-    from stack.check.rules import RULES
-    from stack.check.sarif import sarif_report
-
     known = {rule.id for rule in RULES}
     for rule_id in ignored:
         if rule_id not in known:

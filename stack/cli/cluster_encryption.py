@@ -11,7 +11,7 @@ from stack.console.command_context import pass_client
 from stack.console.terminal import say
 from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient
-from stack.engine.payloads import Json, Node
+from stack.engine.payloads import Json, Node, node_name
 from stack.engine_api.well_known import (
     DEFAULT_ENCRYPTION_PORT,
     ENCRYPT_LABEL,
@@ -50,7 +50,7 @@ def encryption(client: EngineClient, *, rotate: bool, port: int | None) -> None:
         labels = {**(found["Spec"].get("Labels") or {}), ENCRYPTION_PORT_LABEL: str(port)}
         client.update_cluster(found["Version"]["Index"], {**found["Spec"], "Labels": labels})
     for node in sorted(client.nodes(), key=_name) if rotate else ():
-        say(f"{_name(node)}: {_rotate(client, Poller(), node)}")
+        say(f"{node_name(node)}: {_rotate(client, Poller(), node)}")
     for line in list(summary(client)) or ["No network is encrypted with WireGuard."]:
         say(line)
 
@@ -86,7 +86,7 @@ def summary(client: EngineClient) -> Iterator[str]:
         yield f"Not encrypted: {_named(plain)}"
     nodes: dict[str, list[str]] = {}
     for node in () if has_token else client.nodes():
-        nodes.setdefault(_wireguard(node).get("Implementation", ""), []).append(_name(node))
+        nodes.setdefault(_wireguard(node).get("Implementation", ""), []).append(node_name(node))
     for kind, names in sorted(nodes.items(), reverse=True):
         what = {"": "no WireGuard", "kernel": "the kernel's WireGuard"}.get(kind, kind)
         yield f"Nodes with {what}: {_named(names)}"
@@ -101,7 +101,7 @@ def _rotate(client: EngineClient, poller: Poller, node: Node) -> str:
         return f"is {node['Status']['State']}, and replaces its key when it comes back"
     poller.wait_until(
         lambda: _key_of(client.node(node["ID"])) not in {key, ""},
-        lambda: StackError(f"node {_name(node)} has not replaced its key: see its log"),
+        lambda: StackError(f"node {node_name(node)} has not replaced its key: see its log"),
         ROTATION_TIMEOUT_S,
     )
     _retire(client, poller, node["ID"], "")
@@ -133,10 +133,6 @@ def _wireguard(node: Node) -> Json:
 
 def _key_of(node: Node) -> str:
     return str(_wireguard(node).get("PublicKey", ""))
-
-
-def _name(node: Node) -> str:
-    return str((node.get("Description") or {}).get("Hostname") or node["ID"])
 
 
 def _named(names: list[str]) -> str:

@@ -14,6 +14,7 @@ from stack.console.files import read_text
 from stack.console.terminal import say
 from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient
+from stack.engine.payloads import node_name
 from stack.errors import StackError, UsageError
 
 _ROTATION_TIMEOUT_S = 120.0
@@ -65,7 +66,7 @@ def ca(
         return
     Poller().wait_until(lambda: _is_rotated(client), _timeout, _ROTATION_TIMEOUT_S)
     behind = [
-        str((node.get("Description") or {}).get("Hostname") or node["ID"])
+        node_name(node)
         for node in client.nodes()
         if (node.get("Status") or {}).get("State") == "down"
     ]

@@ -13,13 +13,14 @@ from stack.console.command_context import pass_client, print_warnings
 from stack.console.confirmation import confirm, yes_option
 from stack.console.duration_type import seconds_option
 from stack.console.terminal import one_line, say
+from stack.engine.client import EngineClient
 from stack.engine.payloads import Node
 from stack.errors import StackError, UsageError
 from stack.features.backups.cluster import write_backup
 from stack.features.backups.offsite import passphrase_option
+from stack.hosts.upgrade_order import is_older, member_of
 
 if TYPE_CHECKING:
-    from stack.engine.client import EngineClient
     from stack.hosts.package import Packages
 
 
@@ -106,8 +107,6 @@ def _check_release(
     client: EngineClient, nodes: list[Node], packages: Packages, *, is_named: bool
 ) -> None:
     """Refuse a release that cannot run the cluster, and going back by accident."""
-    from stack.hosts.upgrade_order import is_older, member_of
-
     needs = client.cluster().get("StackyardNeeds") or {}
     if needs.get("Format", 1) > packages.stored_format:
         raise StackError(

@@ -8,21 +8,21 @@ from __future__ import annotations
 
 import json
 import sys
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 import msgspec
 
+from stack.compose.loader import load
+from stack.compose.render import as_written, escaped, render, service_hashes
+from stack.compose.resolve import Options, Resolved, resolve
+from stack.compose.source import Source
+from stack.compose.tree import Notice
 from stack.compose.yaml_output import write_yaml
 from stack.console.files import write_private
 from stack.console.option_groups import option_group
 from stack.console.project import ProjectOptions, load_project, project_options, report
 from stack.errors import ComposeError, UsageError
-
-if TYPE_CHECKING:
-    from stack.compose.resolve import Resolved
-    from stack.compose.source import Source
-    from stack.compose.tree import Notice
 
 _LISTS = ("services", "volumes", "networks", "images", "profiles")
 
@@ -121,8 +121,6 @@ def config(**values: Any) -> None:
 
 
 def _project(options: _Options) -> str:
-    from stack.compose.resolve import Options, resolve
-
     project = options.project
     source = project.source()
     resolved = resolve(
@@ -155,7 +153,6 @@ def _report_as_deployed(
     A project that cannot be deployed can still be printed: its error is a warning.
     """
     from stack.check.refusals import refusals, translated
-    from stack.compose.loader import load
 
     project = options.project
     try:
@@ -176,8 +173,6 @@ def _report_as_deployed(
 
 
 def _text(resolved: Resolved, options: _Options) -> str:
-    from stack.compose.render import as_written, escaped, render
-
     lists, hashed = options.lists, options.hashed
     if lists == "profiles":
         return "\n".join(resolved.all_profiles)
@@ -197,8 +192,6 @@ def _text(resolved: Resolved, options: _Options) -> str:
 
 
 def _hashes(shown: Any, names: str) -> str:
-    from stack.compose.render import service_hashes
-
     hashes = service_hashes(shown)
     selected = list(hashes) if names == "*" else names.split(",")
     for name in selected:

@@ -7,13 +7,13 @@
 from __future__ import annotations
 
 import functools
-from typing import TYPE_CHECKING
 
 import click
 import msgspec
 
 from stack.check.refusals import misnamed_images, translated
 from stack.cli.deployable import apply_rules, deployable
+from stack.compose.source import open_file
 from stack.console.command_context import api_client, print_warnings
 from stack.console.image_options import ImageOptions, image_options
 from stack.console.output.deploy_output import JsonLines, Output, output_option
@@ -22,14 +22,13 @@ from stack.console.wait_options import lock_options, waiting_options
 from stack.deploy.deployment import Deployment, DeployOptions
 from stack.deploy.events import AddressEvent, WarningEvent
 from stack.deploy.options import StackOptions, WaitOptions
+from stack.deploy.plan_file import PlanFile, read_plan
+from stack.deploy.trial import try_stack
+from stack.engine.client import EngineClient
 from stack.engine_api.extensions import routes_of
 from stack.engine_api.rollout_rules import LONGEST_ROLLOUT_S
 from stack.errors import StackError, UsageError
-
-if TYPE_CHECKING:
-    from stack.deploy.plan_file import PlanFile
-    from stack.engine.client import EngineClient
-    from stack.translate.stack_spec import StackSpec
+from stack.translate.stack_spec import StackSpec
 
 _EXIT_CODES = """\b
 Exit codes:
@@ -116,7 +115,6 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
         client = api_client(ctx)
         if dry_run:
             from stack.cli.diff import show_differences  # other deployments do not need it
-            from stack.deploy.trial import try_stack
 
             print_warnings(try_stack(client, wanted, prune=stack_options.prune))
             changes_form = "json" if isinstance(output, JsonLines) else "text"
@@ -156,9 +154,6 @@ def _check_times(waiting: WaitOptions) -> None:
 
 
 def _read_plan(path: str) -> PlanFile:
-    from stack.compose.source import open_file
-    from stack.deploy.plan_file import read_plan  # few deployments have a plan
-
     try:
         with open_file(path) as file:
             return read_plan(file.read(), path)

@@ -7,17 +7,14 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from stack.check.refusals import Refusal, refusals, translated
+from stack.compose.loader import Loaded
 from stack.console.project import report
+from stack.engine.client import EngineClient
 from stack.errors import ComposeError, StackError
 from stack.translate.object_names import stack_label
 from stack.translate.stack_spec import StackSpec
-
-if TYPE_CHECKING:
-    from stack.compose.loader import Loaded
-    from stack.engine.client import EngineClient
 
 
 def deployable(loaded: Loaded, connect: Callable[[], EngineClient], *, strict: bool) -> StackSpec:

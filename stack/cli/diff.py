@@ -12,7 +12,6 @@ from stack.cli.deployable import deployable
 from stack.console.command_context import api_client, print_warnings
 from stack.console.files import write_private
 from stack.console.image_options import ImageOptions, image_options
-from stack.console.output.listings import node_name
 from stack.console.project import ProjectOptions, load_project, project_options
 from stack.console.terminal import say
 from stack.deploy.differences import ObjectChange, changes_of, text_lines
@@ -20,6 +19,7 @@ from stack.deploy.plan import ObservedStack, make_plan
 from stack.deploy.plan_file import plan_file
 from stack.deploy.stack_reader import read_stack
 from stack.engine.client import EngineClient
+from stack.engine.payloads import node_name
 from stack.errors import UsageError
 from stack.translate.object_names import stack_label
 from stack.translate.stack_spec import StackSpec

@@ -6,15 +6,12 @@ The server validates the filters; the keys and values here are for help and comp
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING
 
 import click
 
 from stack.console.option_groups import Decorator, option_group
+from stack.engine.client import EngineClient
 from stack.errors import UsageError
-
-if TYPE_CHECKING:
-    from stack.engine.client import EngineClient
 
 Wanted = Mapping[str, Sequence[str]]
 """The values of each key, in the order of the command line."""

@@ -16,13 +16,12 @@ import msgspec
 from stack.cli.stack_argument import stack_here
 from stack.console.command_context import parse_since, pass_client
 from stack.console.option_groups import option_group
-from stack.console.output.listings import node_name
 from stack.console.service_names import add_full_names, services_called
 from stack.console.terminal import one_line
 from stack.engine.client import EngineClient
 from stack.engine.log_lines import LogLine
 from stack.engine.log_order import in_order_of_time
-from stack.engine.payloads import Json, Service
+from stack.engine.payloads import Json, Service, node_name
 from stack.errors import NotFound, StackError
 from stack.translate.object_names import stack_label
 

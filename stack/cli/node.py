@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from copy import deepcopy
-from typing import TYPE_CHECKING
 
 import click
 
@@ -12,14 +11,13 @@ from stack.cli.filters import NODE_KEYS, Wanted, filter_option, of_tasks, within
 from stack.cli.node_hosts import add, uninstall
 from stack.console.command_context import now_s, pass_client, print_warnings
 from stack.console.duration_type import seconds_option
-from stack.console.output.listings import node_name, show_tasks
+from stack.console.output.listings import show_tasks
 from stack.console.output.tables import Listing, list_options, object_format_option, show_objects
 from stack.console.terminal import say
-from stack.engine.payloads import Json, Node
+from stack.engine.client import EngineClient
+from stack.engine.payloads import Json, Node, node_name
 from stack.errors import EngineError, NotFound, OutOfSequence, StackError, UsageError
-
-if TYPE_CHECKING:
-    from stack.engine.client import EngineClient
+from stack.features.volumes.transfers import move_volume
 
 _COLUMNS = {
     "ID": "ID",
@@ -253,8 +251,6 @@ def drain(
     """
     found = [_find(client, name) for name in names]
     if move_volumes:
-        from stack.features.volumes.transfers import move_volume  # other commands do not need it
-
         try:
             for one in found:  # all first: no volume may move to a node that is drained next
                 _set_availability(client, one, "pause")

@@ -14,11 +14,15 @@ from stack.console.command_context import api_client, context_of, given_context,
 from stack.console.confirmation import confirm, yes_option
 from stack.console.duration_type import seconds_option
 from stack.console.terminal import say
+from stack.engine.client import EngineClient
+from stack.engine.endpoint import DOCKER_SOCKET
+from stack.engine.own_cluster import cluster_file, own_cluster, remember_cluster
+from stack.engine_api.well_known import ENCRYPT_LABEL
 from stack.errors import EngineUnreachable, StackError, UsageError
+from stack.features.volumes.transfers import move_volume
+from stack.hosts.destination import Destination, parse_destination
 
 if TYPE_CHECKING:
-    from stack.engine.client import EngineClient
-    from stack.hosts.destination import Destination
     from stack.hosts.fleet import Fleet
     from stack.hosts.host import Host
 
@@ -98,8 +102,6 @@ def uninstall(
     Volumes with data are named first, and nothing happens until --volumes says what becomes of
     them. With the last manager the cluster ends. Run it again to finish what has failed.
     """
-    from stack.engine.own_cluster import own_cluster
-    from stack.features.volumes.transfers import move_volume  # slow to import
     from stack.hosts.removal import Removal
 
     client = _cluster(ctx)
@@ -123,7 +125,6 @@ def uninstall(
 
 
 def _with_address(text: str) -> tuple[Destination, str]:
-    from stack.hosts.destination import parse_destination
     from stack.hosts.steps import checked_address
 
     host, has_address, address = text.partition("=")
@@ -136,8 +137,6 @@ def _with_address(text: str) -> tuple[Destination, str]:
 
 def _cluster(ctx: click.Context) -> EngineClient | None:
     """Connect to the cluster that commands go to; None if they go to a Docker Engine by default."""
-    from stack.engine.endpoint import DOCKER_SOCKET
-
     client, followed = api_client(ctx), context_of(ctx)
     is_named = ctx.obj or os.environ.get("DOCKER_HOST") or (followed and not followed.is_current)
     if client.endpoint.address == DOCKER_SOCKET and not is_named:
@@ -156,15 +155,11 @@ def _cluster(ctx: click.Context) -> EngineClient | None:
 
 
 def _is_encrypted(client: EngineClient) -> bool:
-    from stack.engine_api.well_known import ENCRYPT_LABEL
-
     labels: dict[str, str] = client.cluster()["Spec"].get("Labels") or {}
     return labels.get(ENCRYPT_LABEL, "false") != "false"
 
 
 def _remember(manager: Destination | None) -> None:
-    from stack.engine.own_cluster import cluster_file, remember_cluster
-
     remember_cluster(manager.endpoint.url if manager else "", os.environ)
     if manager:
         say(f"Commands of stack go to {manager} from now on ({cluster_file(os.environ)}).")

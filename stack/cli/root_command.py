@@ -18,9 +18,11 @@ from stack.cli.commands import (
     with_default_command,
     without_alias,
 )
+from stack.cli.suggestions import IN_GROUPS, sentence, suggest
 from stack.console.command_context import add_server_notes
 from stack.console.terminal import say
 from stack.errors import StackError
+from stack.version import package_version
 
 
 class RootGroup(click.Group):
@@ -49,15 +51,10 @@ class RootGroup(click.Group):
         name, *rest = args if ctx.resilient_parsing else with_default_command(args)
         known = self.list_commands(ctx)
         if name not in known and not name.startswith("-") and not ctx.resilient_parsing:
-            from stack.cli.suggestions import suggest
-
             hint = suggest(name, known)
             ctx.fail(f"No such command {name!r}.{hint and f' {hint}'}")
-        if rest and not ctx.resilient_parsing:
-            from stack.cli.suggestions import IN_GROUPS, sentence
-
-            if hint := IN_GROUPS.get((name, rest[0]), ""):
-                ctx.fail(f"No such command '{name} {rest[0]}'. {sentence(hint)}")
+        if rest and not ctx.resilient_parsing and (hint := IN_GROUPS.get((name, rest[0]), "")):
+            ctx.fail(f"No such command '{name} {rest[0]}'. {sentence(hint)}")
         return super().resolve_command(ctx, [name, *rest])
 
     def invoke(self, ctx: click.Context) -> Any:
@@ -96,8 +93,6 @@ def _complete_contexts(_ctx: object, _param: object, incomplete: str) -> list[Co
 
 def _print_version(ctx: click.Context, param: object, value: bool) -> None:  # noqa: ARG001, FBT001
     if value and not ctx.resilient_parsing:
-        from stack.version import package_version  # only who wants to know needs it
-
         say(f"stack, version {package_version()}")
         ctx.exit()
 

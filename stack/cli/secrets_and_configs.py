@@ -7,6 +7,7 @@ import base64
 import click
 
 from stack.cli.filters import FILE_KEYS, Wanted, filter_option
+from stack.compose.source import read_standard_input
 from stack.console.command_context import pairs, pass_client
 from stack.console.confirmation import confirm, yes_option
 from stack.console.files import read_bytes
@@ -53,8 +54,6 @@ def _group(kind: FileKind, name: str, summary: str) -> click.Group:
     def create(
         client: EngineClient, name: str, file: str, labels: tuple[str, ...], template_driver: str
     ) -> None:
-        from stack.compose.source import read_standard_input  # listings do not need it
-
         content = read_standard_input() if file == "-" else read_bytes(file)
         request: Json = {
             "Name": name,

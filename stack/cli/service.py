@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from copy import deepcopy
-from typing import TYPE_CHECKING
 
 import click
 
@@ -21,12 +20,10 @@ from stack.console.output.tables import Listing, list_options, object_format_opt
 from stack.console.service_names import add_full_names, find_service
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
+from stack.engine.payloads import Json
 from stack.engine_api.well_known import SCRATCH, VOLUME_LABEL
 from stack.errors import NotFound, OutOfSequence, StackError, UsageError
 from stack.features.cron.commands import run, runs
-
-if TYPE_CHECKING:
-    from stack.engine.payloads import Json
 
 
 @click.group()

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import click
+import msgspec
 
 from stack.cli.stack_argument import stack_argument
 from stack.console.command_context import pass_client
 from stack.console.output.tables import Listing, format_options
 from stack.console.terminal import say
 from stack.deploy.converge import read_progress
+from stack.deploy.deployment_status import read_status
 from stack.deploy.rollout_status import describe_holder, describe_rollout, stack_state
 from stack.deploy.way_back import way_back
 from stack.engine.client import EngineClient
@@ -39,10 +41,6 @@ def status(client: EngineClient, stack: str, *, listing: Listing) -> None:
         raise StackError(f"nothing found in stack: {stack}{note and f': {note}'}")
     rows = [{**row, "counts": _counts(row)} for row in found]
     if listing.form != "table":
-        import msgspec  # slow to import, and tables do without it
-
-        from stack.deploy.deployment_status import read_status
-
         deployment = msgspec.to_builtins(read_status(client, stack))
         rows = [{**row, **deployment} for row in rows]
     if listing.form == "json":

@@ -6,10 +6,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
-from stack.console.output.listings import natural_order, node_name
+from stack.console.output.listings import natural_order
 from stack.console.service_names import services_called
 from stack.engine.client import EngineClient
-from stack.engine.payloads import Service, Task
+from stack.engine.payloads import Service, Task, node_name
 from stack.engine_api.rollout_rules import NOT_HEALTHY_YET
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.errors import NotFound, StackError

@@ -37,10 +37,10 @@ ends the loading; warnings are collected.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 import msgspec
 
+from stack.compose.builds import Build, read_builds, without_builds
 from stack.compose.keys import ROOT
 from stack.compose.network_drivers import cluster_driver
 from stack.compose.normalise import with_image_names
@@ -62,9 +62,6 @@ from stack.compose.types import (
 from stack.compose.unsupported import check_keys
 from stack.compose.volume_keys import volume_keys
 from stack.errors import UsageError
-
-if TYPE_CHECKING:
-    from stack.compose.builds import Build
 
 
 class Loaded(msgspec.Struct, frozen=True):
@@ -106,8 +103,6 @@ def load(
     found: tuple[Build, ...] = ()
     notices = list(resolved.notices)
     if builds:
-        from stack.compose.builds import read_builds, without_builds  # few commands build images
-
         found = read_builds(root, resolved.environment, notices.append)
         root = without_builds(root)
     notices += check_keys(root)

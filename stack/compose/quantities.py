@@ -3,10 +3,7 @@
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from fractions import Fraction
+from fractions import Fraction
 
 _MAX_LENGTH = 60  # characters; longer ones are slow to compute
 
@@ -32,19 +29,6 @@ _POWERS = {None: 0, "k": 1, "m": 2, "g": 3, "t": 4, "p": 5}
 _CPUS = re.compile(r"[+]?([0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:[eE][-+]?[0-9]{1,2})?")
 
 
-def _product(text: str, factor: int) -> int | Fraction:
-    """Multiply a decimal number exactly."""
-    whole, _, decimals = text.partition(".")
-    if (whole + decimals).isascii() and (whole + decimals).isdigit():
-        scale: int = 10 ** len(decimals)
-        product, rest = divmod(int(whole + decimals) * factor, scale)
-        if not rest:
-            return product
-    from fractions import Fraction  # slow to import, and few files need it
-
-    return Fraction(text) * factor
-
-
 def duration_ns(text: str) -> int:
     """Parse a duration such as "1m30s", "1.5h", "2d" or "0" into nanoseconds.
 
@@ -54,13 +38,13 @@ def duration_ns(text: str) -> int:
     sign, rest = (-1, text[1:]) if text.startswith("-") else (1, text.removeprefix("+"))
     if rest == "0":
         return 0
-    total: int | Fraction = 0
+    total = Fraction()
     position = 0
     while position < len(rest) <= _MAX_LENGTH:
         part = _DURATION_PART.match(rest, position)
         if not part:
             break
-        total += _product(part[1].rstrip("."), _NANOSECONDS[part[2]])
+        total += Fraction(part[1]) * _NANOSECONDS[part[2]]
         position = part.end()
     if not rest or position != len(rest) or len(rest) > _MAX_LENGTH:
         raise ValueError(f"invalid duration {text!r}: write it like 10s or 1m30s")
@@ -80,7 +64,7 @@ def size_bytes(text: str) -> int:
     match = _SIZE.fullmatch(text.removeprefix("+").lower())
     if not match or len(text) > _MAX_LENGTH:
         raise ValueError(f"invalid size {text!r}: write it like 512m or 1g")
-    size = int(_product(match[1].replace("_", "").rstrip("."), 1024 ** _POWERS[match[2]]))
+    size = int(Fraction(match[1].replace("_", "")) * 1024 ** _POWERS[match[2]])
     if size >= _LIMIT:
         raise ValueError(f"invalid size {text!r}: it does not fit into 64 bits")
     return size
@@ -92,10 +76,9 @@ def nano_cpus(text: str) -> int:
     Raises:
         ValueError: invalid number, finer than a billionth, or too large.
     """
-    is_plain = text.isascii() and text.replace(".", "", 1).isdigit()  # needs no pattern
-    if not (is_plain or _CPUS.fullmatch(text)) or len(text) > _MAX_LENGTH:
+    if not _CPUS.fullmatch(text) or len(text) > _MAX_LENGTH:
         raise ValueError(f"invalid number of CPUs {text!r}: write it like 0.5")
-    nano = _product(text.removeprefix("+").rstrip("."), 10**9)
+    nano = Fraction(text) * 10**9
     if nano.denominator != 1:
         raise ValueError(f"invalid number of CPUs {text!r}: at most nine decimal places")
     if nano >= _LIMIT:

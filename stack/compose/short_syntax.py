@@ -9,6 +9,7 @@ from __future__ import annotations
 import posixpath
 import re
 from collections.abc import Callable, Iterable, Iterator
+from ipaddress import ip_address
 
 from msgspec.structs import replace
 
@@ -268,8 +269,6 @@ def port_entries(text: str) -> Iterator[Fields]:
 
 def is_address(text: str) -> bool:
     """Whether a string is an IP address."""
-    from ipaddress import ip_address  # slow to import, and few files have addresses
-
     try:
         ip_address(text)
     except ValueError:

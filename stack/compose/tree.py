@@ -203,10 +203,7 @@ def change_at(node: Mapping, path: str, change: Callable[[Node], Node]) -> Mappi
 
     The path is like "services.*.ports.*"; a star stands for every value of a mapping or list.
     """
-    keys = path.split(".")
-    if keys[0] != "*" and keys[0] not in node.entries:
-        return node  # as most
-    changed = _change(node, keys, change)
+    changed = _change(node, path.split("."), change)
     assert isinstance(changed, Mapping)
     return changed
 

@@ -239,8 +239,6 @@ def _key(source: nodes.Node, mark: Mark) -> str:
     if not isinstance(source, nodes.ScalarNode):
         raise fail(mark, "", "a key must be a string: put a value that begins with {{ in quotes")
     value = _scalar(source)
-    if source.value.isidentifier() and isinstance(value, str):
-        return value  # as nearly all keys
     if source.value[:1] in BLANKS and not source.style:
         raise fail(mark, "", odd_blank("the line is indented with", source.value[0]))
     if not isinstance(value, str) or _is_date(source):
@@ -305,7 +303,6 @@ _INTEGER = re.compile(
     r"|0(?P<old>[0-7]+)|(?P<dec>0|[1-9][0-9]*))"
 )
 _FLOAT = re.compile(r"[-+]?(?:\.[0-9]+|[0-9]+(?:\.[0-9]*)?)(?:[eE][-+]?[0-9]+)?")
-_SURE_DIGITS = 18  # fit into 64 bits
 _MAX_DIGITS = 100  # more than 64 bits in every base
 _BASES = {"hex": 16, "bin": 2, "oct": 8, "old": 8, "dec": 10}
 
@@ -316,11 +313,6 @@ def plain_scalar(text: str) -> ScalarValue:
         return _WORDS[text]
     if text[0] not in "+-.0123456789" or not _OF_NUMBERS.issuperset(text):
         return text
-    if len(text) < _SURE_DIGITS and text.isascii():  # most numbers need no pattern
-        if text.isdigit() and text[0] != "0":
-            return int(text)
-        if "." in text and text.replace(".", "", 1).isdigit():
-            return float(text)
     digits = text.replace("_", "") if text[0] != "." else text
     whole = _INTEGER.fullmatch(digits)
     if whole and whole.lastgroup and len(digits) <= _MAX_DIGITS:

@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from stack.compose.quantities import duration_ns
+from stack.console.files import read_text
 from stack.console.terminal import YELLOW, one_line, paint, say
 from stack.errors import EngineUnreachable, NotFound, StackError, Unavailable, UsageError
 
@@ -71,19 +73,17 @@ def add_server_notes(error: StackError, ctx: click.Context) -> None:
     """
     if isinstance(error, Unavailable) and _OF_WORKERS in str(error):
         _add_managers(error, ctx)
-    if isinstance(error, EngineUnreachable | NotFound | Unavailable):
-        from stack.engine.endpoint import add_context_note as add_note  # only errors need it here
+    if not isinstance(error, EngineUnreachable | NotFound | Unavailable):
+        return
+    from stack.engine.endpoint import add_context_note, remembered_host  # as in `new_client`
+    from stack.engine.own_cluster import cluster_file
 
-        add_note(error, context_of(ctx))
-    if isinstance(error, EngineUnreachable | Unavailable):
-        from stack.engine.endpoint import remembered_host
-        from stack.engine.own_cluster import cluster_file
-
-        if remembered_host(ctx.obj, os.environ, given_context(ctx)):
-            error.add_note(
-                f"{cluster_file(os.environ)} names this manager: choose another with -H, or remove"
-                " the file if the cluster is gone"
-            )
+    add_context_note(error, context_of(ctx))
+    if not isinstance(error, NotFound) and remembered_host(ctx.obj, os.environ, given_context(ctx)):
+        error.add_note(
+            f"{cluster_file(os.environ)} names this manager: choose another with -H, or remove"
+            " the file if the cluster is gone"
+        )
 
 
 def _add_managers(error: StackError, ctx: click.Context) -> None:
@@ -103,8 +103,6 @@ def _add_managers(error: StackError, ctx: click.Context) -> None:
 
 
 def _read_token(file: str) -> str:
-    from stack.console.files import read_text  # few commands get a token
-
     return read_text(file).strip() or "-"
 
 
@@ -117,8 +115,6 @@ def parse_since(text: str, client: EngineClient) -> str:
     """Convert the value of --since, an age such as 10m or a Unix time, to a Unix time."""
     if not text or text.replace(".", "", 1).isdigit():
         return text
-    from stack.compose.quantities import duration_ns  # few commands have --since
-
     try:
         age_ns = duration_ns(text)
     except ValueError as error:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import click
 
+from stack.compose.quantities import duration_ns
 from stack.console.option_groups import Decorator
 
 
@@ -16,8 +17,6 @@ def duration(value: str | float) -> float:
     try:
         seconds = float(value)
     except ValueError:
-        from stack.compose.quantities import duration_ns  # most durations are numbers
-
         try:
             seconds = duration_ns(str(value)) / 1e9
         except ValueError:

@@ -11,13 +11,14 @@ from typing import TYPE_CHECKING
 import click
 import msgspec
 
+from stack.compose.source import Source, read_source
+from stack.compose.tree import Notice
 from stack.console.command_context import print_warnings
 from stack.console.option_groups import option_group
+from stack.errors import ComposeError
 
 if TYPE_CHECKING:  # imported when used: not every command with these options loads a project
     from stack.compose.loader import Loaded
-    from stack.compose.source import Source
-    from stack.compose.tree import Notice
 
 _SOURCE_OPTIONS = (
     click.option(
@@ -66,8 +67,6 @@ class ProjectOptions(msgspec.Struct, frozen=True):
 
     def source(self, further_files: tuple[str, ...] = ()) -> Source:
         """Read the files, then `further_files`, which are merged over them."""
-        from stack.compose.source import read_source
-
         files = (*self.files, *further_files)
         return read_source(files, env_files=self.env_files, directory=self.directory)
 
@@ -104,8 +103,6 @@ def report(notices: Iterable[Notice | str], *, strict: bool) -> None:
     Raises:
         ComposeError: `strict` is set and there is a warning that is not harmless.
     """
-    from stack.errors import ComposeError
-
     notices = list(notices)
     harmless = {str(one) for one in notices if not isinstance(one, str) and one.harmless}
     refused = dict.fromkeys(str(one) for one in notices if strict and str(one) not in harmless)

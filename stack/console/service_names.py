@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
 
+from stack.engine.client import EngineClient
 from stack.engine.payloads import Service
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.errors import NotFound, StackError
-
-if TYPE_CHECKING:
-    from stack.engine.client import EngineClient
 
 
 def services_called(services: Iterable[Service], name: str) -> list[Service]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Mapping
+from unicodedata import combining, east_asian_width
 
 _MAX_COLUMNS = 10_000
 
@@ -92,8 +93,6 @@ def text_width(text: str) -> int:
     """Return how many columns a text takes."""
     if text.isascii():
         return len(text)
-    from unicodedata import combining, east_asian_width  # most tables are plain
-
     return sum(
         0 if combining(letter) else 2 if east_asian_width(letter) in "WF" else 1 for letter in text
     )

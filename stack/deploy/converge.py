@@ -7,10 +7,12 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable
-from typing import TYPE_CHECKING
 
+from stack.deploy.events import ServiceEvent
 from stack.deploy.poller import Poller
 from stack.deploy.progress import Progress, has_ended, progress_of, update_id
+from stack.engine.client import EngineClient, Filters
+from stack.engine.payloads import Service, Task
 from stack.engine_api.rollout_rules import (
     STEADY_AFTER_FAILURE_S,
     UPDATING,
@@ -23,11 +25,6 @@ from stack.engine_api.rollout_rules import (
 from stack.engine_api.timestamps import unix_time
 from stack.errors import NotConverged, RolledBack, TimedOut, Unschedulable
 from stack.translate.object_names import stack_label
-
-if TYPE_CHECKING:  # `stack status` does without msgspec, which events need
-    from stack.deploy.events import ServiceEvent
-    from stack.engine.client import EngineClient, Filters
-    from stack.engine.payloads import Service, Task
 
 
 def list_ended(

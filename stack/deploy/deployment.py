@@ -24,12 +24,14 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Collection, Iterable, Sequence
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 import msgspec
 
 from stack.deploy.apply import Applied, apply, apply_at_once
+from stack.deploy.converge import converge, list_ended
 from stack.deploy.events import AnyEvent, WarningEvent
+from stack.deploy.failure_details import failure_events
 from stack.deploy.lease import StackLease, author
 from stack.deploy.options import StackOptions, WaitOptions
 from stack.deploy.plan import (
@@ -39,8 +41,14 @@ from stack.deploy.plan import (
     outgoing_services,
     services_to_remove_first,
 )
+from stack.deploy.plan_file import PlanFile, check_plan
 from stack.deploy.poller import Poller
+from stack.deploy.removal import remove_objects
+from stack.deploy.rollout import follow_rollout
+from stack.deploy.rollout_status import pending_rollout
 from stack.deploy.stack_reader import adopt, read_stack, superseded_files
+from stack.deploy.trial import try_steps
+from stack.deploy.way_back import add_way_back
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.rollout_rules import AS_ROLLED_BACK
@@ -54,9 +62,6 @@ from stack.errors import (
 )
 from stack.translate.object_names import stack_label
 from stack.translate.stack_spec import StackSpec
-
-if TYPE_CHECKING:
-    from stack.deploy.plan_file import PlanFile
 
 _PRUNE_TIMEOUT_S = 60.0
 _FORBIDDEN = 403
@@ -170,8 +175,6 @@ class Deployment:
         observed = read_stack(self._client, self._described)
         self._wanted = self._pinning.pinned(self._described, observed)
         if self._options.plan is not None:
-            from stack.deploy.plan_file import check_plan  # few deployments have a plan
-
             check_plan(self._options.plan, self._wanted, observed)
         return self._compare_with(observed)
 
@@ -230,8 +233,6 @@ class Deployment:
             self._accept_rollback(lease_token)  # the files ask for what it has left
         if self._waiting is None:
             return
-        from stack.deploy.rollout_status import pending_rollout  # for those who wait
-
         revision = pending_rollout(self._client, self._wanted.name)
         self._wait(applied, self._ended(), revision=revision, is_new=False)
 
@@ -330,8 +331,6 @@ class Deployment:
         return watch
 
     def _ended(self) -> frozenset[str]:
-        from stack.deploy.converge import list_ended  # for those who wait
-
         return list_ended(self._client, self._wanted.name)
 
     def _logins(self) -> dict[str, str]:
@@ -345,12 +344,8 @@ class Deployment:
         if waiting is None:
             return
         if revision:
-            from stack.deploy.rollout import follow_rollout  # for those who wait
-
             follow_rollout(self._client, name, revision, seen, self._notify, self._poller)
             return
-        from stack.deploy.converge import converge  # for those who wait
-
         try:
             converge(
                 self._client,
@@ -363,12 +358,8 @@ class Deployment:
                 poller=self._poller,
             )
         except NotConverged as error:
-            from stack.deploy.failure_details import failure_events  # most deployments succeed
-
             for event in failure_events(self._client, error.failed):
                 self._notify(event)
-            from stack.deploy.way_back import add_way_back
-
             add_way_back(error, self._client, name, applied.changed_ids)
             raise
 
@@ -380,8 +371,6 @@ class Deployment:
             removals = [*found.removals, *self._superseded(found.observed)]
         if not removals:
             return
-        from stack.deploy.removal import remove_objects  # few deployments remove something
-
         remove_objects(
             self._client,
             self._wanted.name,
@@ -404,8 +393,6 @@ class Deployment:
         """Replace the first refusal of the managers by all of them, at their lines."""
         if not isinstance(error, EngineError) or error.status not in _REFUSED:
             return
-        from stack.deploy.trial import try_steps  # few deployments are refused
-
         with contextlib.suppress(StackError):
             steps = [*found.steps, *found.removals]
             if refusals := try_steps(self._client, self._described, steps).refusals:

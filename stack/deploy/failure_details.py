@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator
 from stack.deploy.events import FailureEvent
 from stack.deploy.progress import FailedTask
 from stack.engine.client import EngineClient
+from stack.engine.payloads import node_name
 from stack.errors import EngineError, EngineUnreachable
 
 LAST_LINES = 10
@@ -31,10 +32,9 @@ def _node_name(client: EngineClient, node_id: str) -> str:
     if not node_id:
         return ""
     try:
-        node = client.node(node_id)
+        return node_name(client.node(node_id))
     except (EngineError, EngineUnreachable):
         return node_id
-    return str((node.get("Description") or {}).get("Hostname") or node_id)
 
 
 def _last_lines(client: EngineClient, task: FailedTask) -> tuple[str, ...]:

@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from ipaddress import ip_network
 from typing import Final
 
 from stack.engine.payloads import Json, Network, Service
@@ -85,8 +86,6 @@ def _ranges(config: Json) -> dict[str, str]:
 
 def _is_same_subnet(one: Json, other: Json) -> bool:
     """Whether two ranges are the same network, however they are written."""
-    from ipaddress import ip_network  # few files name a subnet
-
     try:
         first, second = (ip_network(it.get("Subnet", ""), strict=False) for it in (one, other))
     except ValueError:

@@ -6,6 +6,7 @@ salted scrypt digest (RFC 7914); the compose files are read again when the plan 
 
 from __future__ import annotations
 
+import hashlib
 import json
 from collections.abc import Iterator
 from typing import Final
@@ -129,6 +130,4 @@ def _digest(wanted: StackSpec, salt: str) -> str:
     del described["built_images"]  # the digests count, whoever has built them
     del described["former"], described["tree"]  # they name paths, and plans travel
     text = json.dumps(described, sort_keys=True).encode()
-    import hashlib  # loads OpenSSL, and few stacks need it
-
     return hashlib.scrypt(text, salt=salt.encode(), n=16384, r=8, p=1, dklen=16).hex()

@@ -7,9 +7,12 @@ failed; `stack.deploy.converge` polls and applies the rules.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
+from stack.deploy.events import Phase, ServiceEvent, Wait, service_line
 from stack.deploy.schedule_status import is_scheduled, schedule_line
+from stack.engine.payloads import JobStatus, Json, Service, Task
+from stack.engine_api.extensions import dependencies_of
 from stack.engine_api.rollout_rules import (
     MOST_CRASHES,
     REQUESTED_ROLLBACK,
@@ -18,10 +21,6 @@ from stack.engine_api.rollout_rules import (
     ended_places,
 )
 from stack.engine_api.timestamps import unix_time
-
-if TYPE_CHECKING:  # `stack status` does without msgspec, which events need
-    from stack.deploy.events import Phase, ServiceEvent, Wait
-    from stack.engine.payloads import JobStatus, Json, Service, Task
 
 ENDED = frozenset(("complete", "shutdown", "failed", "rejected", "orphaned", "remove"))
 """States that a task never leaves."""
@@ -102,8 +101,6 @@ class Progress(NamedTuple):
     @property
     def event(self) -> ServiceEvent:
         """The progress as an event."""
-        from stack.deploy.events import ServiceEvent
-
         return ServiceEvent(**self.members)
 
     @property
@@ -128,8 +125,6 @@ class Progress(NamedTuple):
     @property
     def line(self) -> str:
         """The progress in one line."""
-        from stack.deploy.events import service_line
-
         return service_line(self.event)
 
 
@@ -370,8 +365,6 @@ def _place(service: Service, task: Task) -> object:
 
 def _waits_for(service: Service, phases: Mapping[str, str]) -> tuple[str, ...]:
     """What a service without tasks may be waiting for, as one text."""
-    from stack.engine_api.extensions import dependencies_of  # imports msgspec, and is rarely needed
-
     labels: Mapping[str, str] = service["Spec"].get("Labels") or {}
     is_met = {
         f"{name} {_CONDITIONS[one.condition]}": phases.get(name) in _MET_IN[one.condition]

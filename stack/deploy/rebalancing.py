@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from stack.deploy.poller import Poller
 from stack.deploy.progress import has_ended
 from stack.engine.client import EngineClient
-from stack.engine.payloads import Json, Node
+from stack.engine.payloads import Json, Node, node_name
 from stack.engine_api.well_known import REBALANCE_LABEL
 from stack.errors import NotConverged, OutOfSequence, StackError
 
@@ -21,7 +21,7 @@ def wait_until_empty(
         NotConverged: the time is over; the message names how many tasks are left, and why their
             replacements do not run.
     """
-    names = {node["ID"]: _name(node) for node in nodes}
+    names = {node["ID"]: node_name(node) for node in nodes}
     reported: dict[str, int] = {}
 
     def look() -> bool:
@@ -110,7 +110,3 @@ def _ask(client: EngineClient, request: str) -> str:
         raise StackError("no rebalancing was asked for")
     client.update_cluster(cluster["Version"]["Index"], {**spec, "Labels": labels})
     return request
-
-
-def _name(node: Node) -> str:
-    return str((node.get("Description") or {}).get("Hostname") or node["ID"])

@@ -5,14 +5,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
+from stack.engine.client import EngineClient
+from stack.engine.payloads import Json
 from stack.engine_api.rollout_rules import UNDECIDED
 from stack.errors import NotFound
-
-if TYPE_CHECKING:
-    from stack.engine.client import EngineClient
-    from stack.engine.payloads import Json
 
 
 def stack_state(client: EngineClient, stack: str) -> Json:

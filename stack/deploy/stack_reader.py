@@ -16,6 +16,7 @@ from stack.deploy.file_versions import (
     with_versions,
 )
 from stack.deploy.fixed_settings import other_modes, other_networks, other_volumes, volume_mounts
+from stack.deploy.former_stack import other_mounts, refuse_second_stack
 from stack.deploy.plan import ObservedStack, Step
 from stack.deploy.progress import is_given_up
 from stack.engine.client import EngineClient
@@ -58,8 +59,6 @@ def read_stack(
     _check_backups(client, wanted)
     moved: tuple[str, ...] = ()
     if wanted.former is not None:
-        from stack.deploy.former_stack import other_mounts, refuse_second_stack  # as few have
-
         if not services:
             refuse_second_stack(client, wanted, wanted.former, volumes)
         moved = tuple(other_mounts(wanted, wanted.former, services))

@@ -7,17 +7,14 @@ The revision before may have failed too. The managers note that in the next one
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from typing import TYPE_CHECKING
 
 from stack.deploy.progress import past_rollback
 from stack.deploy.rollout_status import stack_state
+from stack.engine.client import EngineClient
+from stack.engine.payloads import Json, Service
 from stack.engine_api.rollout_rules import AFTER_FAILURE, AS_ROLLED_BACK, PAUSED, ROLLBACK_TO
 from stack.errors import NotConverged, NotFound, RolledBack, StackError
 from stack.translate.object_names import stack_label
-
-if TYPE_CHECKING:
-    from stack.engine.client import EngineClient
-    from stack.engine.payloads import Json, Service
 
 
 def add_way_back(

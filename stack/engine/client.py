@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 from stack.engine.connection import Connection
+from stack.engine.containers import Containers
 from stack.engine.payloads import FileKind, Json, Named, Network, Node, Service, Task
 from stack.engine_api.well_known import (
     LEASE_HEADER,
@@ -24,7 +25,6 @@ from stack.engine_api.well_known import (
 from stack.errors import EngineError, NotFound
 
 if TYPE_CHECKING:
-    from stack.engine.containers import Containers
     from stack.engine.log_lines import LogLine
 
 Filters = Mapping[str, str | Sequence[str]]
@@ -41,8 +41,6 @@ class EngineClient(Connection):
     @property
     def containers(self) -> Containers:
         """The containers of tasks."""
-        from stack.engine.containers import Containers  # few commands need it
-
         return Containers(self)
 
     # services and tasks

@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Final
 from urllib.parse import quote
 
 from stack.engine.connection import Connection
+from stack.engine.payloads import Json
 from stack.errors import EngineError, EngineUnreachable
 
 if TYPE_CHECKING:
-    from stack.engine.payloads import Json
     from stack.engine.raw_stream import RawStream
 
 _STAT_HEADER: Final = "x-docker-container-path-stat"

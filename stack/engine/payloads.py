@@ -121,3 +121,8 @@ class Named(TypedDict, total=False):
     CreatedAt: str
     UpdatedAt: str
     Spec: Json
+
+
+def node_name(node: Node) -> str:
+    """A node's host name, or its ID if the host name is not known yet."""
+    return str((node.get("Description") or {}).get("Hostname") or node["ID"])

@@ -6,6 +6,7 @@ import socket
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from stack.engine.daemon_start import wait_for_daemon
 from stack.engine.endpoint import Endpoint
 from stack.errors import UsageError
 
@@ -28,8 +29,6 @@ def open_socket(endpoint: Endpoint) -> socket.socket:
         try:
             return _unix_socket(endpoint.address)
         except (FileNotFoundError, ConnectionRefusedError):
-            from stack.engine.daemon_start import wait_for_daemon  # slow to import
-
             if not wait_for_daemon(endpoint.address):
                 raise
         return _unix_socket(endpoint.address)

@@ -12,6 +12,7 @@ would replace every secret, and with it restart the tasks that use it.
 
 from __future__ import annotations
 
+import hashlib
 from typing import Final
 
 _SUFFIX_LENGTH: Final = 10
@@ -24,8 +25,6 @@ def content_digest(content: bytes, name: str, templating: str) -> str:
     `name` is the one that all its versions share, `templating` the driver's name, "" for none.
     """
     salt = f"stackyard {name} {templating}".encode()
-    import hashlib  # loads OpenSSL, and few stacks need it
-
     return hashlib.scrypt(content, salt=salt, n=4096, r=8, p=1, dklen=16).hex()
 
 

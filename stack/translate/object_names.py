@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
 
+from stack.compose.types import DeclaredObject
 from stack.engine_api.well_known import NAMESPACE_LABEL, PREDEFINED_NETWORKS
-
-if TYPE_CHECKING:  # commands that load no project use this module too
-    from stack.compose.types import DeclaredObject
 
 
 def scoped(stack: str, key: str) -> str:

@@ -9,9 +9,12 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
+from stack.compose.short_syntax import is_address
 from stack.compose.types import Compose, Port, RestartPolicy, Service
 from stack.engine_api.extensions import Dependency
 from stack.errors import ComposeError
+from stack.translate.secrets_configs import credential_config
+from stack.translate.security import privileges
 
 
 def prepared(compose: Compose) -> tuple[Compose, tuple[str, ...]]:
@@ -115,12 +118,8 @@ def _refuse_shared_namespaces(service: Service) -> None:
 def _check_rare_settings(compose: Compose, service: Service) -> None:
     """Translate those of which the translation itself finds the errors."""
     if service.container.security_opt:
-        from stack.translate.security import privileges
-
         privileges(service.name, service.container.security_opt)
     if service.credential_spec is not None:
-        from stack.translate.secrets_configs import credential_config
-
         credential_config(compose, service)
 
 
@@ -159,7 +158,7 @@ def _of_service(service: Service) -> Iterator[tuple[str, str]]:
         instead = "declare it as an external network, and name it in networks"
         yield "network_mode", f"tasks do not join the network {service.network_mode}: {instead}"
     for index, server in enumerate(service.dns):
-        if server and not _is_address(server):
+        if server and not is_address(server):
             problem = "Docker Engine 28 starts no task with it: write one address without a port"
             yield f"dns[{index}]", f"{server} is no IP address, and {problem}"
     for network in service.networks:
@@ -169,16 +168,6 @@ def _of_service(service: Service) -> Iterator[tuple[str, str]]:
     for index, mount in enumerate(service.mounts):
         if mount.selinux:
             yield f"volumes[{index}]", f"the SELinux label {mount.selinux} is not applied"
-
-
-def _is_address(text: str) -> bool:
-    from ipaddress import ip_address  # few services name their DNS servers
-
-    try:
-        ip_address(text)
-    except ValueError:
-        return False
-    return True
 
 
 def _why_no_address(service: Service) -> str:

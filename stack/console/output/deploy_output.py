@@ -17,6 +17,7 @@ import msgspec
 from stack.console import terminal
 from stack.console.command_context import now_s, print_warnings
 from stack.console.option_groups import option_group
+from stack.console.output.terminal_table import shortened
 from stack.console.terminal import GREEN, RED, YELLOW, say
 from stack.deploy.events import (
     AddressEvent,
@@ -159,8 +160,6 @@ class LiveView(Output):
         self._drawn = len(lines)
 
     def _line(self, name: str, now: float, width: int) -> str:
-        from stack.console.output.terminal_table import shortened  # only terminals need it
-
         event, since = self._services[name]
         is_done = event.phase in {"running", "completed"}
         progress = terminal.one_line(line_of(event).removesuffix(f": {event.reason}"))

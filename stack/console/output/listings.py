@@ -7,17 +7,15 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING
 
 from stack.console.output.rows import is_table
 from stack.console.output.tables import Listing, age, short_id
 from stack.console.terminal import one_line, say
 from stack.deploy.schedule_status import is_scheduled, schedule_line
-from stack.engine.payloads import Json, Node, Service, ServiceStatus, Task
+from stack.engine.client import EngineClient
+from stack.engine.payloads import Json, Service, ServiceStatus, Task, node_name
+from stack.engine_api.extensions import port_settings_of
 from stack.engine_api.well_known import EXTENSION_LABEL
-
-if TYPE_CHECKING:
-    from stack.engine.client import EngineClient
 
 SERVICE_COLUMNS = {
     "ID": "ID",
@@ -90,8 +88,6 @@ def _allowed(service: Service) -> dict[tuple[int, int, str], tuple[str, ...]]:
     labels = service["Spec"].get("Labels") or {}
     if '"allow"' not in labels.get(EXTENSION_LABEL, ""):
         return {}
-    from stack.engine_api.extensions import port_settings_of  # slow to import
-
     said = {(p.target, p.published, str(p.protocol)): p.allow for p in port_settings_of(labels)}
     named = set(map(_numbers, (service["Spec"].get("EndpointSpec") or {}).get("Ports") or ()))
     return {  # the cluster has chosen the number of a port that the spec does not name
@@ -152,11 +148,6 @@ def _task_row(
         "Error": status.get("Err", ""),
         "Ports": _ports((status.get("PortStatus") or {}).get("Ports") or []),
     }
-
-
-def node_name(node: Node) -> str:
-    """A node's host name, or its ID if the host name is not known yet."""
-    return str((node.get("Description") or {}).get("Hostname") or node["ID"])
 
 
 def _image(template: Json) -> str:

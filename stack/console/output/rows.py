@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, TypeAlias
+from typing import Any
 
-Row: TypeAlias = "Mapping[str, Any]"
+Row = Mapping[str, Any]
 Columns = Mapping[str, str]
 """Maps JSON members to column headings."""
 

@@ -198,9 +198,7 @@ def age(timestamp: str, now_s: float) -> str:
     """How long ago an RFC 3339 time was: "5 minutes ago"; "" when there is none."""
     if not timestamp:
         return ""
-    whole, _, rest = timestamp.partition(".")
-    zone = rest.lstrip("0123456789") if rest else ""
-    moment = datetime.fromisoformat(whole + zone)
+    moment = datetime.fromisoformat(timestamp).replace(microsecond=0)
     seconds = max(0, int(now_s - moment.timestamp()))
     if seconds < 1:
         return "less than a second ago"

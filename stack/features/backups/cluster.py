@@ -11,10 +11,9 @@ from stack.console.command_context import pass_client
 from stack.console.confirmation import read_secret
 from stack.console.files import whole_file
 from stack.console.node_options import node_options, print_address_warnings
-from stack.console.output.listings import node_name
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
-from stack.engine.payloads import Json
+from stack.engine.payloads import Json, node_name
 from stack.errors import StackError, UsageError
 from stack.features.backups.offsite import (
     FORMER_OPTIONS,

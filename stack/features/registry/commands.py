@@ -11,7 +11,9 @@ from stack.console.confirmation import confirm, yes_option
 from stack.console.output.tables import Listing, age, list_options
 from stack.console.terminal import say, show_progress
 from stack.engine.client import EngineClient
+from stack.engine.local_engine import LocalEngine, find_local_engine
 from stack.engine.payloads import Json
+from stack.translate.object_names import pinned_image
 
 _COLUMNS = {
     "Name": "IMAGE",
@@ -41,9 +43,7 @@ def push(client: EngineClient, *, images: tuple[str, ...]) -> None:
     Only layers that the cluster lacks are sent. Prints each image with its digest.
     """
     # these import what listings do not need
-    from stack.engine.local_engine import LocalEngine, find_local_engine
     from stack.features.registry.push import check_server, push_images
-    from stack.translate.object_names import pinned_image
 
     check_server(client, images)
     engine = LocalEngine(find_local_engine(os.environ))

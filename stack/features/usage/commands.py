@@ -8,13 +8,13 @@ import sys
 import time
 from collections.abc import Iterator, Sized
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
 
 import click
 
 from stack.console.command_context import pass_client, print_warnings
 from stack.console.output.tables import Listing, format_options
 from stack.console.terminal import BOLD, DIM, YELLOW, is_capable, one_line, paint, size
+from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.errors import EngineUnreachable, Unavailable
 from stack.features.usage.output import (
@@ -26,9 +26,6 @@ from stack.features.usage.output import (
     usage_rows,
     with_texts,
 )
-
-if TYPE_CHECKING:
-    from stack.engine.client import EngineClient
 
 _INTERVAL_S = 2.0
 _KEYS = "c CPU  m memory  n network  a name  b by node, stack, service, task  q quit"

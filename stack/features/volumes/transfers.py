@@ -22,7 +22,9 @@ from stack.console.terminal import say
 from stack.console.volume_jobs import follow_job
 from stack.deploy.poller import INTERVAL_S, Poller
 from stack.engine.client import EngineClient
+from stack.engine.engine_volumes import engine_archives
 from stack.engine.payloads import Json
+from stack.engine_api.volume_archive import DamagedArchive, split_archives
 from stack.errors import EngineUnreachable, NotFound, StackError, Unavailable, UsageError
 
 _ATTEMPTS = 5
@@ -114,8 +116,6 @@ def save(
     On a Docker Engine without stackd, in a Docker Swarm or not, the containers must be stopped
     first, or run on with --live.
     """
-    from stack.engine_api.volume_archive import DamagedArchive, split_archives
-
     if stop and live:
         raise UsageError("--stop and --live exclude each other")
     if max_pause_s > _DAY_S:
@@ -150,8 +150,6 @@ def _archives(client: EngineClient, names: tuple[str, ...], query: Json) -> Gene
     except NotFound:
         if client.is_stackd():
             raise
-        from stack.engine.engine_volumes import engine_archives
-
         yield from engine_archives(client, names, is_live=query["while"] == "running")
 
 
@@ -212,7 +210,6 @@ def load(
     Nothing changes until all data has arrived and its checksum is right. Then the services that use
     the volume stop for a moment.
     """
-    from stack.engine_api.volume_archive import DamagedArchive
     from stack.features.volumes.archives import plain_chunks, saved_chunks
 
     if source is None and sys.stdin.isatty():

@@ -160,7 +160,6 @@ def test_the_schema_is_printed_without_a_project(capsys: pytest.CaptureFixture[s
             {
                 "jsonschema",
                 "stack.engine.client",
-                "fractions",
                 "difflib",
                 "cluster.store",
                 "cluster.model.task_templates",
