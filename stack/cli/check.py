@@ -9,6 +9,7 @@ from stack.check.report import json_report, text_report
 from stack.check.rule import Severity
 from stack.check.rules import RULES
 from stack.check.sarif import sarif_report
+from stack.console.option_groups import format_choice
 from stack.console.project import ProjectOptions, source_options
 from stack.console.terminal import say
 from stack.errors import UsageError
@@ -25,14 +26,7 @@ Exit codes:
 )
 @click.argument("arguments", metavar="[FILE]...", nargs=-1)
 @source_options
-@click.option(
-    "--format",
-    "form",
-    type=click.Choice(["text", "json", "sarif"]),
-    default="text",
-    show_default=True,
-    help="Output format; code hosts display SARIF 2.1.0.",
-)
+@format_choice("text", "json", "sarif", text="Output format; code hosts display SARIF 2.1.0.")
 @click.option(
     "--nodes",
     type=click.IntRange(min=1),

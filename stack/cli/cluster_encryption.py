@@ -49,7 +49,7 @@ def encryption(client: EngineClient, *, rotate: bool, port: int | None) -> None:
         found = client.cluster()
         labels = {**(found["Spec"].get("Labels") or {}), ENCRYPTION_PORT_LABEL: str(port)}
         client.update_cluster(found["Version"]["Index"], {**found["Spec"], "Labels": labels})
-    for node in sorted(client.nodes(), key=_name) if rotate else ():
+    for node in sorted(client.nodes(), key=node_name) if rotate else ():
         say(f"{node_name(node)}: {_rotate(client, Poller(), node)}")
     for line in list(summary(client)) or ["No network is encrypted with WireGuard."]:
         say(line)

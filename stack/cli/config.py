@@ -20,7 +20,7 @@ from stack.compose.source import Source
 from stack.compose.tree import Notice
 from stack.compose.yaml_output import write_yaml
 from stack.console.files import write_private
-from stack.console.option_groups import option_group
+from stack.console.option_groups import format_choice, option_group
 from stack.console.project import ProjectOptions, load_project, project_options, report
 from stack.errors import ComposeError, UsageError
 
@@ -68,14 +68,7 @@ class _Options(msgspec.Struct, frozen=True):
 @click.command()
 @click.argument("stack", required=False, default="")
 @project_options
-@click.option(
-    "--format",
-    "form",
-    type=click.Choice(["yaml", "json"]),
-    default="yaml",
-    show_default=True,
-    help="Output format.",
-)
+@format_choice("yaml", "json", text="Output format.")
 @_list_options
 @click.option(
     "--hash",

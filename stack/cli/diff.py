@@ -12,6 +12,7 @@ from stack.cli.deployable import deployable
 from stack.console.command_context import api_client, print_warnings
 from stack.console.files import write_private
 from stack.console.image_options import ImageOptions, image_options
+from stack.console.option_groups import format_choice
 from stack.console.project import ProjectOptions, load_project, project_options
 from stack.console.terminal import say
 from stack.deploy.differences import ObjectChange, changes_of, text_lines
@@ -40,14 +41,7 @@ Exit codes:
 @project_options
 @click.option("--prune", is_flag=True, help="Include removals, as with stack deploy --prune.")
 @click.option("-o", "--out", default="", metavar="FILE", help="Write a plan for deploy --plan.")
-@click.option(
-    "--format",
-    "form",
-    type=click.Choice(["text", "json"]),
-    default="text",
-    show_default=True,
-    help="Output format; json is an array of changes.",
-)
+@format_choice("text", "json", text="Output format; json is an array of changes.")
 @image_options
 @click.option(
     "--build",

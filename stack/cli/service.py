@@ -31,12 +31,8 @@ def service() -> None:
     """Manage services."""
 
 
-service.add_command(create)
-service.add_command(update)
-service.add_command(rollback)
-service.add_command(logs)
-service.add_command(run)
-service.add_command(runs)
+for _command in (create, update, rollback, logs, run, runs):
+    service.add_command(_command)
 
 
 @service.command("ls")

@@ -70,8 +70,7 @@ def _integer(text: str) -> ScalarValue:
 
 
 def _number(text: str) -> ScalarValue:
-    is_plain = text.isascii() and text.replace(".", "", 1).isdigit()  # needs no pattern
-    if not (is_plain or _FLOAT.fullmatch(text)):
+    if not _FLOAT.fullmatch(text):
         raise ValueError(f"must be a number, not {text!r}")
     return float(text)
 

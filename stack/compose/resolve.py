@@ -445,10 +445,6 @@ def _project_name(source: Source, documents: list[Mapping], options: Options) ->
     return name
 
 
-_OF_NAMES = frozenset("abcdefghijklmnopqrstuvwxyz0123456789_-")
-
-
 def _normalised_name(text: str) -> str:
     """A name as Compose normalizes it: lower case letters, digits, '-' and '_'."""
-    kept = (character for character in text.lower() if character in _OF_NAMES)
-    return "".join(kept).lstrip("_-")
+    return re.sub("[^a-z0-9_-]", "", text.lower()).lstrip("_-")

@@ -12,6 +12,7 @@ import re
 from functools import lru_cache
 from typing import Any
 
+import yaml
 from yaml import nodes
 from yaml.composer import Composer, ComposerError
 from yaml.error import YAMLError
@@ -46,18 +47,8 @@ _STANDARD_TAGS = ("str", "int", "float", "bool", "null", "binary", "timestamp", 
 _KNOWN_TAGS = {_PLAIN, RESET, OVERRIDE, *(f"tag:yaml.org,2002:{one}" for one in _STANDARD_TAGS)}
 
 
-def _parser() -> Any:
-    """The parser of libyaml, or the one in Python where PyYAML was built without that."""
-    try:
-        from yaml._yaml import CParser
-    except ImportError:
-        from yaml import BaseLoader
-
-        return BaseLoader
-    return CParser
-
-
-_BASE: Any = _parser()
+_BASE: Any = getattr(yaml, "CBaseLoader", yaml.BaseLoader)
+"""With the parser of libyaml, or the one in Python where PyYAML was built without that."""
 
 
 def read_yaml(text: str | bytes, file: str) -> list[Node]:
@@ -106,12 +97,6 @@ class _Loader(_BASE):  # type: ignore[misc]  # chosen at run time: the C parser 
         if kind is nodes.ScalarNode and value is not None:
             return _PLAIN if implicit[0] else "tag:yaml.org,2002:str"
         return "tag:yaml.org,2002:seq" if kind is nodes.SequenceNode else "tag:yaml.org,2002:map"
-
-    def descend_resolver(self, parent: nodes.Node | None, index: Any) -> None:
-        """Do nothing: no tag depends on the place of a node."""
-
-    def ascend_resolver(self) -> None:
-        """Do the same."""
 
 
 class _LatestAnchors(Composer):

@@ -49,7 +49,8 @@ def new_client(ctx: click.Context) -> EngineClient:
     from stack.engine.client import EngineClient  # `stack config` needs none
 
     file = ctx.meta.get("stack.credential")
-    return EngineClient.at(ctx.obj, _read_token(file) if file else "", given_context(ctx))
+    token = (read_text(file).strip() or "-") if file else ""
+    return EngineClient.at(ctx.obj, token, given_context(ctx))
 
 
 def given_context(ctx: click.Context) -> str:
@@ -100,10 +101,6 @@ def _add_managers(error: StackError, ctx: click.Context) -> None:
         error.add_note(
             f"The managers are {', '.join(hosts)}: run the command there{example * has_stack}"
         )
-
-
-def _read_token(file: str) -> str:
-    return read_text(file).strip() or "-"
 
 
 def now_s() -> float:

@@ -36,3 +36,11 @@ def option_group(name: str, kind: Function, *options: Decorator) -> Decorator:
         return with_options(run)
 
     return add
+
+
+def format_choice(*forms: str, text: str) -> Decorator:
+    """Return the option --format of a command with forms of its own; the first is the default."""
+    kind = click.Choice(forms)
+    return click.option(
+        "--format", "form", type=kind, default=forms[0], show_default=True, help=text
+    )

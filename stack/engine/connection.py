@@ -13,7 +13,7 @@ import time
 from collections.abc import Iterable, Iterator, Mapping
 from socket import socket
 from typing import TYPE_CHECKING, Any, Self
-from urllib.parse import quote
+from urllib.parse import quote, urlencode
 
 from stack.engine.endpoint import DOCKER_SOCKET, STACKD_SOCKET, Endpoint, find_endpoint
 from stack.engine.http_connection import HttpError, Response, exchange
@@ -309,8 +309,7 @@ def _query_string(query: Mapping[str, object] | None) -> str:
         for name, value in (query or {}).items()
         if value is not None
     }
-    pairs = (f"{quote(name, safe='')}={quote(text, safe='')}" for name, text in texts.items())
-    return f"?{'&'.join(pairs)}" if texts else ""
+    return f"?{urlencode(texts, quote_via=quote)}" if texts else ""
 
 
 def _common_version(offered: str | None) -> str:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from stack.console.output.rows import Columns, Row, is_table
@@ -103,14 +103,9 @@ def _record(row: Row) -> Record:
     labels = row.get("Labels")
     if labels is None:
         return Record(row)
-    pairs = labels if isinstance(labels, Mapping) else dict(_pairs(labels))
-    return Record(row, {"Label": lambda key: str(pairs.get(key, ""))})
-
-
-def _pairs(labels: str) -> Iterator[tuple[str, str]]:
-    for pair in labels.split(","):
-        key, _, value = pair.partition("=")
-        yield key, value
+    if not isinstance(labels, Mapping):
+        labels = dict(pair.partition("=")[::2] for pair in labels.split(","))
+    return Record(row, {"Label": lambda key: str(labels.get(key, ""))})
 
 
 def _label_heading(key: str) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from datetime import datetime
 from typing import Any
 
@@ -119,18 +119,17 @@ def object_form(value: str) -> str:
     return list_form(value or "json")
 
 
-def object_format_option(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add --format to a command that shows objects as the API gives them."""
-    return click.option(
-        "-f",
-        "--format",
-        "form",
-        type=object_form,
-        metavar="FORM",
-        default="json",
-        help="json, or a template for each object as for Docker's client: '{{.Spec.Name}}', "
-        "'{{json .Spec}}'.",
-    )(command)
+object_format_option = click.option(
+    "-f",
+    "--format",
+    "form",
+    type=object_form,
+    metavar="FORM",
+    default="json",
+    help="json, or a template for each object as for Docker's client: '{{.Spec.Name}}', "
+    "'{{json .Spec}}'.",
+)
+"""For a command that shows objects as the API gives them."""
 
 
 def show_objects(
