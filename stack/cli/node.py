@@ -17,7 +17,6 @@ from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Node, node_name
 from stack.errors import EngineError, NotFound, OutOfSequence, StackError, UsageError
-from stack.features.volumes.transfers import move_volume
 
 _COLUMNS = {
     "ID": "ID",
@@ -251,6 +250,8 @@ def drain(
     """
     found = [_find(client, name) for name in names]
     if move_volumes:
+        from stack.features.volumes.transfers import move_volume  # other commands do not need it
+
         try:
             for one in found:  # all first: no volume may move to a node that is drained next
                 _set_availability(client, one, "pause")

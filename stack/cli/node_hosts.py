@@ -19,7 +19,6 @@ from stack.engine.endpoint import DOCKER_SOCKET
 from stack.engine.own_cluster import cluster_file, own_cluster, remember_cluster
 from stack.engine_api.well_known import ENCRYPT_LABEL
 from stack.errors import EngineUnreachable, StackError, UsageError
-from stack.features.volumes.transfers import move_volume
 from stack.hosts.destination import Destination, parse_destination
 
 if TYPE_CHECKING:
@@ -102,6 +101,7 @@ def uninstall(
     Volumes with data are named first, and nothing happens until --volumes says what becomes of
     them. With the last manager the cluster ends. Run it again to finish what has failed.
     """
+    from stack.features.volumes.transfers import move_volume  # slow to import
     from stack.hosts.removal import Removal
 
     client = _cluster(ctx)
