@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from stack.compose.quantities import duration_ns
 from stack.console.files import read_text
 from stack.console.terminal import YELLOW, one_line, paint, say
 from stack.errors import EngineUnreachable, NotFound, StackError, Unavailable, UsageError
@@ -112,6 +111,8 @@ def parse_since(text: str, client: EngineClient) -> str:
     """Convert the value of --since, an age such as 10m or a Unix time, to a Unix time."""
     if not text or text.replace(".", "", 1).isdigit():
         return text
+    from stack.compose.quantities import duration_ns  # few commands have --since
+
     try:
         age_ns = duration_ns(text)
     except ValueError as error:
