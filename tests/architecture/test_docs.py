@@ -456,7 +456,7 @@ def _resolve(words: list[str]) -> str | None:
             if takes_value[name] and not has_value:
                 next(rest, None)
         elif isinstance(command, click.Group):
-            child = command.get_command(click.Context(command), word)
+            child = command.get_command(click.Context(command, **command.context_settings), word)
             if child is None:
                 return f"`{' '.join(path)}` has no command {word}"
             command = child

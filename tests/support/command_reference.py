@@ -45,7 +45,9 @@ def _former_names() -> str:
 
 def _commands(name: str, command: click.Command) -> Iterator[click.Context]:
     """Yield the context of a command and those of all below it."""
-    yield from _below(click.Context(command, info_name=name, terminal_width=WIDTH))
+    yield from _below(
+        click.Context(command, info_name=name, terminal_width=WIDTH, **command.context_settings)
+    )
 
 
 def _below(context: click.Context) -> Iterator[click.Context]:
@@ -55,7 +57,13 @@ def _below(context: click.Context) -> Iterator[click.Context]:
             command = context.command.get_command(context, name)
             assert command is not None
             yield from _below(
-                click.Context(command, info_name=name, parent=context, terminal_width=WIDTH)
+                click.Context(
+                    command,
+                    info_name=name,
+                    parent=context,
+                    terminal_width=WIDTH,
+                    **command.context_settings,
+                )
             )
 
 
