@@ -63,8 +63,10 @@ def test_a_project_with_builds_runs_on_all_nodes(cluster: Cluster, tmp_path: Pat
         plan = str(tmp_path / "plan.json")
         stack("diff", "--build", "-o", plan, code=10)
         said = stack("deploy", "--build", "--plan", plan, "--stable", "0").stderr
-        sent = re.findall(r"^shop-(\w+): pushed, ([0-9.]+) (kB|MB) sent$", said, re.MULTILINE)
-        return {name: float(size) * (1000 if unit == "MB" else 1) for name, size, unit in sent}
+        sent = re.findall(r"^shop-(\w+): pushed, ([0-9.]+) (B|kB|MB) sent$", said, re.MULTILINE)
+        return {
+            name: float(size) * {"B": 0.001, "kB": 1, "MB": 1000}[unit] for name, size, unit in sent
+        }
 
     cluster.lab.enter(LAPTOP, "docker", "tag", "stackyard/test:1", "only-here")
     first = deploy("one")
