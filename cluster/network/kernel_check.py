@@ -27,8 +27,6 @@ _REMEDY: Final = (
 def kernel_problems() -> list[str]:
     """Return what this host lacks, each with what to do; the caller is root."""
     try:
-        if NAMESPACE in namespaces.names(NAMESPACE):
-            namespaces.remove(NAMESPACE)  # of a check that was interrupted
         namespaces.create(NAMESPACE)
     except OSError as error:
         return [f"cannot create a network namespace ({error.strerror}): run on the host itself"]

@@ -52,14 +52,15 @@ def identity(name: str) -> tuple[int, int]:
 
 
 def create(name: str) -> None:
-    """Create a named namespace.
+    """Create a named namespace, in place of what a reboot or an interruption has left.
 
     Raises:
-        OSError: the process is not root, or the name is in use.
+        OSError: the process is not root.
     """
     if not NAMESPACES.is_dir():
         NAMESPACES.mkdir(parents=True)
         NAMESPACES.chmod(0o755)  # as `ip netns` does, whatever the umask
+    remove(name)
     path = NAMESPACES / name
     path.touch(exist_ok=False)
 

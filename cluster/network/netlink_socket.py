@@ -40,34 +40,29 @@ class NetlinkSocket:
         Raises:
             OSError: the kernel refused it.
         """
-        return self._exchange(message(kind, REQUEST | ACK | flags, body))[0]
+        return self._exchange(kind, REQUEST | ACK | flags, body)[0]
 
     def dump(self, kind: int, body: bytes) -> list[bytes]:
         """List objects; again if the kernel says that a change meanwhile may have hidden some."""
-        request, found = message(kind, REQUEST | DUMP, body), list[bytes]()
+        found: list[bytes] = []
         for _ in range(_DUMP_ATTEMPTS):
-            found, is_interrupted = self._exchange(request)
+            found, is_interrupted = self._exchange(kind, REQUEST | DUMP, body)
             if not is_interrupted:
                 break
         return found
 
-    def _exchange(self, request: bytes) -> tuple[list[bytes], bool]:
-        self._socket.send(request)
+    def _exchange(self, request: int, how: int, content: bytes) -> tuple[list[bytes], bool]:
+        self._socket.send(struct.pack("=IHHII", 16 + len(content), request, how, 0, 0) + content)
         found: list[bytes] = []
         seen = 0
         while True:
             for kind, flags, body in messages(self._socket.recv(_RECEIVE_BYTES)):
                 seen |= flags
-                if code := error_code(kind, body):
-                    raise OSError(code, os.strerror(code))
                 if kind in {_ERROR, _DONE}:
+                    if code := -struct.unpack_from("=i", body)[0]:
+                        raise OSError(code, os.strerror(code))
                     return found, bool(seen & _INTERRUPTED)
                 found.append(body)
-
-
-def message(kind: int, flags: int, body: bytes) -> bytes:
-    """Return a message to the kernel."""
-    return struct.pack("=IHHII", 16 + len(body), kind, flags, 0, 0) + body
 
 
 def messages(data: bytes) -> Iterator[tuple[int, int, bytes]]:
@@ -77,11 +72,6 @@ def messages(data: bytes) -> Iterator[tuple[int, int, bytes]]:
         length, kind, flags = struct.unpack_from("=IHH", data, position)
         yield kind, flags, data[position + 16 : position + length]
         position += (length + 3) & ~3
-
-
-def error_code(kind: int, body: bytes) -> int:
-    """Return the errno that a message reports, 0 if none."""
-    return -int(struct.unpack_from("=i", body)[0]) if kind in {_ERROR, _DONE} else 0
 
 
 def netfilter_header(family: int = socket.AF_INET) -> bytes:

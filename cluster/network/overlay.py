@@ -78,8 +78,6 @@ class Overlay:
         self._host = host
         self.underlay = underlay
         if not namespaces.exists(self.name):
-            if self.name in namespaces.names(self.name):
-                namespaces.remove(self.name)  # a file without a namespace, left by a reboot
             namespaces.create(self.name)
         self._changes = KernelChanges(self.name)
         self.netlink = Netlink(self.name)

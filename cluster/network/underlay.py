@@ -79,7 +79,6 @@ class Underlay:
         """Return the namespace, and create it if it does not exist."""
         if self._inside is None:
             if not namespaces.exists(NAMESPACE):
-                namespaces.remove(NAMESPACE)  # a file without a namespace, left by a reboot
                 namespaces.create(NAMESPACE)
             self._inside = Netlink(NAMESPACE)
         return self._inside

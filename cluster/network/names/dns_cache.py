@@ -31,13 +31,12 @@ MAX_TTL_S: Final = 86400
 MAX_NEGATIVE_TTL_S: Final = 3600
 
 
-class _Entry(msgspec.Struct):
-    response: bytes  # with the TTLs for `age_s`
+class _Entry(msgspec.Struct, frozen=True):
+    response: bytes
     stored_at: float
     size: int
     ttls: tuple[tuple[int, int], ...]  # position in `response`, and the TTL when it was stored
     lifetime_s: int
-    age_s: int = 0
 
 
 _Key = tuple[str, bytes]
@@ -48,66 +47,50 @@ class ResponseCache:
     """Responses by resolver and query, in limited memory; both without their identifiers.
 
     Most names are asked once, so many different queries must not replace the responses that are
-    needed often, and storing a response must take little time. With the first hit an entry moves to
-    `_used`, which has half of the memory, and only then is read what the response allows. The other
-    half has two parts, and the older one is dropped when the newer one is full.
+    needed often. So with the first hit an entry moves to `_used`, which has half of the memory.
     """
 
     def __init__(self, max_bytes: int = MAX_BYTES) -> None:
-        self._new: dict[_Key, tuple[bytes, float]] = {}  # with the time
-        self._older: dict[_Key, tuple[bytes, float]] = {}
-        self._max_new = self._free_new = max_bytes // 4
-        self._used: OrderedDict[_Key, _Entry] = OrderedDict()
-        self._free_used = max_bytes // 2
+        self._new = _Entries(max_bytes // 2)
+        self._used = _Entries(max_bytes // 2)
 
     def get(self, resolver: str, query: bytes, now: float) -> bytes | None:
         """Return a resolver's response with its remaining TTLs."""
         key = (resolver, query)
-        entry = self._used.get(key)
-        if entry is None:
-            found = self._new.pop(key, None) or self._older.pop(key, None)
-            entry = _entry(query, *found) if found else None
-            if entry is None:
-                return None
-            self._use(key, entry)
-        age_s = int(now - entry.stored_at)
-        if age_s >= entry.lifetime_s:
-            self._drop(key)
+        entry = self._used.pop(key) or self._new.pop(key)
+        if entry is None or now - entry.stored_at >= entry.lifetime_s:
             return None
-        if age_s != entry.age_s:
-            entry.response, entry.age_s = _aged(entry, age_s), age_s
-        return entry.response
+        self._used.add(key, entry)
+        return _aged(entry, int(now - entry.stored_at))
 
     def put(self, resolver: str, query: bytes, response: bytes, now: float) -> None:
-        """Store a response; `get` does not return it if it must not be cached."""
-        key = (resolver, query)
-        if len(response) > MAX_RESPONSE_BYTES or key in self._used:
+        """Store a response, unless it must not be cached."""
+        complete = b"\0\0" + response
+        if len(response) > MAX_RESPONSE_BYTES or not _is_response_to(b"\0\0" + query, complete):
             return
-        size = len(response) + len(query) + ENTRY_BYTES
-        if size > self._free_new:
-            self._older, self._new = self._new, {}
-            self._free_new = self._max_new
-        self._free_new -= size
-        self._new[key] = response, now
-
-    def _use(self, key: _Key, entry: _Entry) -> None:
-        self._used[key] = entry
-        self._free_used -= entry.size
-        while self._free_used < 0:
-            self._drop(next(iter(self._used)))  # the oldest; slow in a plain dict
-
-    def _drop(self, key: _Key) -> None:
-        self._free_used += self._used.pop(key).size
+        if (found := record_ttls(complete)) and found[1] > 0:
+            size = len(response) + len(query) + ENTRY_BYTES
+            self._new.add((resolver, query), _Entry(response, now, size, *found))
 
 
-def _entry(query: bytes, response: bytes, stored_at: float) -> _Entry | None:
-    """Return the entry of a response, None if it must not be cached."""
-    complete = b"\0\0" + response
-    found = record_ttls(complete) if _is_response_to(b"\0\0" + query, complete) else None
-    if found is None or found[1] <= 0:
-        return None
-    size = len(response) + len(query) + ENTRY_BYTES
-    return _Entry(response, stored_at, size, *found)
+class _Entries:
+    """Entries in limited memory, where a new one replaces the oldest."""
+
+    def __init__(self, max_bytes: int) -> None:
+        self._entries: OrderedDict[_Key, _Entry] = OrderedDict()
+        self._free = max_bytes
+
+    def add(self, key: _Key, entry: _Entry) -> None:
+        self.pop(key)
+        self._entries[key] = entry
+        self._free -= entry.size
+        while self._free < 0:
+            self.pop(next(iter(self._entries)))  # the oldest; slow in a plain dict
+
+    def pop(self, key: _Key) -> _Entry | None:
+        entry = self._entries.pop(key, None)
+        self._free += entry.size if entry else 0
+        return entry
 
 
 def record_ttls(response: bytes) -> tuple[tuple[tuple[int, int], ...], int] | None:
