@@ -41,6 +41,7 @@ from cluster.network.firewall_bypass import bypassed_firewalls
 from cluster.network.half_open_connections import POLL_INTERVAL_S
 from cluster.network.http_socket import Request, Response, serving
 from cluster.network.names.dns_server import DnsServer
+from cluster.network.names.engine_outage import answer_without_engine
 from cluster.network.node_network import NodeNetwork
 from cluster.network.plugin import Plugin
 from cluster.network.probe import try_peers
@@ -91,6 +92,7 @@ class NetworkProcess:
     async def _serve(self, network: NodeNetwork, tasks: TaskGroup, stop: asyncio.Event) -> None:
         dns = DnsServer(tasks, random.SystemRandom())
         plugin = Plugin(network, self._thread)
+        await self._update_names(network, dns)  # first: after a restart the namespaces still exist
         restored = tasks.create_task(self._restore(network, dns))
 
         async def control(request: Request) -> Response:
@@ -110,14 +112,16 @@ class NetworkProcess:
             notify_ready()
             log.info("stack-netd is listening", plugin=str(self._plugin_socket))
             await restored
-            loops = [tasks.create_task(self._verify(network, dns))]
-            loops.append(tasks.create_task(self._sweep(network)))
-            loops.append(tasks.create_task(self._adopt(network)))
-            loops.append(tasks.create_task(self._restart_wireguard(network)))
-            loops.append(tasks.create_task(self._follow_keys(network)))
+            for loop in (
+                self._verify(network, dns),
+                self._sweep(network),
+                self._adopt(network),
+                self._restart_wireguard(network),
+                self._follow_keys(network),
+                answer_without_engine(self._engine_socket, network, dns, self._call),
+            ):
+                stack.callback(tasks.create_task(loop).cancel)
             await stop.wait()
-            for loop in loops:
-                loop.cancel()
 
     async def _restore(self, network: NodeNetwork, dns: DnsServer) -> None:
         await self._call(network.reconcile)
@@ -134,10 +138,7 @@ class NetworkProcess:
                 problems = {**self._name_problems, **problems}
                 return _json({"revision": view.revision, "problems": problems, "has_ipv6": True})
             case "PUT", "/guards":
-                try:
-                    guards = msgspec.json.decode(request.body, type=ContainerGuards)
-                except msgspec.DecodeError as error:
-                    raise InvalidArgument(f"guards: {error}") from None
+                guards = _decoded(request, ContainerGuards, "guards")
                 await self._drop_guards(network)
                 await self._call(network.guards.guard, guards)
                 return Response(200, b"{}")

@@ -388,6 +388,11 @@ class NodeNetwork:
         """Return the engine's IDs of all endpoints, each with that of its network."""
         return {key: known.engine_network for key, known in self._state.endpoints.items()}
 
+    @property
+    def joined(self) -> list[EngineEndpoint]:
+        """The endpoints that have a container, oldest first."""
+        return [endpoint for endpoint in self._state.endpoints.values() if endpoint.is_joined]
+
     # ---- diagnosis
 
     def open_probe(self, order: DiagnosisOrder) -> list[ProbeNetwork]:

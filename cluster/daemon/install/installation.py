@@ -100,7 +100,7 @@ class Installation:
         ]
         is_restart = is_member and "stackd" in restarted
         with time_to_restart(config.socket) if is_restart else contextlib.nullcontext():
-            services.start(restarted)
+            services.start(restarted, config.state_dir)
             self._files.remember(version, settings)
             asyncio.run(services.wait_for_daemon(config.socket))
         click.echo(f"stackd {version} is running")

@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 import subprocess
 from collections.abc import Iterable
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from cluster.engine.client import EngineClient
 from cluster.errors import ClusterError, FailedPrecondition
+from cluster.network.names.stand_in import answer_names_during
 
 SERVICES: Final = ("stack-netd", "stackd")
 """In the order in which they start."""
@@ -33,8 +35,8 @@ def is_started(service: str) -> bool:
     return state not in ("", "inactive", "failed", "unknown")
 
 
-def start(services_to_restart: Iterable[str]) -> None:
-    """Enable and start both daemons, and restart those that changed.
+def start(services_to_restart: Iterable[str], state_dir: Path) -> None:
+    """Enable and start both daemons, and restart those that changed; names resolve meanwhile.
 
     Raises:
         FailedPrecondition: systemd refused.
@@ -43,7 +45,11 @@ def start(services_to_restart: Iterable[str]) -> None:
     _checked("enable", "--quiet", *SERVICES)
     changed = set(services_to_restart)
     for service in SERVICES:
-        _checked("restart" if service in changed else "start", service)
+        act = partial(_checked, "restart" if service in changed else "start", service)
+        if service == "stack-netd" and service in changed:
+            asyncio.run(answer_names_during(act, state_dir / "netd"))
+        else:
+            act()
 
 
 def stop() -> None:

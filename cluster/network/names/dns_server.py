@@ -13,16 +13,16 @@ import contextlib
 import functools
 import random
 import socket
-from collections import Counter
-from collections.abc import Awaitable, Callable
-from typing import Final, cast
+from collections import Counter, defaultdict
+from collections.abc import Awaitable, Callable, Iterator
+from typing import Final
 
 from cluster.log import log
 from cluster.model.network_counters import NameCounts
 from cluster.model.network_view import NodeView
 from cluster.network import namespaces
 from cluster.network.device_names import namespace_name
-from cluster.network.names.dns_forwarder import Forwarder
+from cluster.network.names.dns_forwarder import MAX_DATAGRAM_BYTES, Forwarder
 from cluster.network.names.dns_message import (
     ANY,
     FORMERR,
@@ -53,12 +53,8 @@ MAX_TCP_PER_CLIENT: Final = 32
 Responder = Callable[[str, bytes], Awaitable[bytes | None]]
 """Returns the response to a query of a client's address, None if the query is invalid."""
 
-
-class _NameCounter:
-    """Counts the queries in one network, as `NameCounts`."""
-
-    def __init__(self) -> None:
-        self.questions = self.unknown = self.forwarded = self.failed = 0
+_Place = tuple[str, str, tuple[int, int]]
+"""A network's ID, one of its gateway addresses, and the identity of its namespace."""
 
 
 class DnsServer:
@@ -69,9 +65,10 @@ class DnsServer:
         self._forwarder = Forwarder(rng)
         self._forwarding: set[asyncio.Task[None]] = set()
         self._directory = Directory()
-        self._listeners: dict[tuple[str, str], _Listener] = {}  # by network and gateway
+        self._listeners: dict[_Place, contextlib.ExitStack] = {}
         self._offset = rng.getrandbits(16)
-        self._counters: dict[str, _NameCounter] = {}  # by network ID
+        self._counters: defaultdict[str, Counter[str]] = defaultdict(Counter)
+        """The members of `NameCounts`, by network ID."""
 
     async def update(self, view: NodeView) -> dict[str, str]:
         """Use a new view, and listen in exactly its networks.
@@ -81,33 +78,71 @@ class DnsServer:
         """
         self._directory = build_directory(view, self._directory)
         problems: dict[str, str] = {}
-        wanted = {(network.id, network.gateway) for network in view.networks}
-        wanted.update((n.id, n.ipv6.gateway) for n in view.networks if n.ipv6 is not None)
-        for place, listener in list(self._listeners.items()):
-            if place not in wanted or not listener.is_current():
-                self._listeners.pop(place).close()
-                if listener.network_id not in self._directory.zones:
-                    self._counters.pop(listener.network_id, None)
-        for network_id, gateway in sorted(wanted - self._listeners.keys()):
-            listener = _Listener(network_id, gateway)
+        gateways = {(network.id, network.gateway) for network in view.networks}
+        gateways.update((n.id, n.ipv6.gateway) for n in view.networks if n.ipv6 is not None)
+        wanted = {(i, gateway, namespaces.identity(namespace_name(i))) for i, gateway in gateways}
+        for place in self._listeners.keys() - wanted:
+            self._listeners.pop(place).close()
+        for network_id in self._counters.keys() - self._directory.zones.keys():
+            del self._counters[network_id]
+        for place in sorted(wanted - self._listeners.keys()):
+            network_id, gateway, _ = place
             try:
-                await listener.open(self)
+                self._listeners[place] = await self._listen(network_id, gateway)
             except OSError as error:
-                problems[network_id] = f"no names: {listener.gateway}:{PORT}: {error}"
-                listener.close()
-            else:
-                self._listeners[network_id, gateway] = listener
+                problems[network_id] = f"no names: {gateway}:{PORT}: {error}"
         return problems
+
+    async def _listen(self, network_id: str, gateway: str) -> contextlib.ExitStack:
+        """Serve UDP and TCP at a gateway address of a network, until the result is closed."""
+        family = socket.AF_INET6 if ":" in gateway else socket.AF_INET
+        with contextlib.ExitStack() as opened:
+            with namespaces.inside(namespace_name(network_id)):
+                datagrams = opened.enter_context(socket.socket(family, socket.SOCK_DGRAM))
+                streams = opened.enter_context(socket.socket(family, socket.SOCK_STREAM))
+            datagrams.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
+            # The address is shared with `stand_in`. Datagrams go to the socket that was bound last.
+            streams.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
+            for listener in (datagrams, streams):
+                listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                listener.bind((gateway, PORT))
+            opened.enter_context(self.serving_udp(datagrams, network_id))
+            tcp = TcpConnections(functools.partial(self.respond_over_tcp, network_id))
+            opened.callback((await asyncio.start_server(tcp.serve, sock=streams)).close)
+            return opened.pop_all()
+
+    @contextlib.contextmanager
+    def serving_udp(
+        self, listener: socket.socket, network_id: str, client: str = ""
+    ) -> Iterator[None]:
+        """Respond on a bound socket; with `client`, as if all queries came from that address."""
+
+        def send(address: tuple[str, int], response: bytes) -> None:
+            with contextlib.suppress(OSError):  # the client asks again
+                listener.sendto(response, socket.MSG_DONTWAIT, address)
+
+        def receive() -> None:
+            with contextlib.suppress(OSError):
+                data, sender = listener.recvfrom(MAX_DATAGRAM_BYTES, socket.MSG_DONTWAIT)
+                reply = functools.partial(send, sender)
+                self.respond_over_udp(network_id, client or sender[0], data, reply)
+
+        loop = asyncio.get_running_loop()
+        loop.add_reader(listener, receive)
+        try:
+            yield
+        finally:
+            loop.remove_reader(listener)
 
     @property
     def queries(self) -> int:
         """The number of queries in the current networks."""
-        return sum(counter.questions for counter in self._counters.values())
+        return sum(counter["questions"] for counter in self._counters.values())
 
     @property
     def counted(self) -> dict[str, NameCounts]:
         """The counts by network ID."""
-        return {key: NameCounts(**vars(counter)) for key, counter in self._counters.items()}
+        return {key: NameCounts(**counter) for key, counter in self._counters.items()}
 
     def close(self) -> None:
         """Stop listening."""
@@ -149,8 +184,8 @@ class DnsServer:
     def respond(self, network_id: str, client: str, query: Query, limit: int) -> bytes | None:
         """Return the response to a query, None if the query must be forwarded."""
         directory = self._directory
-        counter = self._counter(network_id)
-        counter.questions += 1
+        counter = self._counters[network_id]
+        counter["questions"] += 1
         if not query.is_plain:
             return error_response(query, NOTIMP if query.flags & 0x7800 else FORMERR)
         found = look_up(directory, network_id, client, query.name)
@@ -163,22 +198,19 @@ class DnsServer:
         if found.has_own_resolvers:  # after SERVFAIL the engine tries the next resolver
             return error_response(query, SERVFAIL)
         if found.may_forward:
-            counter.forwarded += 1
+            counter["forwarded"] += 1
             return None
-        counter.unknown += 1
+        counter["unknown"] += 1
         return negative_response(query, NXDOMAIN, directory.serial)
 
     async def _forward(
         self, network_id: str, client: str, data: bytes, query: Query, *, over_tcp: bool
     ) -> bytes:
-        counter = self._counter(network_id)
+        counter = self._counters[network_id]
         response = await self._forwarder.forward(client, data, over_tcp=over_tcp)
         if response is None:
-            counter.failed += 1
+            counter["failed"] += 1
         return response or error_response(query, SERVFAIL)
-
-    def _counter(self, network_id: str) -> _NameCounter:
-        return self._counters.setdefault(network_id, _NameCounter())
 
     def _rotated(self, addresses: tuple[bytes, ...]) -> tuple[bytes, ...]:
         count = len(addresses)
@@ -225,63 +257,3 @@ class TcpConnections:
             writer.write(len(response).to_bytes(2, "big") + response)
             async with asyncio.timeout(TCP_IDLE_S):
                 await writer.drain()
-
-
-class _Listener:
-    """The UDP and TCP sockets at one gateway address of a network."""
-
-    def __init__(self, network_id: str, gateway: str) -> None:
-        self.network_id = network_id
-        self.gateway = gateway
-        self._namespace = namespace_name(network_id)
-        self._identity = namespaces.identity(self._namespace)
-        self._transport: asyncio.DatagramTransport | None = None
-        self._server: asyncio.Server | None = None
-
-    def is_current(self) -> bool:
-        """Whether the sockets are still in the network's current namespace."""
-        return self._identity == namespaces.identity(self._namespace)
-
-    async def open(self, dns: DnsServer) -> None:
-        family = socket.AF_INET6 if ":" in self.gateway else socket.AF_INET
-        with namespaces.inside(self._namespace):
-            datagrams = socket.socket(family, socket.SOCK_DGRAM)
-            streams = socket.socket(family, socket.SOCK_STREAM)
-        try:
-            datagrams.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
-            streams.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            for opened in (datagrams, streams):
-                opened.setblocking(False)  # noqa: FBT003 - the socket's own signature
-                opened.bind((self.gateway, PORT))
-        except OSError:
-            datagrams.close()
-            streams.close()
-            raise
-        loop = asyncio.get_running_loop()
-        self._transport, _ = await loop.create_datagram_endpoint(
-            lambda: _Datagrams(dns, self.network_id), sock=datagrams
-        )
-
-        tcp = TcpConnections(functools.partial(dns.respond_over_tcp, self.network_id))
-        self._server = await asyncio.start_server(tcp.serve, sock=streams)
-
-    def close(self) -> None:
-        if self._transport is not None:
-            self._transport.close()
-        if self._server is not None:
-            self._server.close()
-
-
-class _Datagrams(asyncio.DatagramProtocol):
-    def __init__(self, dns: DnsServer, network_id: str) -> None:
-        self._dns = dns
-        self._network_id = network_id
-        self._transport: asyncio.DatagramTransport | None = None
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast("asyncio.DatagramTransport", transport)  # no subclass before 3.12
-
-    def datagram_received(self, data: bytes, addr: tuple[str, int]) -> None:
-        assert self._transport is not None
-        send = functools.partial(self._transport.sendto, addr=addr)
-        self._dns.respond_over_udp(self._network_id, addr[0], data, send)

@@ -66,8 +66,15 @@ def test_connections_survive_an_engine_restart_with_live_restore(
         plane.lab.kill_engine(1, sig)
         assert [one.say("x") for one in (*inner, *outer)] == ["x"] * 4
         assert plane.answering("client", "tcp", entry, 8080, 2) == {"web.1": 1, "web.2": 1}
+        eventually(lambda: plane.dns("web.1", "web") == f"0 {VIP}", "names without the engine")
+        eventually(lambda: plane.dns("cli.1", "db") == "0 10.50.2.200", "names of a second network")
+        assert plane.dns("web.1", "db") == "3"  # which web.1 is not in
         plane.lab.start_engine(1)
         assert [one.say("y") for one in (*inner, *outer)] == ["y"] * 4
+        eventually(
+            lambda: "stackyard" not in plane.inside("web.1", "nft", "list", "tables").stdout,
+            "the engine gets the queries again",
+        )
         # New containers have their place beside those that stayed.
         plane.run(1, "late.1", {"frontnet00": "10.50.1.42"})
         assert plane.ask("late.1", "tcp", "10.50.1.11") == ["web.1 10.50.1.42"]

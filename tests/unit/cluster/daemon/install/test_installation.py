@@ -16,7 +16,7 @@ def test_services_that_did_not_start_are_restarted_by_the_next_installation(
 ) -> None:
     restarted: list[list[str]] = []
 
-    def start(names: Iterable[str]) -> None:
+    def start(names: Iterable[str], _state_dir: Path) -> None:
         restarted.append(list(names))
         if len(restarted) == 1:
             raise FailedPrecondition("'systemctl restart stack-netd' failed")
