@@ -72,6 +72,7 @@ from cluster.model.registry_login import RegistryAuth
 from cluster.model.stack import stack_of
 from cluster.model.task import Task
 from cluster.model.volume_mounts import has_volumes
+from cluster.task_group import wait_at_most
 from stack.engine_api.extensions import Hook
 from stack.engine_api.well_known import TASK_ID_LABEL
 
@@ -210,9 +211,8 @@ class ContainerController:
         if pull_policy == "always":
             payload["Image"] = await self._pull(image)
         elif not pull_policy:
-            auth = self._login()
-            task = self._task
-            await self._node.images.refresh(image, auth, image_user(task), task.spec_version)
+            user, version = image_user(self._task), self._task.spec_version
+            await self._node.images.refresh(image, self._login(), user, version)
         try:
             container_id = await self._create(payload, api_version)
         except NotFound as error:
@@ -448,14 +448,8 @@ class ContainerController:
             await self._monitor.refresh(self._task.id, self._task.container_name)
 
     async def _ends_within(self, limit_s: float) -> bool:
-        try:
-            async with asyncio.timeout(limit_s):
-                while self._runs():
-                    self._changed.clear()
-                    await self._changed.wait()
-        except TimeoutError:
-            return not self._runs()
-        return True
+        await wait_at_most(limit_s, self.wait_end())
+        return not self._runs()
 
 
 async def remove_container(engine: Engine, container_id: str) -> None:

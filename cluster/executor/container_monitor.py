@@ -61,7 +61,6 @@ class ContainerMonitor:
         self._is_away = asyncio.Event()
         self._started: dict[TaskId, str] = {}  # containers to inspect, by task
         self._inspection_due = asyncio.Event()
-        self._was_opened = False
 
     async def run(self) -> None:
         """Follow the engine until cancelled."""
@@ -114,7 +113,7 @@ class ContainerMonitor:
             self._containers.pop(task_id, None)
             self._changes.pop(task_id, None)
 
-    async def refresh(self, task_id: TaskId, container: str) -> ObservedContainer | None:
+    async def refresh(self, task_id: TaskId, container: str) -> None:
         """Inspect a container, by ID or name; an event that arrives meanwhile takes precedence.
 
         Raises:
@@ -127,14 +126,13 @@ class ContainerMonitor:
         except NotFound:
             if self._changes.get(task_id) == change:
                 self._mark_removed(task_id)
-            return self._containers.get(task_id)
+            return
         if self._changes.get(task_id) != change:
             known = self._containers.get(task_id)
             if known is None:
-                return None
+                return
             inspected = _merged(inspected, known)
         self._put(task_id, inspected)
-        return inspected
 
     async def _follow(self) -> None:
         filters = {"type": ["container"], "label": [self._label]}
@@ -142,30 +140,27 @@ class ContainerMonitor:
         pause_s = MIN_PAUSE_S
         is_away_known = False
         while True:
-            self._was_opened = False
+            was_opened = False
             began_s = loop.time()
             try:
                 async with self._engine.events(filters) as events:
-                    self._on_open()
+                    was_opened = True
+                    self._is_away.clear()
+                    log.info("following the engine's events")
+                    self._listing_due.set()
                     async for event in events:
                         self._on_event(event)
             except ClusterError as error:
-                if self._was_opened or not is_away_known:
+                if was_opened or not is_away_known:
                     log.warning("lost the event stream of the engine", error=str(error))
             is_away_known = True
             self._is_away.set()
             self._is_current.clear()
-            if self._was_opened and loop.time() - began_s >= STABLE_AFTER_S:
+            if was_opened and loop.time() - began_s >= STABLE_AFTER_S:
                 pause_s = MIN_PAUSE_S
             await asyncio.sleep(pause_s)
-            max_pause_s = MAX_PAUSE_AFTER_BREAK_S if self._was_opened else MAX_PAUSE_S
+            max_pause_s = MAX_PAUSE_AFTER_BREAK_S if was_opened else MAX_PAUSE_S
             pause_s = min(max_pause_s, pause_s * 2)
-
-    def _on_open(self) -> None:
-        self._was_opened = True
-        self._is_away.clear()
-        log.info("following the engine's events")
-        self._listing_due.set()
 
     async def _list_when_due(self) -> None:
         while True:

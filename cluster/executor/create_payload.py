@@ -212,12 +212,9 @@ def _main_endpoint(task: Task, api_version: ApiVersion) -> Json:
 
 def _resources(requirements: ResourceRequirements | None) -> Json:
     """Return the limits; reservations only matter to the scheduler."""
-    limits = requirements.limits if requirements is not None else None
-    return kept(
-        Memory=limits.memory_bytes if limits else 0,
-        NanoCpus=limits.nano_cpus if limits else 0,
-        PidsLimit=limits.pids if limits else 0,
-    )
+    if requirements is None or (limits := requirements.limits) is None:
+        return {}
+    return kept(Memory=limits.memory_bytes, NanoCpus=limits.nano_cpus, PidsLimit=limits.pids)
 
 
 def _port_bindings(task: Task) -> Json:

@@ -113,7 +113,7 @@ class EngineNetworks:
         endpoints, and cannot remove the network until it is restarted. Such a network is empty and
         may stay; the new one gets a unique name.
         """
-        if not self._is_ours(former):
+        if not _is_ours(former):
             raise FailedPrecondition(
                 f"network {network.name}: this node's engine has a network of that name "
                 f"already ({former['Id'][:12]}); remove it there, with 'docker compose down' "
@@ -155,7 +155,7 @@ class EngineNetworks:
         """
         try:
             listed = await self._engine.list_networks({"label": [CLUSTER_LABEL]})
-            ours = {found["Name"] for found in listed if self._is_ours(found)}
+            ours = {found["Name"] for found in listed if _is_ours(found)}
             containers = await self._engine.list_containers({}) if ours else []
         except ClusterError as error:
             log.warning("cannot list the containers in networks", error=str(error))
@@ -181,7 +181,7 @@ class EngineNetworks:
         failure: ClusterError | None = None
         async with self._lock:
             for found in await self._engine.list_networks({"label": [CLUSTER_LABEL]}):
-                if not self._is_ours(found):
+                if not _is_ours(found):
                     continue
                 if is_wanted((found.get("Options") or {}).get(NETWORK_OPTION, "")):
                     continue
@@ -200,11 +200,6 @@ class EngineNetworks:
         except PermissionDenied as error:  # it has containers
             raise FailedPrecondition(str(error)) from error
 
-    @staticmethod
-    def _is_ours(found: dict[str, object]) -> bool:
-        labels = found.get("Labels")
-        return (
-            found.get("Driver") == DRIVER_NAME
-            and isinstance(labels, dict)
-            and CLUSTER_LABEL in labels
-        )
+
+def _is_ours(network: dict[str, Any]) -> bool:
+    return network.get("Driver") == DRIVER_NAME and CLUSTER_LABEL in (network.get("Labels") or ())

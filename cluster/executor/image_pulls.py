@@ -15,7 +15,7 @@ from cluster.engine.engine import Engine
 from cluster.errors import ClusterError, FailedPrecondition
 from cluster.executor.disks import Disk, measure, nearly_full, wait_full
 from cluster.log import log
-from cluster.task_group import TaskGroup
+from cluster.task_group import run_beside
 from stack.engine_api.well_known import FREE_SPACE
 
 SLACK_BYTES: Final = 16 << 20
@@ -33,6 +33,7 @@ class NoRoom(FailedPrecondition):
 
     def __init__(self, image: str, disk: Disk) -> None:
         super().__init__(f"no room for image {image}: {disk}; {FREE_SPACE}")
+        self.disk = disk
 
 
 class ImagePulls:
@@ -68,41 +69,29 @@ class ImagePulls:
         is_alone = not self._running
         self._running += 1
         try:
-            filled = await self._watched(name, encoded_auth, disks)
-            if filled is not None:
-                log.warning("an image does not fit", image=image, disk=str(filled))
-                if is_alone and self._running == 1:  # else another one may have taken the room
-                    self._too_large[name] = filled, now_s + REMEMBERED_S
-                self._has_leftovers = True
-                await asyncio.sleep(_SETTLE_S)
-                raise NoRoom(image, filled)
+            await self._watched(name, encoded_auth, image, disks)
+        except NoRoom as error:
+            log.warning("an image does not fit", image=image, disk=str(error.disk))
+            if is_alone and self._running == 1:  # else another one may have taken the room
+                self._too_large[name] = error.disk, now_s + REMEMBERED_S
+            self._has_leftovers = True
+            await asyncio.sleep(_SETTLE_S)
+            raise
         finally:
             self._running -= 1
             if self._has_leftovers:
                 await self.remove_leftovers()
 
-    async def _watched(self, name: str, auth: str | None, disks: Sequence[Disk]) -> Disk | None:
-        """Pull; return the disk that was too small, if one was."""
-        async with TaskGroup() as group:
-            pulling = group.create_task(self._try(name, auth))
-            watching = group.create_task(wait_full(disks, slack_bytes=SLACK_BYTES))
-            await asyncio.wait((pulling, watching), return_when=asyncio.FIRST_COMPLETED)
-            pulling.cancel()
-            watching.cancel()
-        if pulling.cancelled():
-            return watching.result()
-        if (error := pulling.result()) is None:
-            return None
-        if disks and _FULL in str(error):
-            return min(disks, key=lambda disk: disk.free_bytes)
-        raise error
+    async def _watched(self, name: str, auth: str | None, image: str, disks: list[Disk]) -> None:
+        async def watch() -> None:
+            raise NoRoom(image, await wait_full(disks, slack_bytes=SLACK_BYTES))
 
-    async def _try(self, name: str, auth: str | None) -> ClusterError | None:
         try:
-            await self._engine.pull(name, auth)
+            await run_beside(self._engine.pull(name, auth), watch())
         except ClusterError as error:
-            return error
-        return None
+            if disks and _FULL in str(error):
+                raise NoRoom(image, min(disks, key=lambda disk: disk.free_bytes)) from error
+            raise
 
     async def remove_leftovers(self) -> None:
         """Remove the layers of pulls that were broken off, once no other pull needs its own."""

@@ -12,6 +12,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from cluster.executor.create_payload import CLUSTER_LABEL, driver_options
+from cluster.executor.extension_payload import kept
 from cluster.model.dns_search import EngineResolver, with_search_domain
 from cluster.model.endpoint import NetworkAttachment
 from cluster.model.ids import ClusterId
@@ -78,7 +79,7 @@ def further_endpoints(task: Task, networks: Sequence[JoinedNetwork]) -> dict[str
     predefined = [n.target for n in task.spec.networks if n.target in PREDEFINED_NETWORKS]
     return {
         **{joined.engine_name: endpoint_settings(joined) for joined in networks[1:]},
-        **{name: _with_options(driver_options(task, name)) for name in predefined},
+        **{name: kept(DriverOpts=driver_options(task, name)) for name in predefined},
     }
 
 
@@ -99,7 +100,3 @@ def join_first(payload: Json, networks: Sequence[JoinedNetwork], engine: EngineR
         resolver = resolver_address(own.network.gateway, own.network.ipv6, own.api_version)
         host["Dns"] = [resolver, *host.get("Dns", ())]
         host.update(with_search_domain(host, engine))
-
-
-def _with_options(options: Json) -> Json:
-    return {"DriverOpts": options} if options else {}

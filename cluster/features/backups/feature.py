@@ -53,8 +53,8 @@ def _on_node(node: NodeContext) -> None:
     leases = node.run_directory.with_name(f"{node.run_directory.name}.leases")
     ask = partial(node.session.call, methods.RENEW_LEASE, timeout_s=ASK_TIMEOUT_S)
     node.executor.parts.hooks = hooks = BackupHooks(node.engine, leases, ask)
-    tests = RestoreTests(node.executor.parts)
-    volumes.handle(*tests.actions(steps.directories))
+    tests = RestoreTests(node.executor.parts, steps.directories)
+    volumes.handle(*tests.actions)
     node.executor.spared = tests.running
     node.volume_reports.list_backups = steps.directories.list
     steps.directories.on_change = node.volume_reports.report_soon

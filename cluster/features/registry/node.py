@@ -10,6 +10,7 @@ engine with each pull.
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import hmac
 import re
@@ -85,11 +86,9 @@ class PullRegistry:
     @asynccontextmanager
     async def serving(self) -> AsyncIterator[None]:
         """Serve as long as the context is open."""
-        from asyncio import get_running_loop
-
         server = web.Server(self._handle, access_log=None)
         listener = _listen()
-        listening = await get_running_loop().create_server(server, sock=listener)
+        listening = await asyncio.get_running_loop().create_server(server, sock=listener)
         self._address = f"{HOST}:{listener.getsockname()[1]}"
         try:
             yield
@@ -166,20 +165,11 @@ class PullRegistry:
 
 
 def _listen() -> socket.socket:
-    for port in (PORT, 0):
-        listener = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
-        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            listener.bind((HOST, port))
-        except OSError:
-            listener.close()
-            if not port:
-                raise
-            log.info("the port for images is taken, using another one", port=port)
-            continue
-        listener.setblocking(False)  # noqa: FBT003 - the standard library takes no keyword
-        return listener
-    raise AssertionError("port 0 is any free one")
+    try:
+        return socket.create_server((HOST, PORT))
+    except OSError:
+        log.info("the port for images is taken, using another one", port=PORT)
+        return socket.create_server((HOST, 0))
 
 
 def _error(

@@ -18,13 +18,15 @@ from cluster.api.context import RequestContext
 from cluster.api.convert.objects import all_members, rfc3339
 from cluster.api.error_response import json_response
 from cluster.api.payloads.decoding import decode_body
+from cluster.api.query import read_number
 from cluster.api.request import ApiRequest
 from cluster.api.routes.images import ask_registry
 from cluster.api.routing import NOT_AUDITED, Routes
 from cluster.commands.image_scope import check_push, owner_of_image, stacks_of_image
 from cluster.errors import ClusterError, InvalidArgument
 from cluster.features.registry.leader import NodeImages
-from cluster.features.registry.storage.replication import ImageReplication
+from cluster.features.registry.storage.image_store import ImageStore
+from cluster.features.registry.storage.replication import ImageReplication, used_images
 from cluster.log import log
 from cluster.model.audit import AuditedChange
 from cluster.model.node_images import ImagesOnNode
@@ -36,7 +38,6 @@ from cluster.task_group import TaskGroup
 
 ROUTES = Routes()
 
-_MAX_DIGITS: Final = 15
 _LONGEST_PUSH_ID: Final = 32
 _PARALLEL_LOOKUPS: Final = 8
 _REGISTRIES_TIMEOUT_S: Final = 8.0
@@ -75,11 +76,11 @@ async def blob_state(api: RequestContext, request: ApiRequest) -> web.StreamResp
     if name := request.query.get("name", ""):
         _check_name(api, name)
         if api.caller.token is not None:
-            await api.node.part(ImageReplication).check_room(api.caller.token.name)
+            await api.node.part(ImageStore).check_room(api.caller.token.name)
     digest, images = request.parameter("digest"), api.node.part(ImageReplication)
     pushed = [one for one in images.images if one.digest == digest]
     newest = max(pushed, key=lambda one: one.pushed_at, default=None)
-    state = await images.blob_state(digest, _token_name(api), _push_id(request))
+    state = await api.node.part(ImageStore).blob(digest, _token_name(api), _push_id(request))
     return _state(state, newest.author if newest is not None else "")
 
 
@@ -91,11 +92,12 @@ async def write_blob(api: RequestContext, request: ApiRequest) -> web.StreamResp
 
     ``push`` is the same in all requests of one push, so that a refusal removes only its blobs.
     """
-    images = api.node.part(ImageReplication)
-    offset, size = _number(request, "offset"), _number(request, "size")
+    images = api.node.part(ImageStore)
+    offset = read_number("offset", request.query.get("offset", ""), "a number of bytes")
+    size = read_number("size", request.query.get("size", ""), "a number of bytes")
     digest = check_digest(request.parameter("digest"))
     body = await request.body(is_json=False)
-    work = images.write_blob(digest, offset, size, body, _token_name(api), _push_id(request))
+    work = images.write(digest, offset, size, body, _token_name(api), _push_id(request))
     return _state(await api.run_to_completion(work))
 
 
@@ -137,11 +139,11 @@ async def prune(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     if removed:
         names, author, action = [one.name for one in removed], api.author, api.action
         await api.store.update(lambda tx: record_removed_images(tx, author, action, names))
-    queries, used = api.node.leading_part(NodeImages), images.used()
+    queries, used = api.node.leading_part(NodeImages), used_images(api.store.view())
     counted = await queries.node_images(used.all, used.spare, prune=False) if used.spare else ()
     present = {image for node in counted for image in node.answer.spare}
     pullable = await _can_be_pulled(api, {i: used.spare[i] for i in present & used.spare.keys()})
-    used = images.used()  # a rollback may have begun meanwhile
+    used = used_images(api.store.view())  # a rollback may have begun meanwhile
     kept = used.spare.keys() - pullable
     nodes = await api.run_to_completion(queries.node_images(used.needed | kept, kept, prune=True))
     return json_response(
@@ -156,10 +158,8 @@ async def prune(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
 @ROUTES.add("GET", "/stackyard/images/nodes", dashboard="look", is_plain=True)
 async def list_nodes(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Show how many images each node's engine has, and how many a prune would remove."""
-    _ = api.store
-    nodes = await api.node.leading_part(NodeImages).node_images(
-        api.node.part(ImageReplication).used().needed, prune=False
-    )
+    needed = used_images(api.store.view()).needed
+    nodes = await api.node.leading_part(NodeImages).node_images(needed, prune=False)
     return json_response([_node_json(one) for one in nodes])
 
 
@@ -228,10 +228,3 @@ def _image_json(image: PushedImage) -> dict[str, Any]:
 
 def _node_json(found: ImagesOnNode) -> dict[str, Any]:
     return {"NodeID": found.node_id, "Node": found.node, **all_members(found.answer)}
-
-
-def _number(request: ApiRequest, name: str) -> int:
-    text = request.query.get(name, "")
-    if not (text.isascii() and text.isdigit() and len(text) <= _MAX_DIGITS):
-        raise InvalidArgument(f"{name}={text[:20]}: must be a number of bytes")
-    return int(text)

@@ -21,12 +21,11 @@ from cluster.commands.lookup import find_node, find_service, find_task
 from cluster.commands.token_scope import denied, stack_of_task
 from cluster.errors import InvalidArgument, NotFound
 from cluster.features.usage.leader import UsageQueries
-from cluster.model.ids import NodeId, ServiceId
+from cluster.model.ids import NodeId
 from cluster.model.stack import stack_of
 from cluster.model.task import Task
 from cluster.model.units import SECOND_NS
 from cluster.model.usage import NodeUsage, TaskUsage, UsedOnNode
-from cluster.store.state import ClusterState
 
 ROUTES = Routes()
 
@@ -39,17 +38,13 @@ MAX_POINTS: Final = 1000
 async def show_usage(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Show the newest sample of every node, or of what the query names."""
     state, query = api.state, request.query
-    wanted = _Wanted(
-        stack=query.get("stack", ""),
-        service=find_service(state, query["service"]).id if query.get("service") else None,
-        node=find_node(state, query["node"]).id if query.get("node") else None,
-    )
-    if wanted.stack and not any(
-        stack_of(service.spec.labels) == wanted.stack for service in state.services
-    ):
-        raise NotFound(f"stack {wanted.stack} not found")
+    stack = query.get("stack", "")
+    service_id = find_service(state, query["service"]).id if query.get("service") else None
+    node_id = find_node(state, query["node"]).id if query.get("node") else None
+    if stack and not any(stack_of(one.spec.labels) == stack for one in state.services):
+        raise NotFound(f"stack {stack} not found")
     used = await api.node.leading_part(UsageQueries).usage()
-    nodes = [one for one in used.nodes if wanted.node in {None, one.node_id}]
+    nodes = [one for one in used.nodes if node_id in {None, one.node_id}]
     return json_response(
         {
             "Nodes": [_node_name(one) if api.is_limited else _node(one) for one in nodes],
@@ -57,11 +52,11 @@ async def show_usage(api: RequestContext, request: ApiRequest) -> web.StreamResp
                 _task(task, stack_of_task(state, task), usage)
                 for one in nodes
                 for usage in one.sample.tasks
-                if (task := state.task(usage.task_id)) is not None and wanted.fits(state, task)
+                if (task := state.task(usage.task_id)) is not None
+                if service_id in {None, task.service_id}
+                and stack in {"", stack_of_task(state, task)}
             ],
-            "Missing": [
-                all_members(one) for one in used.missing if wanted.node in {None, one.node_id}
-            ],
+            "Missing": [all_members(one) for one in used.missing if node_id in {None, one.node_id}],
         }
     )
 
@@ -88,20 +83,6 @@ async def show_history(api: RequestContext, request: ApiRequest) -> web.StreamRe
             "Missing": [all_members(one) for one in found.missing],
         }
     )
-
-
-class _Wanted(NamedTuple):
-    """What a query narrows the newest samples to."""
-
-    stack: str
-    service: ServiceId | None
-    node: NodeId | None
-
-    def fits(self, state: ClusterState, task: Task) -> bool:
-        """Whether a task is wanted."""
-        return self.service in {None, task.service_id} and (
-            self.stack in {"", stack_of_task(state, task)}
-        )
 
 
 class _Series(NamedTuple):

@@ -71,18 +71,18 @@ def volumes_json(state: ClusterState, now: Timestamp, sizes: Sizes) -> list[dict
         if held is not None and held.hold is not None and held.node_id == one["NodeID"]:
             one["Hold"] = held.hold.reason
         if held is not None and held.restore_test is not None and held.node_id == one["NodeID"]:
-            one["Proof"] = _proof(held.restore_test)
+            one["Proof"] = _restore_test(held.restore_test)
         one.update(_aside(one, left))
         if not one["Services"] and one["Name"] in restorable:
             one["RestorableBy"] = sorted(restorable[one["Name"]])
     return sorted(found, key=lambda one: (one["Name"], one["Use"] != "data", one["Node"]))
 
 
-def _proof(proof: RestoreTest) -> dict[str, str]:
-    shown = {"At": rfc3339(proof.at), "Error": proof.error}
-    if proof.worked_at:
-        shown |= {"WorkedAt": rfc3339(proof.worked_at), "Reached": proof.reached}
-        shown["Summary"] = proof.summary
+def _restore_test(test: RestoreTest) -> dict[str, str]:
+    shown = {"At": rfc3339(test.at), "Error": test.error}
+    if test.worked_at:
+        shown |= {"WorkedAt": rfc3339(test.worked_at), "Reached": test.reached}
+        shown["Summary"] = test.summary
     return shown
 
 

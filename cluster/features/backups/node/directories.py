@@ -35,7 +35,7 @@ _RECORD: Final = "copy.json"
 class BackupDirectories:
     """The backups on one node.
 
-    Whoever reads or changes the backups of a volume holds its lock in `locks`, and does so briefly:
+    A step that reads or changes a volume's backups holds its lock in `locks`, and does so briefly:
     the next backup waits for it. `on_change` has them reported to the leader.
     """
 

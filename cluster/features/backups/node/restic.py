@@ -1,7 +1,7 @@
 """Runs restic on one repository of off-site backups, for nodes and for the leader.
 
-It runs in a `closed_host`: whoever can write to a repository decides which paths are restored. The
-secrets are in files of that namespace, which is in memory, and in the environment.
+It runs in a `closed_host`: anyone who can write to a repository decides which paths are restored.
+The secrets are in files of that namespace, which is in memory, and in the environment.
 """
 
 from __future__ import annotations

@@ -28,7 +28,7 @@ from cluster.features.backups.node.clones import clone_tree
 from cluster.features.backups.node.directories import CHECKSUMS, FILES, BackupDirectories
 from cluster.features.backups.steps import RunRestoreTest, VerifyChecksums
 from cluster.features.volumes.node.files import chunks_of, empty_directory, in_thread
-from cluster.features.volumes.node.handlers import Action, plain, streaming
+from cluster.features.volumes.node.handlers import plain, streaming
 from cluster.model.container import Driver, Mount, VolumeOptions
 from cluster.model.hooks import extensions_of
 from cluster.model.ids import ConfigId, SecretId, ServiceId, TaskId
@@ -51,25 +51,22 @@ _NAMED_FILES: Final = 3
 class RestoreTests:
     """The restore tests of one node; `running` are the IDs of their tasks."""
 
-    def __init__(self, node: NodeParts) -> None:
-        """Make containers as those of the tasks of `node`."""
+    def __init__(self, node: NodeParts, directories: BackupDirectories) -> None:
+        """Test the backups in `directories`, in containers like those of the tasks of `node`."""
         self._node = node
         self._engine = node.engine
+        self._directories = directories
         self.running: set[TaskId] = set()
+        self.actions = (
+            plain(VerifyChecksums, self._verify),
+            streaming(RunRestoreTest, lambda _, data, _send: self._run_test(data)),
+        )
 
-    def actions(self, directories: BackupDirectories) -> list[Action]:
-        """Return the steps for the backups in `directories`."""
-        return [
-            plain(VerifyChecksums, lambda step: self._verify(directories, step)),
-            streaming(RunRestoreTest, lambda _, data, _send: self._run_test(directories, data)),
-        ]
-
-    async def _verify(self, directories: BackupDirectories, step: VerifyChecksums) -> str:
+    async def _verify(self, step: VerifyChecksums) -> str:
         """Return what is damaged in the newest backup of a volume, "" if nothing is."""
+        directories = self._directories
         async with directories.locks[step.volume]:
-            backup = (await _newest(directories, {step.volume: step.record.generation}))[
-                step.volume
-            ]
+            [backup] = (await _newest(directories, {step.volume: step.record.generation})).values()
             directory = await directories.directory(backup.volume, backup.id)
             try:
                 names = await in_thread(damaged_files, directory / FILES, directory / CHECKSUMS)
@@ -80,9 +77,7 @@ class RestoreTests:
             await directories.write(replace(backup, is_damaged=True))
         return name_some(names, _NAMED_FILES)
 
-    async def _run_test(
-        self, directories: BackupDirectories, received: AsyncIterator[bytes]
-    ) -> RestoreTestResult:
+    async def _run_test(self, received: AsyncIterator[bytes]) -> RestoreTestResult:
         """Start the container of a `RestoreTestOrder` on clones of the backups, and remove it.
 
         Raises:
@@ -98,7 +93,7 @@ class RestoreTests:
         try:
             await controller.examine()
             await controller.prepare()
-            return await self._try(directories, order, controller)
+            return await self._try(order, controller)
         except Unavailable:
             raise
         except ClusterError as error:
@@ -114,12 +109,9 @@ class RestoreTests:
             controller.close()
 
     async def _try(
-        self,
-        directories: BackupDirectories,
-        order: RestoreTestOrder,
-        controller: ContainerController,
+        self, order: RestoreTestOrder, controller: ContainerController
     ) -> RestoreTestResult:
-        name = controller.task.container_name
+        name, directories = controller.task.container_name, self._directories
         async with contextlib.AsyncExitStack() as opened:
             dumps = {}
             async with contextlib.AsyncExitStack() as locked:

@@ -21,11 +21,11 @@ from cluster.errors import InvalidArgument, Unavailable
 from cluster.features.backups.leader.offsite import OffsiteBackups, fetch_cluster
 from cluster.features.backups.rules import offsite as rules
 from cluster.features.backups.rules.offsite_health import offsite_statuses
+from cluster.features.volumes.routes import record
 from cluster.locality.homes import homes_of, load_target
 from cluster.model.offsite import CLUSTER, Destination
 from cluster.model.spec_struct import SpecStruct
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.store.audit_log import record_volume
 
 ROUTES = Routes()
 
@@ -64,10 +64,8 @@ async def show(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
 @ROUTES.add("POST", "/stackyard/elsewhere", audit="cluster elsewhere set")
 async def set_destination(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Set the destination once it has been opened; the warnings name nodes without restic."""
-    control, given = (
-        api.node.leading_part(OffsiteBackups),
-        decode_body(await request.body(), _Setting),
-    )
+    control = api.node.leading_part(OffsiteBackups)
+    given = decode_body(await request.body(), _Setting)
     rules.check_destination(given.destination, given.keep)
     setting = await control.prepare(given.destination, given.keep)
     await api.store.update(lambda tx: rules.write_offsite(tx, setting))
@@ -125,13 +123,9 @@ async def restore(api: RequestContext, request: ApiRequest) -> web.StreamRespons
         raise Unavailable(
             f"node {node.shown_name} is {node.status.state}: name another with --node"
         )
-    job_id, author, action = control.restore(chosen, node), api.author, api.action
+    job_id = control.restore(chosen, node)
     for name in names:
-        await api.store.update(
-            partial(
-                record_volume, author=author, action=action, name=name, deed="updated", node=node
-            )
-        )
+        await record(api, name, "updated", node)
     return json_response({"ID": job_id}, status=201)
 
 

@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from typing import Final
 
 from cluster.dispatcher.node_queries import Response, why_missing
@@ -45,25 +45,20 @@ def summary(
     for node in sorted(members, key=lambda node: (node.hostname, node.id)):
         response = responses.get(node.id)
         answer = None if response is None else response.content
-        nodes += _counted(network, node, answer)
+        if answer is not None and answer.counters is not None:
+            nodes += (
+                CountedOnNode(
+                    node_id=node.id,
+                    node=node.shown_name,
+                    counters=counters,
+                    refused_tunnel_packets=answer.counters.refused_tunnel_packets,
+                    ports=answer.counters.ports if network.spec.ingress else {},
+                )
+                for counters in answer.counters.networks
+            )
         if reason := _missing(network, node, answer):
             missing.append(Uncounted(node_id=node.id, node=node.shown_name, reason=reason))
     return NetworkCount(nodes=tuple(nodes), missing=tuple(missing))
-
-
-def _counted(
-    network: Network, node: Node, answer: CountersReport | None
-) -> Iterator[CountedOnNode]:
-    if answer is None or answer.counters is None:
-        return
-    for counters in answer.counters.networks:
-        yield CountedOnNode(
-            node_id=node.id,
-            node=node.shown_name,
-            counters=counters,
-            refused_tunnel_packets=answer.counters.refused_tunnel_packets,
-            ports=answer.counters.ports if network.spec.ingress else {},
-        )
 
 
 def _missing(network: Network, node: Node, answer: CountersReport | None) -> str:

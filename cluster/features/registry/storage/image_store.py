@@ -198,28 +198,23 @@ class ImageStore:
             PermissionDenied: the deploy token that pushes it has too many.
         """
         async with self._sweeping:
-            return await self._add(image, digest, author, stacks)
-
-    async def _add(
-        self, image: str, digest: str, author: str, stacks: tuple[str, ...]
-    ) -> PushedImage:
-        blobs, missing = await self.blobs_of(digest)
-        if missing:
-            raise FailedPrecondition(f"image {image}: blob {missing[0]} has not been sent")
-        pushed = PushedImage(
-            name=tagged_name(image),
-            digest=digest,
-            pushed_at=self._clock.now(),
-            size_bytes=sum(blobs.values()),
-            author=author,
-            platforms=await self._in_thread(platforms_of, self._files, digest),
-            stacks=stacks,
-        ).cleaned()
-        if pushed.token and _key(pushed) not in self._images:
-            check_images(pushed.token, self._images.values(), self._record_bytes)
-        await self.merge((pushed,))
-        self._quota.name(pushed.token, blobs)
-        return pushed
+            blobs, missing = await self.blobs_of(digest)
+            if missing:
+                raise FailedPrecondition(f"image {image}: blob {missing[0]} has not been sent")
+            pushed = PushedImage(
+                name=tagged_name(image),
+                digest=digest,
+                pushed_at=self._clock.now(),
+                size_bytes=sum(blobs.values()),
+                author=author,
+                platforms=await self._in_thread(platforms_of, self._files, digest),
+                stacks=stacks,
+            ).cleaned()
+            if pushed.token and _key(pushed) not in self._images:
+                check_images(pushed.token, self._images.values(), self._record_bytes)
+            await self.merge((pushed,))
+            self._quota.name(pushed.token, blobs)
+            return pushed
 
     async def merge(self, images: Iterable[PushedImage]) -> None:
         """Add the records of another manager.

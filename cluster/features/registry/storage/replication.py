@@ -28,7 +28,7 @@ from cluster.log import log
 from cluster.model.hooks import images_of
 from cluster.model.image_origin import registry_host
 from cluster.model.node_images import UsedImages
-from cluster.model.pushed_image import BlobState, ImageCopies, PushedImage
+from cluster.model.pushed_image import ImageCopies, PushedImage
 from cluster.model.registry_login import RegistryAuth
 from cluster.model.service import TaskSpec
 from cluster.model.token import DeployToken
@@ -39,7 +39,7 @@ from cluster.rpc.server import RpcServer
 from cluster.store.state import ClusterState
 from cluster.store.table import Table
 from cluster.store.transaction import ClusterStore
-from cluster.task_group import TaskGroup
+from cluster.task_group import TaskGroup, wait_at_most
 
 CHUNK_BYTES: Final = 1024 * 1024
 STREAMS: Final = 16
@@ -52,10 +52,7 @@ FETCH_WAIT_S: Final = 20.0
 
 
 class ImageReplication:
-    """The images of one manager, and its part in spreading them.
-
-    Methods without a docstring are described in the API's port `PushedImages`.
-    """
+    """The images of one manager, and its part in spreading them."""
 
     def __init__(
         self,
@@ -108,27 +105,19 @@ class ImageReplication:
 
     @property
     def images(self) -> tuple[PushedImage, ...]:
+        """The images that are kept."""
         tokens = self._store.view().tokens
         return tuple(_with_stacks(one, tokens) for one in self._images.images if one.is_kept)
 
     def named(self, image: str) -> tuple[PushedImage, ...]:
+        """Return those that were pushed under a name."""
         tokens = self._store.view().tokens
         return tuple(_with_stacks(one, tokens) for one in self._images.named(image))
-
-    async def blob_state(self, digest: str, token: str = "", push: str = "") -> BlobState:
-        return await self._images.blob(digest, token, push)
-
-    async def write_blob(
-        self, digest: str, offset: int, size: int, data: bytes, token: str = "", push: str = ""
-    ) -> BlobState:
-        return await self._images.write(digest, offset, size, data, token, push)
-
-    async def check_room(self, token: str) -> None:
-        await self._images.check_room(token)
 
     async def push(
         self, image: str, digest: str, author: str, stacks: tuple[str, ...] = ()
     ) -> ImageCopies:
+        """Name an image whose blobs are here, and bring it to the other managers."""
         pushed = await self._images.add(image, digest, author, stacks)
         others = self._others()
         responses = await self._exchange_with_all()
@@ -154,10 +143,8 @@ class ImageReplication:
             refusals=refusals,
         )
 
-    def used(self) -> UsedImages:
-        return used_images(self._store.view())
-
     async def remove_unused(self, unused_for_ns: int) -> tuple[tuple[PushedImage, ...], int]:
+        """Remove the images that nothing has used for so long; return them and the freed bytes."""
         used = await self._store.update(lambda tx: used_digests(tx.state))
         removed = await self._images.remove_unused(used, unused_for_ns=unused_for_ns)
         if removed:
@@ -189,11 +176,7 @@ class ImageReplication:
         del caller
         await self._images.merge(request.images)
         await self._images.sweep()
-        try:
-            async with asyncio.timeout(FETCH_WAIT_S):
-                await self._fetch_missing()
-        except TimeoutError:
-            pass
+        await wait_at_most(FETCH_WAIT_S, self._fetch_missing())
         incomplete = await self._images.incomplete()
         return ImagesResponse(
             images=self._images.images,

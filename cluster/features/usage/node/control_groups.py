@@ -106,15 +106,6 @@ def read_file(path: str) -> bytes:
         os.close(descriptor)
 
 
-def _read_counters(path: str) -> bytes:
-    """Return the content of a file of a control group, which the kernel returns at once."""
-    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        return os.read(descriptor, _READ_BYTES)
-    finally:
-        os.close(descriptor)
-
-
 def _container_group(path: str, container_id: str) -> str:
     before, found, after = path.partition(container_id)
     return before + found + after.partition("/")[0] if found else path
@@ -123,10 +114,10 @@ def _container_group(path: str, container_id: str) -> str:
 def _read_version_1(directories: Mapping[str, str], *, for_rates: bool) -> Counters:
     cpu, memory = directories.get("cpuacct", ""), directories.get("memory", "")
     disk, processes = directories.get("blkio", ""), directories.get("pids", "")
-    usage = int(_read_counters(f"{cpu}/cpuacct.usage")) if cpu else 0
-    times = _pairs(_read_counters(f"{cpu}/cpuacct.stat")) if cpu and not for_rates else {}
-    used = int(_read_counters(f"{memory}/memory.usage_in_bytes")) if memory else 0
-    stat = _pairs(_read_counters(f"{memory}/memory.stat")) if memory else {}
+    usage = int(read_file(f"{cpu}/cpuacct.usage")) if cpu else 0
+    times = _pairs(read_file(f"{cpu}/cpuacct.stat")) if cpu and not for_rates else {}
+    used = int(read_file(f"{memory}/memory.usage_in_bytes")) if memory else 0
+    stat = _pairs(read_file(f"{memory}/memory.stat")) if memory else {}
     limit = int(stat.get(b"hierarchical_memory_limit", 0))
     transferred = _operations(f"{disk}/blkio.throttle.io_service_bytes_recursive") if disk else {}
     operations: _ByDisk = {}
@@ -158,7 +149,7 @@ def _read_version_2(directory: str, *, for_rates: bool) -> Counters:
     disk = _device_counters(_optional(f"{directory}/io.stat"))
     processes = 0 if for_rates else _number(f"{directory}/pids.current")
     # every group has this file: if it is still there, none of the others was missing for its end
-    times = _pairs(_read_counters(f"{directory}/cpu.stat"))
+    times = _pairs(read_file(f"{directory}/cpu.stat"))
     return {
         "cpu_s": int(times.get(b"usage_usec", 0)) / 1e6,
         "cpu_user_s": int(times.get(b"user_usec", 0)) / 1e6,
@@ -225,6 +216,6 @@ def _number(path: str) -> int:
 
 def _optional(path: str) -> bytes:
     try:
-        return _read_counters(path)
+        return read_file(path)
     except FileNotFoundError:  # the controller is off
         return b""

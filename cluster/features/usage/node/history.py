@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 from array import array
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Sequence
 from typing import Final
 
 from cluster.model.usage import (
@@ -66,8 +66,10 @@ class UsageHistory:
         for key in [key for key, series in self._series.items() if series.last < oldest]:
             del self._series[key]
 
-    def select(self, keys: Iterable[str], times: UsageTimes) -> tuple[UsageSeries, ...]:
-        """Return those series that exist, with a value or None for each of the times."""
+    def select(self, key: str, times: UsageTimes) -> UsageSeries | None:
+        """Return a series if it exists, with a value or None for each of the times."""
+        if (series := self._series.get(key)) is None:
+            return None
         is_long = times.step_s % LONG_STEP_S == 0
         ring, step_s = (self._long_steps, LONG_STEP_S) if is_long else (self._steps, STEP_S)
         width = max(1, times.step_s // step_s)
@@ -76,13 +78,8 @@ class UsageHistory:
             [one for one in range(begin, begin + width) if ring.has(one)]
             for begin in range(first, first + width * times.count, width)
         ]
-        found = []
-        for key in keys:
-            series = self._series.get(key)
-            if series is not None:
-                values = series.long_steps if is_long else series.steps
-                found.append(_selected(key, [values.mean(group) for group in groups]))
-        return tuple(found)
+        values = series.long_steps if is_long else series.steps
+        return _selected(key, [values.mean(group) for group in groups])
 
     def _make_room(self, present: Collection[str]) -> None:
         """Remove series that have ended, if those of what runs now need their place."""

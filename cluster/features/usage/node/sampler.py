@@ -1,7 +1,7 @@
 """Measures what this node and its tasks use of CPU, memory, disk and network, for the leader.
 
-That is the difference between two readings of `usage_reader`. Every 15 s one goes into
-`usage_history`. All else is read when it is requested: without viewers a node reads its kernel four
+That is the difference between two readings of `reader`. Every 15 s one goes into
+`history`. All else is read when it is requested: without viewers a node reads its kernel four
 times a minute. Requests within a second share the newest counters.
 """
 
@@ -108,8 +108,7 @@ class UsageSampler:
     async def respond(self, order: UsageOrder) -> UsageReport:
         """Carry out an order of the leader."""
         if order.times is not None:
-            found = self._history.select((order.series,), order.times)
-            return UsageReport(history=found[0] if found else None)
+            return UsageReport(history=self._history.select(order.series, order.times))
         try:
             return UsageReport(sample=await self.sample())
         except OSError as error:

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
+from functools import partial
 from typing import Any, Final
 
-import msgspec
 from msgspec.structs import replace
 
 from cluster.clock import Clock
@@ -82,13 +82,12 @@ class VolumeControl:
     async def sizes(self, name: str = "") -> Mapping[NodeId, Mapping[str, int]]:
         """Return the bytes of one volume, or of all, on the nodes that respond."""
         found: dict[NodeId, Mapping[str, int]] = {}
+        ask = partial(self._requests.ask, timeout_s=SIZES_TIMEOUT_S)
 
         async def query(node: Node) -> None:
-            step = GetSizes(volume=name)
             try:
-                sizes = await self._requests.carry_out(node, step, timeout_s=SIZES_TIMEOUT_S)
-                found[node.id] = msgspec.json.decode(sizes, type=dict[str, int])
-            except (ClusterError, msgspec.DecodeError) as error:
+                found[node.id] = await ask(node, GetSizes(volume=name), dict[str, int])
+            except ClusterError as error:
                 log.info("no sizes of volumes", node=node.id, error=str(error))
 
         async with TaskGroup() as group:

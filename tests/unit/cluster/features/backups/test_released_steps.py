@@ -65,7 +65,7 @@ def kinds(tmp_path: Path) -> dict[str, type[NodeStep]]:
     """The steps that a node has handlers for."""
     volumes = VolumeSteps(Mock(), tmp_path)
     backups = BackupSteps(volumes, Mock(), tmp_path, frozenset())
-    volumes.handle(*RestoreTests(Mock()).actions(backups.directories))
+    volumes.handle(*RestoreTests(Mock(), backups.directories).actions)
     return volumes.kinds
 
 

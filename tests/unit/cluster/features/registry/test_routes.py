@@ -104,8 +104,8 @@ async def test_a_refused_push_removes_only_its_own_blobs(api: Client) -> None:
     ("path", "problem"),
     [
         ("blobs/sha256:x?offset=0&size=1", "invalid digest 'sha256:x'"),
-        (f"blobs/{DIGEST}?size=1", "offset=: must be a number of bytes"),
-        (f"blobs/{DIGEST}?offset=0&size=-1", "size=-1: must be a number of bytes"),
+        (f"blobs/{DIGEST}?size=1", "invalid offset '': expected a number of bytes"),
+        (f"blobs/{DIGEST}?offset=0&size=-1", "invalid size '-1': expected a number of bytes"),
         ("push", "Name: is missing"),
     ],
 )

@@ -8,7 +8,7 @@ import pytest
 
 from cluster.features.usage.node.history import MAX_SERIES, UsageHistory
 from cluster.model.ids import ServiceId, TaskId
-from cluster.model.usage import NodeUsage, TaskUsage, UsageSample, UsageSeries, UsageTimes
+from cluster.model.usage import NodeUsage, TaskUsage, UsageSample, UsageTimes
 
 START = 1_700_000_040  # a multiple of two minutes
 
@@ -32,10 +32,8 @@ def sample(at: float, cpu: float, *tasks: tuple[str, str, float]) -> UsageSample
 
 
 def cpu(history: UsageHistory, key: str, start: int, step_s: int, count: int) -> list[float | None]:
-    found: tuple[UsageSeries, ...] = history.select(
-        [key], UsageTimes(start=start, step_s=step_s, count=count)
-    )
-    return list(found[0].cpu_cores) if found else []
+    found = history.select(key, UsageTimes(start=start, step_s=step_s, count=count))
+    return list(found.cpu_cores) if found else []
 
 
 def test_a_sample_belongs_to_the_step_before_it() -> None:
@@ -54,7 +52,8 @@ def test_the_usage_of_a_service_is_the_sum_of_its_tasks() -> None:
     history.record("n", sample(START + 45, 1))
     assert cpu(history, "web", START, 15, 3) == [0.75, 0.5, None]
     assert cpu(history, "a", START, 15, 3) == [0.25, None, None]
-    [web] = history.select(["web", "none"], UsageTimes(start=START, step_s=15, count=1))
+    assert cpu(history, "none", START, 15, 3) == []
+    web = history.select("web", UsageTimes(start=START, step_s=15, count=1))
     assert web.memory_bytes == (2 << 20,)
 
 
