@@ -21,13 +21,14 @@ from msgspec.structs import replace
 from cluster.api.local_node import NodeDirectories
 from cluster.clock import Clock
 from cluster.dispatcher.node_requests import NodeRequests
-from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unauthenticated
+from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unauthenticated, Unavailable
 from cluster.features.backups import steps
 from cluster.features.backups.leader.recovery import leave_behind
 from cluster.features.backups.leader.runs import BackupRuns
 from cluster.features.backups.node.restic import Restic
 from cluster.features.backups.rules import offsite as rules
 from cluster.features.backups.rules.groups import Group, backed_up_names, restoring_service
+from cluster.features.backups.rules.plans import error_text
 from cluster.features.registry.storage.image_store import ImageStore
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S
@@ -118,7 +119,10 @@ class OffsiteBackups:
                 await asyncio.sleep(LOOK_S)
 
     async def _attempt(self, job: rules.Job, *, is_ordered: bool = False) -> str:
-        """Do a job whose names are marked as busy; record and return why it has failed."""
+        """Do a job whose names are marked as busy; record why it has failed.
+
+        Returns that with its hint, for a user who has asked for the job; "" if it has not failed.
+        """
         setting, names = rules.offsite_of(self._store.view()), job.names
         retry = self._retries.pop(names[0], rules.Retry())
         try:
@@ -130,13 +134,14 @@ class OffsiteBackups:
                 case rules.Fetch():
                     await self._bring_back(names)
         except (ClusterError, OSError) as error:
-            text = "".join(filter(str.isprintable, str(error)[:600]))
+            failure = error if isinstance(error, ClusterError) else Unavailable(str(error))
+            text = _printable(error_text([failure]))
             log.warning("an off-site backup failed", volumes=",".join(names), error=text)
             self._retries[names[0]] = retry.after_failure(self._clock.monotonic_s())
             with suppress(ClusterError):
                 if setting is not None:
                     await self._note(setting, names, error=text)
-            return text
+            return _printable(str(failure))
         finally:
             self._busy.difference_update(names)
         return ""
@@ -290,11 +295,16 @@ class OffsiteBackups:
     # -- fetching ----------------------------------------------------------------------------
 
     async def _bring_back(self, names: tuple[str, ...]) -> None:
+        async def work(report: Report) -> None:
+            try:
+                await self._fetch(chosen, node, report, is_awaited=True)
+            except ClusterError as error:  # a job keeps the hint, and no command has begun this one
+                raise FailedPrecondition(error_text([error])) from error
+
         _node_for(self._store.view(), names)  # says at once what it waits for
         async with self._turns:
             chosen = await self.choose(names, "")
             node = await self._store.update(lambda tx: _begin_restore(tx, names))
-            work = partial(self._fetch, chosen, node, is_awaited=True)
             job_id = self._volumes.start(names, work)
             while not (job := self._volumes.job(job_id)).is_done:  # noqa: ASYNC110
                 await asyncio.sleep(LOOK_S / 10)
@@ -343,6 +353,10 @@ class OffsiteBackups:
         if not node.supports(FEATURE):
             raise FailedPrecondition(f"node {node.shown_name} has an older release: upgrade it")
         await self._requests.carry_out(node, step, timeout_s=timeout_s)
+
+
+def _printable(text: str) -> str:
+    return "".join(filter(str.isprintable, text[:600]))
 
 
 def _begin_restore(tx: Transaction, names: Sequence[str]) -> Node:
