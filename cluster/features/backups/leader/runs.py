@@ -228,6 +228,8 @@ class BackupRuns:
                     except ClusterError as error:
                         log.warning("a node got no backup", node=node.shown_name, error=str(error))
                         errors.append(error)
+            for name, record in frozen.records.items():  # a move may have led to the backup's node
+                plans.check_home(self._store.view(), name, frozen.source.id, record.generation)
             if len(kept) >= group.backups:
                 errors.clear()
             for node, backup in plans.surplus(self._store.view(), group, kept):

@@ -238,7 +238,8 @@ def accept(
     Raises:
         ClusterError: the data must not replace the backups.
     """
-    name, home = backup.volume, check_home(tx.state, backup.volume, before)
+    name = backup.volume
+    home = check_home(tx.state, name, before.node_id, before.generation)
     if home.mark not in ("", frozen.mark):
         home = replace(home, generation=0, origin=None)
     full = (one for node in tx.state.nodes for one in node.backups if not one.is_empty)
@@ -253,14 +254,14 @@ def accept(
     return replace(backup, generation=home.generation, **facts)
 
 
-def check_home(state: ClusterState, name: str, before: VolumeHome) -> VolumeHome:
+def check_home(state: ClusterState, name: str, node_id: NodeId, generation: int) -> VolumeHome:
     """Return the home of a volume.
 
     Raises:
-        Unavailable: it has other data than `before`, or on another node.
+        Unavailable: it has data of another generation by now, or on another node.
     """
     home = homes_of(state).get(name)
-    if home is None or (home.node_id, home.generation) != (before.node_id, before.generation):
+    if home is None or (home.node_id, home.generation) != (node_id, generation):
         raise Unavailable(f"volume {name} was moved or replaced meanwhile")
     return home
 

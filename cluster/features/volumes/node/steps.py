@@ -142,7 +142,7 @@ class VolumeSteps:
         try:
             result = await self._actions[type(step)].handler(step, received, send)
         except OSError as error:
-            raise Unavailable(error.strerror or str(error)) from error
+            raise Unavailable(error.strerror or str(error) or repr(error)) from error
         except OverflowError as error:  # containers choose the times of files
             raise FailedPrecondition(f"a file has a time that cannot be kept: {error}") from error
         if isinstance(step, steps.TransferStep | steps.GroupStep):

@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator
 from functools import partial
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from msgspec.structs import replace
@@ -22,12 +22,23 @@ from msgspec.structs import replace
 from cluster.agent.node_lines import NodeLines
 from cluster.clock import SystemClock
 from cluster.dispatcher.node_requests import NodeRequests
-from cluster.errors import ClusterError, FailedPrecondition, PermissionDenied, Unavailable
+from cluster.errors import (
+    RUN_AGAIN,
+    ClusterError,
+    FailedPrecondition,
+    NotFound,
+    NotLeader,
+    PermissionDenied,
+    Unavailable,
+)
 from cluster.features.backups.findings import backup_findings
 from cluster.features.backups.leader import runs
+from cluster.features.backups.leader.control import BackupControl
+from cluster.features.backups.leader.offsite import OffsiteBackups
 from cluster.features.backups.leader.runs import BackupRuns
 from cluster.features.backups.node.checksums import damaged_files
 from cluster.features.backups.node.steps import BackupSteps
+from cluster.features.backups.rules import offsite as offsite_rules
 from cluster.features.backups.rules import plans
 from cluster.features.backups.rules.groups import (
     MOST_OF_VOLUME,
@@ -36,15 +47,17 @@ from cluster.features.backups.rules.groups import (
     groups_of,
     with_backups,
 )
-from cluster.features.backups.steps import Dump
+from cluster.features.backups.steps import Dump, PublishBackup
+from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.node.direct_links import DirectLinks
 from cluster.features.volumes.node.handlers import plain
-from cluster.features.volumes.steps import Push
+from cluster.features.volumes.steps import Create, Freeze, Push
 from cluster.locality.homes import forget_home, homes_of, set_home
 from cluster.model.container import ContainerSpec, Mount, VolumeOptions
 from cluster.model.container_request import FEATURE as CONTAINERS
 from cluster.model.ids import NodeId
 from cluster.model.node_step import NodeStep
+from cluster.model.offsite import Destination, Offsite, OffsiteSnapshot
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import (
@@ -578,6 +591,140 @@ async def test_a_run_that_cannot_begin_is_refused_and_is_no_failure(lab: Lab, wh
         await lab.run_now()
     assert not any(home.backup_error for home in homes_of(lab.store.view()).values())
     assert lab.a.actions == []
+
+
+async def test_a_run_passes_over_drained_nodes_and_reads_a_drained_source(lab: Lab) -> None:
+    def drain(name: str) -> None:
+        node = lab.store.view().node(NodeId(name))
+        lab.store.put(replace(node, spec=replace(node.spec, availability="drain")))
+
+    await lab.run_now()
+    drain("a")
+    drain("b")
+    lab.change()
+    await lab.run_now()
+    assert [node for node, _ in lab.backups()] == ["c"]
+    assert lab.newest() == lab.present()
+    lab.ask(backups=1, dump=("dump",), restore=("restore",))
+    with pytest.raises(FailedPrecondition, match="the dump needs a task of service db"):
+        await lab.run_now()
+    drain("c")
+    with pytest.raises(FailedPrecondition, match=r"other active nodes .* has 0"):
+        await lab.run_now()
+
+
+@pytest.mark.parametrize("action", ["freeze", "publish"])
+@pytest.mark.parametrize("change", [{"node_id": "b"}, {"generation": 1}])
+async def test_a_run_fails_if_a_move_or_a_load_overtakes_it(
+    lab: Lab, action: str, change: dict[str, Any]
+) -> None:
+    def overtake(step: NodeStep) -> None:
+        if step.action == action:
+            cluster = lab.store.view().cluster
+            homes = {name: replace(home, **change) for name, home in cluster.volume_homes.items()}
+            lab.store.put(replace(cluster, volume_homes=homes))
+
+    lab.ask("node.hostname!=b", backups=1)
+    await lab.run_now()
+    [before] = lab.backups()
+    lab.ask("node.hostname!=c", backups=1)
+    lab.a.before = lab.b.before = overtake
+    with pytest.raises(FailedPrecondition, match="was moved or replaced meanwhile"):
+        await lab.run_now()
+    await lab.report()
+    assert before in lab.backups(), "after the move it is the only one on another node"
+
+
+async def test_an_error_without_a_text_ends_a_run(lab: Lab) -> None:
+    async def time_out(_: Freeze) -> None:
+        raise TimeoutError
+
+    lab.a.steps.handle(plain(Freeze, time_out))
+    with pytest.raises(FailedPrecondition, match="the backup of volume data failed"):
+        await lab.run_now()
+
+
+@pytest.mark.parametrize(("node", "step"), [("a", Freeze), ("b", PublishBackup)])
+async def test_a_run_ends_with_the_term_of_its_leader_and_can_be_repeated(
+    lab: Lab, node: str, step: type[NodeStep]
+) -> None:
+    volumes = VolumeControl(lab.store, lab.requests, SystemClock(), counting_ids("j"))
+    control = BackupControl(lab.store, lab.requests, volumes, SystemClock(), counting_ids("s"))
+    volumes.loops.clear()  # only the user's runs
+    steps, is_stuck = lab.nodes[node].steps, asyncio.Event()
+
+    async def stick(_: NodeStep) -> None:
+        is_stuck.set()
+        await asyncio.Event().wait()
+
+    async def lead_and_back_up() -> tuple[asyncio.Future[None], str]:
+        term = asyncio.ensure_future(volumes.run())
+        while volumes._group is None:
+            await asyncio.sleep(0)
+        return term, control.back_up("data")
+
+    usual = steps._actions[step]
+    steps.handle(plain(step, stick))
+    term, lost = await lead_and_back_up()
+    await is_stuck.wait()
+    term.cancel()
+    await asyncio.wait([term])
+    with pytest.raises(NotLeader):
+        control.back_up("data")
+
+    steps.handle(usual)
+    term, job = await lead_and_back_up()
+    with pytest.raises(NotFound, match="the leader has changed"):
+        volumes.job(lost)
+    while not volumes.job(job).is_done:
+        await lab.report()
+        await asyncio.sleep(0.05)
+    assert volumes.job(job).error == ""
+    term.cancel()
+    await lab.report()
+    assert lab.newest() == lab.present()
+
+
+async def test_a_run_ends_when_its_source_is_lost(lab: Lab) -> None:
+    lab.a.breaks = "freeze"
+    with pytest.raises(FailedPrecondition, match="node a went away"):
+        await lab.run_now()
+
+
+@pytest.mark.parametrize("is_restore", [False, True])
+async def test_a_failed_off_site_job_is_stored_without_its_hint(
+    lab: Lab, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_restore: bool
+) -> None:
+    async def fail(*_: object, **__: object) -> None:
+        raise Unavailable("it is gone", RUN_AGAIN)
+
+    setting = Offsite(
+        destination=Destination(url=str(tmp_path), password="long enough"), key="k", line=1, keep={}
+    )
+    await lab.store.update(lambda tx: offsite_rules.write_offsite(tx, setting))
+    lab.ask(offsite=True)
+    volumes = VolumeControl(lab.store, lab.requests, SystemClock(), counting_ids("j"))
+    saver = OffsiteBackups(
+        lab.store, lab.requests, volumes, lab.runs, Mock(), Mock(), SystemClock()
+    )
+    monkeypatch.setattr(saver, "_admit_nodes", AsyncMock())  # it needs restic
+    if is_restore:
+        homes = dict.fromkeys(NAMES, VolumeHome(node_id=NodeId(""), node_name="", is_awaited=True))
+        lab.store.put(replace(lab.store.view().cluster, volume_homes=homes))
+        for node in lab.store.view().nodes:
+            lab.store.put(replace(node, volumes=()))
+            lab.nodes[node.id].steps.handle(plain(Create, fail))
+        monkeypatch.setattr(saver, "snapshots", AsyncMock(return_value=[OffsiteSnapshot(id="1")]))
+        term = asyncio.ensure_future(volumes.run())
+        while volumes._group is None:
+            await asyncio.sleep(0)
+        await saver._attempt(offsite_rules.Fetch(NAMES))
+        term.cancel()
+    else:
+        lab.a.steps.handle(plain(Freeze, fail))
+        with pytest.raises(FailedPrecondition, match=f"it is gone: {RUN_AGAIN}"):
+            await saver.save_now(["data"])
+    assert offsite_rules.the_offsite(lab.store.view()).saved["data"].error.endswith("it is gone")
 
 
 async def test_failures_double_the_wait_and_a_changed_policy_ends_it(lab: Lab) -> None:
