@@ -5,6 +5,7 @@ Formats: OCI image manifest and index, and Docker's schema 2 with its manifest l
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
 
 import msgspec
@@ -64,12 +65,11 @@ def read_manifest(content: bytes) -> Manifest:
         kind, found = "manifest.v1+json", (read.config, *read.layers)
     else:
         raise InvalidArgument("invalid image manifest: it has neither 'config' nor 'manifests'")
-    platforms = (one.platform for one in read.manifests or () if one.platform is not None)
     return Manifest(
         read.media_type or f"{_OCI}{kind}",
         tuple(dict.fromkeys(check_digest(one.digest) for one in found)),
         read.manifests is not None,
-        tuple(dict.fromkeys(_known(platform) for platform in platforms if _is_known(platform))),
+        _known(one.platform for one in read.manifests or () if one.platform is not None),
         read.config.digest if read.config is not None else "",
     )
 
@@ -77,16 +77,12 @@ def read_manifest(content: bytes) -> Manifest:
 def read_platform(config: bytes) -> tuple[Platform, ...]:
     """Return the platform in an image's configuration, nothing if there is none."""
     try:
-        platform = msgspec.json.decode(config, type=_Platform)
+        return _known([msgspec.json.decode(config, type=_Platform)])
     except (msgspec.DecodeError, RecursionError):
         return ()
-    return (_known(platform),) if _is_known(platform) else ()
 
 
-def _is_known(platform: _Platform) -> bool:
-    """Whether a node could have the platform; the parts of an index about its build have none."""
-    return platform.architecture not in {"", "unknown"}
-
-
-def _known(platform: _Platform) -> Platform:
-    return Platform(architecture=platform.architecture, os=platform.os)
+def _known(platforms: Iterable[_Platform]) -> tuple[Platform, ...]:
+    """Return those that a node could have; the parts of an index about its build have none."""
+    real = (one for one in dict.fromkeys(platforms) if one.architecture not in {"", "unknown"})
+    return tuple(Platform(architecture=one.architecture, os=one.os) for one in real)

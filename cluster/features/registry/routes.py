@@ -25,7 +25,6 @@ from cluster.api.routing import NOT_AUDITED, Routes
 from cluster.commands.image_scope import check_push, owner_of_image, stacks_of_image
 from cluster.errors import ClusterError, InvalidArgument
 from cluster.features.registry.leader import NodeImages
-from cluster.features.registry.storage.image_store import ImageStore
 from cluster.features.registry.storage.replication import ImageReplication, used_images
 from cluster.log import log
 from cluster.model.audit import AuditedChange
@@ -76,11 +75,11 @@ async def blob_state(api: RequestContext, request: ApiRequest) -> web.StreamResp
     if name := request.query.get("name", ""):
         _check_name(api, name)
         if api.caller.token is not None:
-            await api.node.part(ImageStore).check_room(api.caller.token.name)
+            await api.node.part(ImageReplication).files.check_room(api.caller.token.name)
     digest, images = request.parameter("digest"), api.node.part(ImageReplication)
     pushed = [one for one in images.images if one.digest == digest]
     newest = max(pushed, key=lambda one: one.pushed_at, default=None)
-    state = await api.node.part(ImageStore).blob(digest, _token_name(api), _push_id(request))
+    state = await images.files.blob(digest, _token_name(api), _push_id(request))
     return _state(state, newest.author if newest is not None else "")
 
 
@@ -92,7 +91,7 @@ async def write_blob(api: RequestContext, request: ApiRequest) -> web.StreamResp
 
     ``push`` is the same in all requests of one push, so that a refusal removes only its blobs.
     """
-    images = api.node.part(ImageStore)
+    images = api.node.part(ImageReplication).files
     offset = read_number("offset", request.query.get("offset", ""), "a number of bytes")
     size = read_number("size", request.query.get("size", ""), "a number of bytes")
     digest = check_digest(request.parameter("digest"))

@@ -8,13 +8,13 @@ the reason, and for a while it delays the others' samples no more.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Mapping, Sequence, Set
+from collections.abc import Mapping, Sequence, Set
 from math import ceil
 from typing import Final
 
 from cluster.clock import Clock
 from cluster.dispatcher.dispatcher import Dispatcher
-from cluster.dispatcher.node_queries import Response, why_missing
+from cluster.dispatcher.node_queries import why_missing
 from cluster.model.ids import NewId, NodeId
 from cluster.model.node import Node
 from cluster.model.units import SECOND_NS
@@ -49,6 +49,8 @@ SHARED_S: Final = 1.0
 REPORT_DELAY_S: Final = 3
 """A step is requested only when all nodes have recorded it."""
 
+_Reports = Sequence[tuple[Node, UsageReport]]  # with an error for a node that has not responded
+
 
 class UsageQueries:
     """The queries about usage; each raises `NotLeader` unless this manager leads."""
@@ -68,12 +70,17 @@ class UsageQueries:
 
     async def usage(self) -> ClusterUsage:
         """Return the samples of all nodes, at most a second old."""
-        nodes = tuple(self._store.view().nodes)
+        nodes = sorted(self._store.view().nodes, key=lambda node: (node.hostname, node.id))
         async with self._running:
             if self._clock.monotonic_s() - self._collected_s >= SHARED_S:
                 order = UsageOrder(id=self._new_id())
-                responses = await self._run({node.id: order for node in nodes}, nodes)
-                self._newest = _summary(nodes, responses)
+                reports = await self._run({node.id: order for node in nodes}, nodes)
+                used = tuple(
+                    UsedOnNode(node_id=node.id, hostname=node.shown_name, sample=report.sample)
+                    for node, report in reports
+                    if report.sample is not None
+                )
+                self._newest = ClusterUsage(nodes=used, missing=_missing(reports))
                 self._collected_s = self._clock.monotonic_s()
             return self._newest
 
@@ -95,36 +102,30 @@ class UsageQueries:
             node.id: UsageOrder(id=order_id, times=times, series=wanted[node.id])
             for node in members
         }
-        responses = await self._run(orders, members)
+        reports = await self._run(orders, members)
         found: dict[str, UsageSeries] = {}
-        for node in members:
-            response = responses.get(node.id)
-            series = None if response is None else response.content.history
-            if series is not None:
+        for _, report in reports:
+            if (series := report.history) is not None:
                 known = found.get(series.id)
                 found[series.id] = series if known is None else _sum(known, series)
-        return UsageHistories(
-            times=times, series=tuple(found.values()), missing=_missing(members, responses)
-        )
+        return UsageHistories(times=times, series=tuple(found.values()), missing=_missing(reports))
 
-    async def _run(
-        self, orders: Mapping[NodeId, UsageOrder], nodes: Iterable[Node]
-    ) -> dict[NodeId, Response[UsageReport]]:
+    async def _run(self, orders: Mapping[NodeId, UsageOrder], nodes: Sequence[Node]) -> _Reports:
         able = {
             node.id for node in nodes if node.supports(FEATURE) and node.status.state == "ready"
         }
         now_s = self._clock.monotonic_s()
         self._silent = {node: until for node, until in self._silent.items() if until > now_s}
         silent, others = able & self._silent.keys(), able - self._silent.keys()
-        responses: dict[NodeId, Response[UsageReport]] = {}
+        reports: dict[NodeId, UsageReport] = {}
 
         async def query(some: Set[NodeId], timeout_s: float) -> None:
             chosen = {node_id: order for node_id, order in orders.items() if node_id in some}
             found = await self._dispatcher.queries.run(chosen, UsageReport, timeout_s=timeout_s)
-            responses.update(found)
             until_s = self._clock.monotonic_s() + SILENT_S
             for node_id in chosen:
                 if node_id in found:
+                    reports[node_id] = found[node_id].content
                     self._silent.pop(node_id, None)
                 else:
                     self._silent.setdefault(node_id, until_s)
@@ -132,7 +133,7 @@ class UsageQueries:
         async with TaskGroup() as group:
             group.create_task(query(others, TIMEOUT_S))
             group.create_task(query(silent, SILENT_TIMEOUT_S))
-        return responses
+        return [(node, reports.get(node.id) or UsageReport(error=_absence(node))) for node in nodes]
 
 
 def times_of(now_s: float, since_s: float, points: int) -> UsageTimes:
@@ -152,30 +153,12 @@ def times_of(now_s: float, since_s: float, points: int) -> UsageTimes:
     return UsageTimes(start=end - count * step, step_s=step, count=count)
 
 
-def _summary(
-    nodes: Iterable[Node], responses: Mapping[NodeId, Response[UsageReport]]
-) -> ClusterUsage:
-    by_name = sorted(nodes, key=lambda node: (node.hostname, node.id))
-    return ClusterUsage(
-        nodes=tuple(
-            UsedOnNode(node_id=node.id, hostname=node.shown_name, sample=sample)
-            for node in by_name
-            if node.id in responses and (sample := responses[node.id].content.sample) is not None
-        ),
-        missing=_missing(by_name, responses),
+def _missing(reports: _Reports) -> tuple[Unmeasured, ...]:
+    return tuple(
+        Unmeasured(node_id=node.id, hostname=node.shown_name, reason=report.error)
+        for node, report in reports
+        if report.error
     )
-
-
-def _missing(
-    nodes: Iterable[Node], responses: Mapping[NodeId, Response[UsageReport]]
-) -> tuple[Unmeasured, ...]:
-    found = []
-    for node in nodes:
-        response = responses.get(node.id)
-        reason = _absence(node) if response is None else response.content.error
-        if reason:
-            found.append(Unmeasured(node_id=node.id, hostname=node.shown_name, reason=reason))
-    return tuple(found)
 
 
 def _absence(node: Node) -> str:

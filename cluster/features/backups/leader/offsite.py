@@ -23,7 +23,7 @@ from cluster.clock import Clock
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unauthenticated, Unavailable
 from cluster.features.backups import steps
-from cluster.features.backups.leader.recovery import leave_behind
+from cluster.features.backups.leader.recovery import expect_data, leave_behind
 from cluster.features.backups.leader.runs import BackupRuns
 from cluster.features.backups.node.restic import Restic
 from cluster.features.backups.rules import offsite as rules
@@ -35,7 +35,7 @@ from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S
 from cluster.features.volumes.leader.transfers import Report
 from cluster.features.volumes.rules import companions, why_not_on
 from cluster.features.volumes.steps import TransferStep
-from cluster.locality.homes import homes_of, set_home
+from cluster.locality.homes import homes_of
 from cluster.log import log
 from cluster.model.node import Node
 from cluster.model.node_step import NodeStep
@@ -364,13 +364,7 @@ def _begin_restore(tx: Transaction, names: Sequence[str]) -> Node:
     if tuple(names) not in rules.awaited(tx.state):
         raise FailedPrecondition(f"volume {names[0]} has got other data meanwhile")
     node = _node_for(tx.state, names)
-    for name in names:
-        home = homes_of(tx.state)[name]
-        set_home(
-            tx,
-            name,
-            replace(home, former_nodes=tuple(dict.fromkeys((*home.former_nodes, node.id)))),
-        )
+    expect_data(tx, names, node)
     return node
 
 

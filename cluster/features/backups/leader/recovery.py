@@ -119,7 +119,7 @@ class VolumeRecovery:
             use_format(tx, 2, "recoveries")
             if is_automatic and (reason := why_not_on(tx.state, chosen.node, chosen.names)):
                 raise FailedPrecondition(f"{chosen.node.shown_name} has the backup, but {reason}")
-            _expect_data(tx, chosen)
+            expect_data(tx, chosen.names, chosen.node)
             return chosen
 
         async def fill(into: TransferStep) -> None:
@@ -217,11 +217,11 @@ def _consequences(state: ClusterState, chosen: BackupSet, now: Timestamp) -> lis
     ]
 
 
-def _expect_data(tx: Transaction, chosen: BackupSet) -> None:
-    """Record that whatever a failure leaves in the volumes of the chosen node is an old copy."""
+def expect_data(tx: Transaction, names: Sequence[str], node: Node) -> None:
+    """Record that whatever a failed restore leaves in these volumes of a node is an old copy."""
     for name, home in homes_of(tx.state).items():
-        if name in chosen.names and chosen.node.id not in (home.node_id, *home.former_nodes):
-            set_home(tx, name, replace(home, former_nodes=(*home.former_nodes, chosen.node.id)))
+        if name in names and node.id not in (home.node_id, *home.former_nodes):
+            set_home(tx, name, replace(home, former_nodes=(*home.former_nodes, node.id)))
 
 
 def leave_behind(tx: Transaction, names: Sequence[str], target: Node) -> None:

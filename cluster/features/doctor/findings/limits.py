@@ -6,6 +6,7 @@ Both come from the settings of each node's engine. `diagnosis` adds these findin
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from operator import itemgetter
 from typing import Final
 
 from cluster.dispatcher.node_queries import Response
@@ -39,14 +40,12 @@ def limit_findings(
                     text,
                     "deploy it with logging: {options: {max-size: 50m}}",
                 )
-        files = sorted(((one.open_files, n) for n, one in found if one.open_files), key=_number)
+        files = sorted(
+            ((one.open_files, n) for n, one in found if one.open_files), key=itemgetter(0)
+        )
         if files and files[0][0] != files[-1][0]:
             (least, node), (most, other) = files[0], files[-1]
             text = f"service {name}: may open {least} files here, and {most} on {other.shown_name}"
             yield finding(
                 "warning", "engine", node, text, f"deploy it with ulimits: {{nofile: {least}}}"
             )
-
-
-def _number(limit: tuple[int, Node]) -> int:
-    return limit[0]

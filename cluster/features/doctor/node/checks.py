@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
@@ -27,6 +27,8 @@ COUNTERS_TIMEOUT_S: Final = 8.0
 ENGINE_TIMEOUT_S: Final = 5.0
 NETWORKS_TIMEOUT_S: Final = 15.0
 """Less than the leader waits: stack-netd hangs with the engine, and the report says why."""
+
+T = TypeVar("T")
 
 
 class NodeChecks:
@@ -56,13 +58,13 @@ async def diagnose(
     """Test the connections to managers and to other nodes' networks; read the clock."""
     asked_at = clock.now()
     async with TaskGroup() as group:
-        managers = group.create_task(_connect_all([addr_of(addr) for addr in order.managers]))
+        errors = {one: group.create_task(connection_error(addr_of(one))) for one in order.managers}
         networks = group.create_task(_diagnose_networks(order, network_process))
     network, error = networks.result()
     return NodeDiagnosis(
         asked_at=asked_at,
         answered_at=clock.now(),
-        managers=dict(zip(order.managers, managers.result(), strict=True)),
+        managers={addr: one.result() for addr, one in errors.items()},
         network=network,
         error=error,
     )
@@ -86,19 +88,18 @@ async def _diagnose_networks(
         return None, "stack-netd does not run"
     if not order.own_index:
         return None, "the node has no network index yet"
+    return await _within(NETWORKS_TIMEOUT_S, network_process.diagnose(order))
+
+
+async def _within(timeout_s: float, request: Awaitable[T]) -> tuple[T | None, str]:
+    """Return the response of stack-netd, or None and why there is none."""
     try:
-        async with asyncio.timeout(NETWORKS_TIMEOUT_S):
-            return await network_process.diagnose(order), ""
+        async with asyncio.timeout(timeout_s):
+            return await request, ""
     except TimeoutError:
-        return None, f"stack-netd did not respond within {NETWORKS_TIMEOUT_S:.0f} s"
+        return None, f"stack-netd did not respond within {timeout_s:.0f} s"
     except ClusterError as error:
         return None, str(error)
-
-
-async def _connect_all(addresses: Sequence[str]) -> list[str]:
-    async with TaskGroup() as group:
-        attempts = [group.create_task(connection_error(address)) for address in addresses]
-    return [one.result() for one in attempts]
 
 
 async def read_counters(
@@ -107,13 +108,8 @@ async def read_counters(
     """Return what stack-netd has counted for a network, or why that cannot be had."""
     if not network_process.accepts():
         return CountersReport(error="stack-netd does not run")
-    try:
-        async with asyncio.timeout(COUNTERS_TIMEOUT_S):
-            counters = await network_process.counters()
-    except TimeoutError:
-        error = f"stack-netd did not respond within {COUNTERS_TIMEOUT_S:.0f} s"
+    counters, error = await _within(COUNTERS_TIMEOUT_S, network_process.counters())
+    if counters is None:
         return CountersReport(error=error)
-    except ClusterError as error:
-        return CountersReport(error=str(error))
     networks = tuple(one for one in counters.networks if one.id == order.network_id)
     return CountersReport(counters=replace(counters, networks=networks))

@@ -52,7 +52,7 @@ FETCH_WAIT_S: Final = 20.0
 
 
 class ImageReplication:
-    """The images of one manager, and its part in spreading them."""
+    """The images of one manager, whose disk is `files`, and its part in spreading them."""
 
     def __init__(
         self,
@@ -65,7 +65,7 @@ class ImageReplication:
 
         `others` returns the addresses (host:port) of the other managers.
         """
-        self._images = images
+        self.files = images
         self._store = store
         self._others = others
         self._connect = connect
@@ -91,15 +91,15 @@ class ImageReplication:
 
     async def _spread(self) -> None:
         await self._exchange_with_all()
-        await self._images.merge(self.images)  # with the stacks of tokens that exist now
+        await self.files.merge(self.images)  # with the stacks of tokens that exist now
         await self._fetch_missing()
 
     async def _clean_up(self) -> None:
-        if self._images.images:
+        if self.files.images:
             try:
                 await self.remove_unused(UNUSED_FOR_NS)
             except ClusterError:  # another manager leads, or the disk is full
-                await self._images.sweep()
+                await self.files.sweep()
 
     # -- for the API -------------------------------------------------------------------------
 
@@ -107,18 +107,18 @@ class ImageReplication:
     def images(self) -> tuple[PushedImage, ...]:
         """The images that are kept."""
         tokens = self._store.view().tokens
-        return tuple(_with_stacks(one, tokens) for one in self._images.images if one.is_kept)
+        return tuple(_with_stacks(one, tokens) for one in self.files.images if one.is_kept)
 
     def named(self, image: str) -> tuple[PushedImage, ...]:
         """Return those that were pushed under a name."""
         tokens = self._store.view().tokens
-        return tuple(_with_stacks(one, tokens) for one in self._images.named(image))
+        return tuple(_with_stacks(one, tokens) for one in self.files.named(image))
 
     async def push(
         self, image: str, digest: str, author: str, stacks: tuple[str, ...] = ()
     ) -> ImageCopies:
         """Name an image whose blobs are here, and bring it to the other managers."""
-        pushed = await self._images.add(image, digest, author, stacks)
+        pushed = await self.files.add(image, digest, author, stacks)
         others = self._others()
         responses = await self._exchange_with_all()
         complete = sum(digest not in one.incomplete for one in responses.values())
@@ -131,9 +131,9 @@ class ImageReplication:
         )
         if len(refusals) * 2 > len(others) and digest not in used_digests(state):
             # nodes look for an image on a majority, so its name must not lead to it
-            await self._images.merge((replace(pushed, removed_at=pushed.pushed_at),))
+            await self.files.merge((replace(pushed, removed_at=pushed.pushed_at),))
             await self._exchange_with_all()
-            await self._images.sweep()
+            await self.files.sweep()
             raise NoSpace(f"image {image}: a majority must have it; {'; '.join(refusals)}")
         return ImageCopies(
             image=pushed,
@@ -146,10 +146,10 @@ class ImageReplication:
     async def remove_unused(self, unused_for_ns: int) -> tuple[tuple[PushedImage, ...], int]:
         """Remove the images that nothing has used for so long; return them and the freed bytes."""
         used = await self._store.update(lambda tx: used_digests(tx.state))
-        removed = await self._images.remove_unused(used, unused_for_ns=unused_for_ns)
+        removed = await self.files.remove_unused(used, unused_for_ns=unused_for_ns)
         if removed:
             await self._exchange_with_all()
-        return tuple(removed), await self._images.sweep(min(unused_for_ns, UNFINISHED_FOR_NS))
+        return tuple(removed), await self.files.sweep(min(unused_for_ns, UNFINISHED_FOR_NS))
 
     # -- between managers --------------------------------------------------------------------
 
@@ -165,7 +165,7 @@ class ImageReplication:
         offset = request.offset
         async with self._streams:
             while True:
-                data, size = await self._images.read(request.digest, offset, CHUNK_BYTES)
+                data, size = await self.files.read(request.digest, offset, CHUNK_BYTES)
                 yield BlobChunk(size=size, data=data)
                 offset += len(data)
                 if offset >= size or not data:
@@ -174,12 +174,12 @@ class ImageReplication:
     async def exchange(self, caller: NodeIdentity, request: ImagesRequest) -> ImagesResponse:
         """Merge the records of another manager, and fetch what that one has more."""
         del caller
-        await self._images.merge(request.images)
-        await self._images.sweep()
+        await self.files.merge(request.images)
+        await self.files.sweep()
         await wait_at_most(FETCH_WAIT_S, self._fetch_missing())
-        incomplete = await self._images.incomplete()
+        incomplete = await self.files.incomplete()
         return ImagesResponse(
-            images=self._images.images,
+            images=self.files.images,
             incomplete=incomplete,
             refused={one: self._refused[one] for one in incomplete if one in self._refused},
         )
@@ -189,11 +189,11 @@ class ImageReplication:
         async with TaskGroup() as group:
             calls = {addr: group.create_task(self._exchange_with(addr)) for addr in self._others()}
         responses = {addr: found for addr, call in calls.items() if (found := call.result())}
-        await self._images.merge(image for one in responses.values() for image in one.images)
+        await self.files.merge(image for one in responses.values() for image in one.images)
         return responses
 
     async def _exchange_with(self, addr: str) -> ImagesResponse | None:
-        request = ImagesRequest(images=self._images.images)
+        request = ImagesRequest(images=self.files.images)
         try:
             async with self._connect(addr) as channel:
                 return await channel.call(
@@ -207,7 +207,7 @@ class ImageReplication:
         """Fetch the blobs that this manager lacks, as far as others have them."""
         async with self._fetching:
             known, self._refused = self._refused, {}
-            for digest in await self._images.incomplete():
+            for digest in await self.files.incomplete():
                 try:
                     await self._fetch_image(digest)
                 except NoSpace as error:
@@ -218,23 +218,23 @@ class ImageReplication:
                     log.info("cannot fetch an image, retrying", image=digest, error=str(error))
 
     async def _fetch_image(self, digest: str) -> None:
-        sizes = (one.size_bytes for one in self._images.images if one.digest == digest)
+        sizes = (one.size_bytes for one in self.files.images if one.digest == digest)
         size = max(sizes, default=0)
-        while (blobs := await self._images.blobs_of(digest)).missing:  # manifests name further ones
+        while (blobs := await self.files.blobs_of(digest)).missing:  # manifests name further ones
             lacking = size - sum(blobs.found.values())
             for blob in blobs.missing:
-                lacking -= (await self._images.blob(blob)).received_bytes
+                lacking -= (await self.files.blob(blob)).received_bytes
             for blob in blobs.missing:
                 lacking -= await self._fetch_blob(blob, lacking)
 
     async def _fetch_blob(self, digest: str, lacking_bytes: int) -> int:
         """Fetch a blob, a large one only if all fits that its image lacks; return the bytes."""
-        first = offset = (await self._images.blob(digest)).received_bytes
+        first = offset = (await self.files.blob(digest)).received_bytes
         async with aclosing(self._source.chunks(digest, offset)) as chunks:
             async for chunk in chunks:
                 if offset == first and chunk.size > MAX_MANIFEST_BYTES:
-                    await self._images.check_space(lacking_bytes)
-                state = await self._images.write(digest, offset, chunk.size, chunk.data)
+                    await self.files.check_space(lacking_bytes)
+                state = await self.files.write(digest, offset, chunk.size, chunk.data)
                 offset += len(chunk.data)
                 if state.received_bytes != offset:
                     break  # a client sends the same blob; the caller continues from there

@@ -7,6 +7,7 @@ nodes begin a step at a multiple of its length since 1970, so the leader can add
 
 from __future__ import annotations
 
+import heapq
 import math
 from array import array
 from collections.abc import Collection, Sequence
@@ -17,6 +18,8 @@ from cluster.model.usage import (
     LONG_STEP_S,
     SHORT_HISTORY_S,
     STEP_S,
+    NodeUsage,
+    TaskUsage,
     UsageSample,
     UsageSeries,
     UsageTimes,
@@ -85,10 +88,8 @@ class UsageHistory:
         """Remove series that have ended, if those of what runs now need their place."""
         ended = [key for key in self._series if key not in present]
         excess = len(ended) + len(present) - MAX_SERIES
-        if excess > 0:
-            ended.sort(key=lambda key: self._series[key].last)
-            for key in ended[:excess]:
-                del self._series[key]
+        for key in heapq.nsmallest(excess, ended, key=lambda key: self._series[key].last):
+            del self._series[key]
 
 
 class _Ring:
@@ -141,27 +142,17 @@ class _Series:
 
 def _values(node_id: str, sample: UsageSample) -> dict[str, Values]:
     """Return the node's values first, then those of services and tasks."""
-    node = sample.node
-    values: dict[str, Values] = {
-        node_id: (
-            node.cpu_cores,
-            node.memory_bytes,
-            node.received_bytes_per_s,
-            node.sent_bytes_per_s,
-        )
-    }
-    tasks: dict[str, Values] = {}
+    values = {node_id: _values_of(sample.node)}
+    tasks: dict[str, Values] = {task.task_id: _values_of(task) for task in sample.tasks}
     for task in sample.tasks:
-        own = (
-            task.cpu_cores,
-            task.memory_bytes,
-            task.received_bytes_per_s,
-            task.sent_bytes_per_s,
-        )
-        tasks[task.task_id] = own
+        own = tasks[task.task_id]
         cpu, memory, received, sent = values.get(task.service_id, (0.0, 0.0, 0.0, 0.0))
         values[task.service_id] = (cpu + own[0], memory + own[1], received + own[2], sent + own[3])
     return values | tasks
+
+
+def _values_of(usage: NodeUsage | TaskUsage) -> Values:
+    return usage.cpu_cores, usage.memory_bytes, usage.received_bytes_per_s, usage.sent_bytes_per_s
 
 
 def _selected(key: str, values: list[Values]) -> UsageSeries:

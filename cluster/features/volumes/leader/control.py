@@ -37,6 +37,7 @@ KEPT_JOBS: Final = 100
 MAX_CHUNKS: Final = 8
 """Chunks of a client's archive in memory; the client waits when there are so many."""
 
+Work = Callable[[Report], Awaitable[None]]
 Listing = Callable[
     [ClusterState, Timestamp, Callable[[dict[str, Any]], bool] | None], dict[str, Any]
 ]
@@ -124,22 +125,17 @@ class VolumeControl:
         """Begin to move a volume and its companions; return the job, or one that does the same."""
         names = companions(self._store.view(), name)
         purpose = f"move to {target.id if target is not None else ''}"
-        return self._start(
-            names,
-            purpose,
-            lambda job: self.transfers.move(name, target, job.report, is_mirrored=is_mirrored),
-        ).id
+        work = partial(self.transfers.move, name, target, is_mirrored=is_mirrored)
+        return self._start(names, purpose, work).id
 
-    def start(self, names: tuple[str, ...], work: Callable[[Report], Awaitable[None]]) -> str:
+    def start(self, names: tuple[str, ...], work: Work) -> str:
         """Begin other work that replaces the data of volumes, and return the ID of its job."""
-        return self._start(names, "", lambda job: work(job.report)).id
+        return self._start(names, "", work).id
 
     def load(self, name: str, node: Node) -> str:
         """Begin to load a volume, and return the ID of the job, which waits for data."""
         data: BoundedStream[bytes] = BoundedStream(MAX_CHUNKS)
-        job = self._start(
-            (name,), "", lambda job: self.transfers.load(name, node, data, job.report)
-        )
+        job = self._start((name,), "", partial(self.transfers.load, name, node, data))
         job.data = data
         return job.id
 
@@ -165,9 +161,7 @@ class VolumeControl:
             raise NotFound("the leader has changed since, and the transfer has ended: run it again")
         return self._jobs[job_id]
 
-    def _start(
-        self, names: tuple[str, ...], purpose: str, work: Callable[[_Job], Awaitable[None]]
-    ) -> _Job:
+    def _start(self, names: tuple[str, ...], purpose: str, work: Work) -> _Job:
         group = self.leading()
         for other in self._jobs.values():  # two transfers would write to the same files
             if not other.state.is_done and (both := set(names).intersection(other.volumes)):
@@ -212,9 +206,9 @@ class _Job:
         self.state = VolumeJob(steps=(*self.state.steps, text))
 
 
-async def _carry_out(job: _Job, work: Callable[[_Job], Awaitable[None]]) -> None:
+async def _carry_out(job: _Job, work: Work) -> None:
     try:
-        await work(job)
+        await work(job.report)
     except ClusterError as error:
         log.warning("a job on a volume failed", error=str(error))
         job.state = VolumeJob(steps=job.state.steps, error=str(error), is_done=True)

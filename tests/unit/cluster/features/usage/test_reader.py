@@ -141,16 +141,16 @@ def test_a_container_that_ends_while_it_is_read_is_left_out(
     """Else its container would end with memory and transferred bytes of 0."""
     write_host(tmp_path, VERSION_2)
     read_files = []
-    read_counters = control_groups._read_counters
+    read_file = control_groups.read_file
 
     def read_last(path: str) -> bytes:
-        content = read_counters(path)
+        content = read_file(path)
         if CONTAINER in path:
             read_files.append(path)
             shutil.rmtree(Path(path).parent)
         return content
 
-    monkeypatch.setattr(control_groups, "_read_counters", read_last)
+    monkeypatch.setattr(control_groups, "read_file", read_last)
     assert UsageReader(tmp_path).read([RUNNING], "", NOW).tasks == ()
     assert len(read_files) == 1
 
