@@ -17,10 +17,11 @@ from tools.lab.cluster import wait_for
 pytestmark = MARKS
 
 WORK = """
-dd if=/dev/zero of=/file bs=1M count=20 conv=fsync 2>/dev/null
+write() { rm -f /file; dd if=/dev/zero of=/file bs=1M count=20 conv=fsync 2>/dev/null; }
+write; trap 'write; echo written' USR1
 ping -q -c 5 -i 0.2 -s 1000 $(ip route | awk '/default/ {print $3}') >/dev/null
 n=0; while [ $n -lt 100000 ]; do n=$((n+1)); done
-sleep 1000 & sleep 1000 & echo done; wait
+sleep 1000 & sleep 1000 & echo done; while :; do wait; done
 """
 
 
@@ -56,6 +57,12 @@ class Measured:
         printed = self._engine.enter(sys.executable, "-c", READ, self.id, str(self._pid))
         return msgspec.json.decode(printed, type=UsageCounters)
 
+    def fill_cache(self) -> None:
+        """Have the container write its file anew."""
+        before = self._engine.logs(self.id).count("written")
+        self._engine.api("POST", f"/containers/{self.id}/kill?signal=USR1")
+        wait_for("the file", lambda: self._engine.logs(self.id).count("written") > before)
+
     def stats(self) -> dict[str, Any]:
         found: dict[str, Any] = self._engine.api(
             "GET", f"/containers/{self.id}/stats?stream=false&one-shot=true"
@@ -85,8 +92,6 @@ def test_counters_equal_those_of_docker_stats(measured: Measured) -> None:
     [after] = read.tasks
     assert before.cpu_s <= stats["cpu_stats"]["cpu_usage"]["total_usage"] / 1e9 <= after.cpu_s
     assert before.cpu_s > 0.01
-    assert abs(after.memory_bytes - docker_memory(stats)) <= 256 << 10
-    assert after.memory_usage_bytes - after.memory_bytes > 10 << 20, "the file is inactive cache"
     assert after.memory_limit_bytes == stats["memory_stats"]["limit"] == 64 << 20
     assert after.processes == stats["pids_stats"]["current"] == 3
     [device] = stats["networks"].values()
@@ -98,6 +103,19 @@ def test_counters_equal_those_of_docker_stats(measured: Measured) -> None:
     if Path("/sys/fs/cgroup/cgroup.controllers").exists():  # others count limited devices only
         assert before.written_bytes >= 20 << 20
     assert 0 < read.at - after.started_at < 300
+
+    def with_cache() -> tuple[UsageCounters, dict[str, Any]] | None:
+        """Read while the engine sees the file in the cache, which a kernel may drop at any time."""
+        measured.fill_cache()
+        first, counters, last = measured.stats(), measured.read(), measured.stats()
+        usages = [one["memory_stats"]["usage"] for one in (first, last)]
+        drift = abs(usages[0] - usages[1]) + abs(docker_memory(first) - docker_memory(last))
+        has_cache = usages[1] - docker_memory(last) > 10 << 20
+        return (counters, last) if has_cache and drift <= 128 << 10 else None
+
+    read, stats = wait_for("a moment with inactive cache", with_cache)
+    assert abs(read.tasks[0].memory_bytes - docker_memory(stats)) <= 256 << 10
+    assert abs(read.tasks[0].memory_usage_bytes - stats["memory_stats"]["usage"]) <= 256 << 10
 
 
 def test_an_ended_container_is_left_out(engine: RealEngine, measured: Measured) -> None:
