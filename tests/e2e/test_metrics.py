@@ -7,6 +7,7 @@ import signal
 import subprocess
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -31,7 +32,7 @@ STACK = {
         },
         "client": {
             "image": IMAGE,
-            "command": ["sh", "-c", "while sleep 0.5; do wget -q -O /data/x http://web:8080; done"],
+            "command": ["sh", "-c", "while sleep 2; do wget -q -O /data/x http://web:8080; done"],
             "volumes": ["data:/data"],
         },
         "report": {
@@ -103,7 +104,7 @@ ABSENT = {
     "stackyard_schedule_last_success_timestamp_seconds",
     "stackyard_schedule_next_run_timestamp_seconds",
     "stackyard_schedule_running",
-    "stackyard_volume_copies_missing",  # with copies
+    "stackyard_volume_copies_missing",  # with backups on nodes
     "stackyard_volume_copy_max_age_seconds",
     "stackyard_volume_copy_timestamp_seconds",
     "stackyard_volume_last_proof_timestamp_seconds",
@@ -168,7 +169,7 @@ def as_documented(cluster: Cluster, directory: Path) -> Iterator[None]:
         api += [f"--tls{option}{'cert' if option == 'ca' else ''}", str(files / name)]
     exporter = str(tool("node-exporter") / "usr/bin/prometheus-node-exporter")
     config = (EXAMPLES / "prometheus.yml").read_text()
-    for written, here in (("MANAGER", manager), ("scrape_interval: 15s", "scrape_interval: 1s")):
+    for written, here in (("MANAGER", manager), ("scrape_interval: 15s", "scrape_interval: 4s")):
         assert written in config
         config = config.replace(written, here)
     (directory / "prometheus.yml").write_text(config)
@@ -229,26 +230,30 @@ def test_prometheus_scrapes_every_node_and_dashboards_have_series(
         up = "count by (job) (up == 1)"
 
         def all_are_up() -> bool:
-            counts = {one["metric"]["job"]: one["value"][1] for one in ask(cluster, [up])[up]}
-            return counts == dict.fromkeys(JOBS, str(len(HOSTS)))
+            jobs = {one["metric"]["job"]: one["value"][1] for one in ask(cluster, [up])[up]}
+            return jobs == dict.fromkeys(JOBS, str(len(HOSTS)))
 
-        wait_for("all targets to be scraped", all_are_up)
-        queries = [*SWARM_DASHBOARDS, *panels]
-        wait_for("two scrapes of all", lambda: not without_series(ask(cluster, queries)))
-        assert set(without_series(ask(cluster, sorted(metrics)))) == ABSENT
+        wait_for("all targets to be scraped", all_are_up, pause_s=2)
+        lacking = [*SWARM_DASHBOARDS, *panels, *sorted(metrics - ABSENT)]
 
-        by_service = "stackyard_service_replicas_running"
-        running_tasks = {
-            one["metric"]["service"]: one["value"][1]
-            for one in ask(cluster, [by_service])[by_service]
-        }
-        assert running_tasks == {"shop_web": "3", "shop_client": "1"}
-        seen = "count by (container_label_com_docker_swarm_service_name) (container_last_seen)"
-        tasks = {
-            one["metric"].get("container_label_com_docker_swarm_service_name"): one["value"][1]
-            for one in ask(cluster, [seen])[seen]
-        }
-        assert (tasks["shop_web"], tasks["shop_client"]) == ("3", "1")
+        def all_have_series() -> bool:
+            lacking[:] = without_series(ask(cluster, lacking))
+            return not lacking
+
+        wait_for("two scrapes of all", all_have_series, pause_s=2)
+        assert metrics >= ABSENT == set(without_series(ask(cluster, sorted(ABSENT))))
+
+        def counts(query: str, label: str) -> list[str | None]:
+            found = {
+                one["metric"].get(label): one["value"][1] for one in ask(cluster, [query])[query]
+            }
+            return [found.get(name) for name in ("shop_web", "shop_client", "shop_report")]
+
+        running_tasks = partial(counts, "stackyard_service_replicas_running", "service")
+        wait_for("the running tasks", lambda: running_tasks() == ["3", "1", None], pause_s=2)
+        label = "container_label_com_docker_swarm_service_name"
+        seen = partial(counts, f"count by ({label}) (container_last_seen)", label)
+        wait_for("their containers", lambda: seen()[:2] == ["3", "1"], pause_s=2)
 
 
 def test_alerts_fire_in_their_cases() -> None:

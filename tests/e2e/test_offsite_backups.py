@@ -10,6 +10,9 @@ from typing import Any
 
 import pytest
 
+from cluster.features.backups.rules.offsite import the_offsite
+from cluster.replication.backup_file import decrypt_backup
+from tests.support.restic_keys import create_repository
 from tests.support.small_image import SMALL, import_small
 from tools.lab.cluster import Cluster, wait_for
 from tools.lab.host import environment
@@ -60,7 +63,9 @@ def hosts_with_bucket(tmp_path: Path) -> Iterator[Cluster]:
     """Four hosts in no cluster, with Debian's restic unless this machine has one."""
     path = f"{environment()['PATH']}:{tool('restic')}/usr/bin"
     keys = f"{SECRETS['AWS_ACCESS_KEY_ID']},{SECRETS['AWS_SECRET_ACCESS_KEY']}"
-    (tmp_path / "s3/bucket").mkdir(parents=True)
+    # rclone reads each directory once, when it is first asked for it
+    create_repository(tmp_path / "s3/bucket/shop/cluster", SECRETS["STACK_BACKUP_PASSPHRASE"])
+    (tmp_path / "s3/bucket/shop/volumes").mkdir()
     serve = (f"{tool('rclone')}/bin/rclone", "serve", "s3", "--addr=:9000", f"--auth-key={keys}")
     lab = Lab("away", subnet="10.76.37.0/24")
     with WarmStarts() as starts, contextlib.ExitStack() as servers, lab:
@@ -77,14 +82,23 @@ def hosts_with_bucket(tmp_path: Path) -> Iterator[Cluster]:
         yield Cluster(lab, tmp_path, (OLD_MANAGER, OLD_WORKER))
 
 
+def create_cheap_repositories(cluster: Cluster, directory: Path, *names: str) -> None:
+    """Give volumes the repositories that the leader would create, with keys that open at once."""
+    password, file = SECRETS["STACK_BACKUP_PASSPHRASE"], directory.parents[2] / "cluster.backup"
+    cluster.stack("cluster", "backup", str(file), env=SECRETS)
+    offsite = the_offsite(decrypt_backup(file.read_bytes(), password))
+    for name in names:
+        create_repository(directory / "volumes" / name, password, offsite.for_node(name).password)
+
+
 def test_a_destroyed_cluster_comes_back_on_other_hosts(
     hosts_with_bucket: Cluster, tmp_path: Path
 ) -> None:
     cluster, lab = hosts_with_bucket, hosts_with_bucket.lab
     url, said = f"s3:http://{cluster.address(STORAGE)}:9000/bucket/shop", list[str]()
 
-    def stack(*words: str, code: int | None = 0, host: int | None = None, **others: str) -> str:
-        done = cluster.stack(*words, code=code, host=host, env={**SECRETS, **others})
+    def stack(*words: str, code: int | None = 0, host: int | None = None, **env: str) -> str:
+        done = cluster.stack(*words, code=code, host=host, env=env)
         said.append(done.stdout + done.stderr)
         return said[-1]
 
@@ -105,13 +119,21 @@ def test_a_destroyed_cluster_comes_back_on_other_hosts(
     lab.enter(
         OLD_MANAGER, "stack", "-H", f"unix://{lab.host(1).stackd_socket}", "image", "push", SMALL
     )
-    refused = stack("backup", "offsite", "set", url, code=1, AWS_SECRET_ACCESS_KEY="x" * 20)
-    assert "signature" in refused
-    stack("backup", "offsite", "set", url, "--keep", "last=2")
-    stack("deploy", "-c", cluster.compose_file(COMPOSE), "shop", WORD="open sesame")
+    wrong_key = {**SECRETS, "AWS_SECRET_ACCESS_KEY": "x" * 20}
+    assert "signature" in stack("backup", "offsite", "set", url, code=1, **wrong_key)
+    stack("backup", "offsite", "set", url, "--keep", "last=2", **SECRETS)
+    # the leader itself creates the repository of shop_pages, and adds the key for nodes
+    create_cheap_repositories(cluster, tmp_path / "s3/bucket/shop", "shop_rows", "shop_uploads")
+    stack(
+        "deploy", "-c", cluster.compose_file(COMPOSE), "--stable", "0", "shop", WORD="open sesame"
+    )
     inside("db", "echo first > /data/file; echo photo > /uploads/file")
     inside("web", "echo page > /data/file")
-    wait_for("all to be saved", lambda: [one["State"] for one in listed("ls")] == ["saved"] * 4)
+    wait_for(
+        "all to be saved",
+        lambda: [one["State"] for one in listed("ls")] == ["saved"] * 4,
+        pause_s=2,
+    )
     assert "no service has a volume shop_row " in stack(
         "backup", "offsite", "run", "shop_row", code=1
     )
@@ -136,9 +158,9 @@ def test_a_destroyed_cluster_comes_back_on_other_hosts(
         "--advertise-addr",
         cluster.address(NEW_MANAGER),
     )
-    wrong = stack(*restore, code=1, STACK_BACKUP_PASSPHRASE="not-the-one-of-before")
-    assert "the password is wrong" in wrong
-    waiting = stack(*restore, code=1)
+    wrong_password = {**SECRETS, "STACK_BACKUP_PASSPHRASE": "not-the-one-of-before"}
+    assert "the password is wrong" in stack(*restore, code=1, **wrong_password)
+    waiting = stack(*restore, code=1, **SECRETS)
     assert "shop_pages: back as of" in waiting
     assert "shop_rows: no node" in waiting
     cluster.wait_running("shop_web", 1)
@@ -161,7 +183,7 @@ def test_a_destroyed_cluster_comes_back_on_other_hosts(
         ),
     )
     assert "has no volume shop_row" in stack("backup", "restore", "--offsite", "shop_row", code=1)
-    stack("backup", "offsite", "set", url, "--keep", "last=1")
+    stack("backup", "offsite", "set", url, "--keep", "last=1", **SECRETS)
     stack("backup", "offsite", "resume")
     for _ in range(2):
         stack("backup", "offsite", "run", "shop_rows")

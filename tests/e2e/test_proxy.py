@@ -13,7 +13,7 @@ from tests.support.proxy_lab import Authority, import_caddy, set_names
 from tests.support.typed_commands import commands
 from tools.lab.cluster import Cluster, wait_for
 from tools.lab.host import ROOT
-from tools.soak.proxy import NAMES, ON_WORKERS, echo, get, proxy_host, run_trial
+from tools.soak.proxy import NAMES, ON_WORKERS, echo, get, proxy_host, run_soak
 
 pytestmark = pytest.mark.timeout(900)  # the proxy moves several times
 
@@ -130,12 +130,12 @@ def test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_
     before, accounts = served().partition("Subject:")[2], authority.requests("new-account")
     assert "BEGIN CERTIFICATE" in before
     lab.poweroff(host)
-    wait_for("the proxy on another node", lambda: served().startswith("web / "))
+    wait_for("the proxy on another node", lambda: served().startswith("web / "), pause_s=1)
     assert served().partition("Subject:")[2] == before
     cluster.stack("proxy", "down", "--yes")
     assert "proxy is not running" in cluster.stack("proxy", code=1).stderr
     assert typed(cluster, tmp_path, "stack proxy up", *authority.options)[0] == 0
-    wait_for("the new proxy", lambda: served().startswith("web / "))
+    wait_for("the new proxy", lambda: served().startswith("web / "), pause_s=1)
     assert served().partition("Subject:")[2] == before
     assert authority.requests("new-account") == accounts
     assert STACK in cluster.stack("ls").stdout
@@ -157,6 +157,6 @@ def test_no_request_is_lost_during_updates_scaling_a_drain_and_a_move_of_the_pro
     with cluster.long_heartbeats():
         up = "stack proxy up --behind ADDRESS"
         assert typed(cluster, tmp_path, up, *authority.options, *ON_WORKERS)[0] == 0
-        counts = run_trial(cluster, authority, 1, 10, print)
+        counts = run_soak(cluster, authority, 1, 10, print, response_s=0.25)
     assert counts["answered"] > 100
     assert not [what for what in counts if what.startswith("lost")], counts

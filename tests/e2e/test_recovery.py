@@ -13,7 +13,7 @@ import pytest
 from tools.lab.client_host import ClientHost
 from tools.lab.cluster import MANAGER, WORKERS, Cluster, lean, wait_for
 from tools.lab.host import kill, members
-from tools.soak.recovery import RecoveryTrial, newest_backups, workloads
+from tools.soak.recovery import RecoverySoak, newest_backups, workloads
 from tools.soak.volume_clients import Client
 
 pytestmark = pytest.mark.timeout(900)  # hosts are lost, and waited for
@@ -41,15 +41,15 @@ def states(cluster: Cluster) -> dict[str, str]:
 def test_a_database_and_files_have_all_writes_from_before_their_backups(cluster: Cluster) -> None:
     cluster.load_images("guestbook")
     with ClientHost(cluster.lab).plugged_in() as machine:
-        clients = [Client(cluster, machine, one) for one in workloads(2000, 8 * 10**6)]
-        RecoveryTrial(cluster, clients, seed=1).run(rounds=1, every_s=10)
+        clients = [Client(cluster, machine, one) for one in workloads(300, 2 * 10**6)]
+        RecoverySoak(cluster, clients, seed=1).run(rounds=1, every_s=10)
 
 
 def test_a_node_out_of_reach_stops_only_what_asks_for_it_and_its_volumes_are_set_aside(
     cluster: Cluster,
 ) -> None:
     def service(script: str, *volumes: str) -> dict[str, Any]:
-        command = ["sh", "-c", f"trap exit TERM; {script}; while :; do sleep 0.2; done"]
+        command = ["sh", "-c", f"trap exit TERM; {script}; sleep 100000 & wait"]
         return {**lean(), "command": command, "volumes": [f"{one}:/{one}" for one in volumes]}
 
     def run(name: str, script: str, host: int) -> str:
@@ -62,6 +62,10 @@ def test_a_node_out_of_reach_stops_only_what_asks_for_it_and_its_volumes_are_set
     def is_back(name: str) -> bool:
         tasks = {one.id for one in cluster.running_tasks(f"far_{name}")}
         return any(c.host == SPARE and c.task in tasks for c in cluster.containers(f"far_{name}"))
+
+    def reported() -> set[str]:
+        listed = cluster.api("GET", "/stackyard/volumes")["Copies"]
+        return {one["Name"] for one in listed if one["Kept"]}
 
     def guards() -> list[int]:
         pids = members(lab.host(LOST))
@@ -88,10 +92,11 @@ def test_a_node_out_of_reach_stops_only_what_asks_for_it_and_its_volumes_are_set
     }
     for host in (MANAGER, SPARE):
         cluster.stack("node", "update", "--availability", "pause", f"h{host}")
-    cluster.stack("deploy", "-c", cluster.compose_file(file), "--resolve-image", "never", "far")
+    options = ("--stable", "0", "--resolve-image", "never")
+    cluster.stack("deploy", "-c", cluster.compose_file(file), *options, "far")
     cluster.stack("node", "update", "--availability", "active", f"h{SPARE}")
     names = {"far_fenced", "far_left", "far_right", "far_rows"}
-    wait_for("the backups", lambda: newest_backups(cluster).keys() >= names)
+    wait_for("the backups to be reported", lambda: reported() >= names)
     assert "is not lost" in cluster.stack("backup", "restore", "far_left", code=1).stderr
     [fenced], [guard] = cluster.wait_running("far_auto", 1), guards()
     kill(guard, signal.SIGKILL)

@@ -11,11 +11,11 @@ import pytest
 from tools.lab.cluster import HOSTS, MANAGER, WORKERS, Cluster, lean, wait_for
 
 HOME, KEEPER = WORKERS
-BACKED_UP = {"backups": 1, "every": "10s"}
+BACKED_UP = {"backups": 1, "every": "1h"}
 
 START = """cd /var/lib/postgresql; PATH=$PATH:$(echo /usr/lib/postgresql/*/bin)
 if test -d /live; then
-  set -e; initdb -N --locale=C -U postgres data
+  set -e; initdb -N --wal-segsize=1 --locale=C -U postgres data
   echo "create table a as select 'the-row'::text as b" | postgres --single -D data postgres
 fi
 exec start-postgres
@@ -56,6 +56,10 @@ def deploy(cluster: Cluster, file: Mapping[str, Any]) -> None:
     cluster.stack("node", "update", "--availability", "active", f"h{KEEPER}")
 
 
+def listed(cluster: Cluster) -> Any:
+    return cluster.api("GET", "/stackyard/volumes")
+
+
 def verified(cluster: Cluster, name: str) -> str:
     return "".join(r.get("Proven", "") for r in cluster.rows("volume", "ls") if r["Name"] == name)
 
@@ -74,7 +78,7 @@ def test_a_database_is_verified_on_a_clone_and_a_damaged_file_turns_it_red(
 
     cluster.load_images("guestbook")
     (tmp_path / "secret").write_text("only-for-the-test")
-    check = {"test": ["CMD", "sh", "-c", CHECK], "interval": "1s", "retries": 20}
+    check = {"test": ["CMD", "sh", "-c", CHECK], "interval": "3s", "retries": 20}
     db = {
         **lean(),
         "image": "stackyard/postgres:1",
@@ -93,10 +97,8 @@ def test_a_database_is_verified_on_a_clone_and_a_damaged_file_turns_it_red(
     [live] = cluster.wait_running("tested_db", 1)
     cluster.enter(live, "touch", "/cache/live")
     files = f"{backups_dir(cluster, KEEPER)}/tested_data/*/files"
-    wait_for(
-        "a backup with the row", lambda: on_keeper(f"grep -s ready {files}/data/*.pid || true")
-    )
-    wait_for("its report", lambda: "ago" in cluster.stack("volume", "ls").stdout)
+    wait_for("a backup", lambda: any(one["Kept"] for one in listed(cluster)["Copies"]))
+    assert on_keeper(f"grep ready {files}/data/*.pid"), "it has waited for the database"
 
     said = verify(cluster, "tested_data")
     assert "verified: all checksums are right and its service is healthy on a clone" in said
@@ -127,12 +129,12 @@ def test_restore_tests_come_at_their_time_and_say_what_they_have_not_verified(
     cluster: Cluster,
 ) -> None:
     def service(name: str, script: str = "true", **more: Any) -> dict[str, Any]:
-        command = ["sh", "-c", f"trap exit TERM; {script}; while :; do sleep 0.2; done"]
+        command = ["sh", "-c", f"trap exit TERM; {script}; sleep 100000 & wait"]
         return {**lean(), "command": command, "volumes": [f"{name}:/data"], **more}
 
     soon = {**BACKED_UP, "verify_at": "@every 5s"}
     write = "echo text > /data/file"
-    check = {"test": "! grep -qs wrong /data/restored", "interval": "1s"}
+    check = {"test": "! grep -qs wrong /data/restored", "interval": "2s"}
     pinned = lean(placement={"constraints": [f"node.hostname==h{HOME}"]})["deploy"]
     services = {
         "plain": service("plain", write),
@@ -146,10 +148,12 @@ def test_restore_tests_come_at_their_time_and_say_what_they_have_not_verified(
     for name, text in (("good", "right"), ("bad", "wrong")):
         volumes[name] = {"x-stack": {**soon, "dump": f"echo {text}", "restore": restore}}
     deploy(cluster, {"services": services, "volumes": volumes})
-    found = {
-        name: wait_for(name, lambda name=name: verified(cluster, f"tested_{name}"), limit_s=300)
-        for name in services
-    }
+    wait_for(
+        "a restore test of each volume",
+        lambda: sum("Proof" in one for one in listed(cluster)["Volumes"]) == len(volumes),
+        limit_s=300,
+    )
+    found = {name: verified(cluster, f"tested_{name}") for name in ("plain", "pinned", "good")}
     assert found["plain"].endswith("ago (no health check)")
     assert found["pinned"].endswith("ago (files only)")
     assert found["good"].endswith(" ago"), found

@@ -7,12 +7,12 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from tools.lab.cluster import HOSTS, WORKERS, Cluster, lean, wait_for
-from tools.soak.volume_moves import VOLUME, VolumeTrial, query
+from tools.soak.volume_moves import VOLUME, MoveSoak, query
 
 
 def test_a_database_keeps_its_rows_while_its_volume_moves(cluster: Cluster, tmp_path: Path) -> None:
     cluster.load_images("guestbook")
-    assert VolumeTrial(cluster, seed=4).run(moves=1, kills=1) > 0
+    assert MoveSoak(cluster, seed=4).run(moves=1, kills=1) > 0
     rows = query(cluster, "select count(*) from rows")
     file = tmp_path / "data.tar"
     cluster.stack("volume", "save", VOLUME, "-o", str(file))
@@ -32,7 +32,7 @@ def test_a_database_keeps_its_rows_while_its_volume_moves(cluster: Cluster, tmp_
     assert states().count("data") == 1
     cluster.stack("volume", "prune")
     # nodes report a removed volume a moment later
-    wait_for("the copies to be gone", lambda: states() == ["data"])
+    wait_for("the old copies to be gone", lambda: states() == ["data"])
 
 
 def test_an_incomplete_transfer_is_never_used_and_a_new_service_does_not_interrupt_the_move(

@@ -21,6 +21,7 @@ from cluster.model.units import SECOND_NS, Timestamp
 from cluster.task_group import TaskGroup
 from tests.support.certificates import TestAuthority
 from tests.support.free_port import free_port
+from tests.support.restic_keys import cheapen_key, create_repository
 from tests.support.ssh_server import ssh_server
 from tools.lab.cluster import wait_for
 from tools.lab.programs import tool
@@ -60,7 +61,7 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
 def bucket(tmp_path: Path) -> Iterator[tuple[Destination, subprocess.Popen[bytes]]]:
     """A bucket behind HTTPS with a private authority, and its server."""
     tls, port = TestAuthority().fill(tmp_path / "tls", address="127.0.0.1"), free_port()
-    (tmp_path / "s3/bucket").mkdir(parents=True)
+    create_repository(tmp_path / "s3/bucket", PASSWORD)
     command = [
         f"{tool('rclone')}/bin/rclone", "serve", "s3", f"--addr=127.0.0.1:{port}",
         "--auth-key=the-id,the-key", f"--cert={tls}/cert.pem", f"--key={tls}/key.pem",
@@ -98,6 +99,7 @@ async def test_a_directory_comes_back_from_another_host_as_it_was(
         there = Destination(url=url, password=PASSWORD, credentials=given)
         restic = Restic(there, tmp_path / "state")
         await restic.create()
+        cheapen_key(tmp_path / "there", PASSWORD)
         await restic.save(data, snapshot(0), {"more": b"text"})
         [saved] = await restic.snapshots()
         await restic.fetch(saved, back)
@@ -105,9 +107,9 @@ async def test_a_directory_comes_back_from_another_host_as_it_was(
         with pytest.raises(FailedPrecondition, match="is no dump"):
             await restic.fetch(replace(saved, is_dump=True), forged)
         assert await restic.read(saved.id, "more") == b"text"
-        stranger = replace(there, credentials={**given, "SSH_KNOWN_HOSTS": "none"})
+        unknown = replace(there, credentials={**given, "SSH_KNOWN_HOSTS": "none"})
         with pytest.raises(FailedPrecondition, match="ssh cannot log in"):
-            await Restic(stranger, tmp_path / "state").open()
+            await Restic(unknown, tmp_path / "state").open()
     assert digest(back) == digest(data)
     assert (back / "below/large").read_bytes() == (data / "below/large").read_bytes()
     for secret in (PASSWORD, "canary", given["SSH_KEY"].splitlines()[2]):
@@ -119,9 +121,8 @@ async def test_a_killed_run_blocks_nothing_and_only_the_own_line_is_forgotten(
     data: Path, tmp_path: Path
 ) -> None:
     directory = tmp_path / "there"
-    directory.mkdir()
+    create_repository(directory, PASSWORD)
     restic = Restic(Destination(url=str(directory), password=PASSWORD), tmp_path / "state")
-    await restic.create()
     await restic.save(data, snapshot(9, line=1))
     with (data / "endless").open("wb") as file:
         file.truncate(1 << 40)
@@ -146,12 +147,11 @@ async def test_a_bucket_that_falls_silent_during_an_upload_is_given_up(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     (there, server), state = bucket, tmp_path / "state"
-    stranger = (TestAuthority("another").fill(tmp_path / "other") / "ca.pem").read_text()
-    given = {**there.credentials, "CA_CERT": stranger}
+    other = (TestAuthority("another").fill(tmp_path / "other") / "ca.pem").read_text()
+    given = {**there.credentials, "CA_CERT": other}
     with pytest.raises(FailedPrecondition, match="unknown authority"):
         await Restic(replace(there, credentials=given), state).open()
     restic = Restic(there, state)
-    await restic.create()
 
     async def fall_silent() -> None:
         while not list(tmp_path.glob(f"s3/bucket/locks/{'?' * 64}")):
@@ -179,6 +179,7 @@ async def test_each_fault_of_a_destination_is_named(
     with pytest.raises(NotFound, match="no repository: all nodes must have the same share"):
         await Restic(there.repository("data"), state).open()
     await Restic(there, state).create()
+    cheapen_key(small_disk, PASSWORD)
     with pytest.raises(Unauthenticated, match="the password is wrong"):
         await Restic(replace(there, password="another"), state).open()
     with pytest.raises(FailedPrecondition, match="no space left on device"):

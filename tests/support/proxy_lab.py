@@ -52,8 +52,8 @@ def import_caddy(lab: Lab) -> None:
 
 def set_names(lab: Lab, addresses: Mapping[str, str]) -> None:
     """Let these names, and no others of an earlier call, resolve on the first host."""
-    lines = "".join(f"{address} {name} # entry\n" for name, address in addresses.items())
-    script = 'old=$(grep -v "# entry$" /etc/hosts); printf "%s\\n%s" "$old" "$1" >/etc/hosts'
+    lines = "".join(f"{address} {name} # proxy\n" for name, address in addresses.items())
+    script = 'old=$(grep -v "# proxy$" /etc/hosts); printf "%s\\n%s" "$old" "$1" >/etc/hosts'
     lab.enter(1, "sh", "-c", script, "sh", lines)
 
 

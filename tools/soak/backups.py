@@ -25,8 +25,8 @@ DISK_FAULTS = ("crash of source", "crash of target", "full disk of source", "ful
 # the second number is the first, or one behind; the file gives each run something to send
 _WRITER = (
     "trap exit TERM; i=$(cat /1/n || echo 0); while i=$((i+1)); do for d in 1 2; do"
-    " echo $i > /$d/new; mv /$d/new /$d/n; done;"
-    " dd if=/dev/urandom of=/1/big bs=64k count=1 seek=$((i%300)) conv=notrunc 2>/dev/null;"
+    " printf %12d $i 1<>/$d/n; done; [ $((i%10)) != 1 ] ||"
+    " dd if=/dev/urandom of=/1/big bs=64k count=1 seek=$((i/10%60)) conv=notrunc 2>/dev/null;"
     " usleep 50000; done"
 )
 _DAMAGED = """
@@ -36,16 +36,17 @@ for one in map(pathlib.Path, sys.argv[1:]):
 """
 
 
-class CopyTrial:
+class BackupSoak:
     """The stack `kept` in a cluster."""
 
     def __init__(self, cluster: Cluster, program: str = _WRITER) -> None:
         self.cluster, self.lab, self.program = cluster, cluster.lab, program
         self.source = self.target = 0
+        self._docker_dirs: dict[int, str] = {}
 
     def deploy(self, **keys: Any) -> None:
         """Deploy the service; `keys` are those of both volumes."""
-        self.cluster.docker("node", "update", "--availability", "pause", f"h{MANAGER}")
+        self.cluster.stack("node", "update", "--availability", "pause", f"h{MANAGER}")
         service = {
             **lean(),
             "command": ["sh", "-c", self.program.replace("$", "$$")],
@@ -54,7 +55,8 @@ class CopyTrial:
         }
         volumes = {name: {"x-stack": keys} for name in ("first", "second")}
         file = self.cluster.compose_file({"services": {"app": service}, "volumes": volumes})
-        self.cluster.stack("deploy", "-c", file, "--resolve-image", "never", "kept")
+        options = ("--stable", "0", "--resolve-image", "never")
+        self.cluster.stack("deploy", "-c", file, *options, "kept")
         [task] = self.cluster.wait_running("kept_app", 1)
         self.source, [self.target] = task.host, set(WORKERS) - {task.host}
 
@@ -69,9 +71,11 @@ class CopyTrial:
         return [(msgspec.json.decode(p.read_bytes(), type=VolumeBackup), p.parent) for p in found]
 
     def docker_dir(self, host: int) -> Path:
-        return self.lab.path_in(host, self.lab.engine(host, "GET", "/info")["DockerRootDir"])
+        if host not in self._docker_dirs:  # an engine starts programs for each such request
+            self._docker_dirs[host] = self.lab.engine(host, "GET", "/info")["DockerRootDir"]
+        return self.lab.path_in(host, self._docker_dirs[host])
 
-    def wait_for_a_copy(self, limit_s: float = 180, after: int = 0) -> None:
+    def wait_for_a_backup(self, limit_s: float = 180, after: int = 0) -> None:
         """Wait until both volumes have one of a later moment than now, and no other of that data."""
         now = after or time.time_ns()
 
@@ -124,7 +128,7 @@ class CopyTrial:
             if fault not in ("crash of target", "stackd of target"):
                 self.check()
         assert self.check() >= before or what == "crash"
-        self.wait_for_a_copy(limit_s=300)
+        self.wait_for_a_backup(limit_s=300)
         self.check()
 
     @contextmanager

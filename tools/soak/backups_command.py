@@ -19,7 +19,7 @@ from tools.lab.disk import FILE_SYSTEMS
 from tools.lab.ending import until_signal
 from tools.lab.host import LabError
 from tools.lab.lab import Lab
-from tools.soak.backups import DISK_FAULTS, FAULTS, CopyTrial
+from tools.soak.backups import DISK_FAULTS, FAULTS, BackupSoak
 
 
 def main() -> int:
@@ -42,12 +42,12 @@ def main() -> int:
         lab.up(len(HOSTS), stackd=True)
         cluster = Cluster(lab, Path(directory))
         cluster.restore()
-        trial = CopyTrial(cluster)
-        trial.deploy(copies=1, every="10s")
-        trial.wait_for_a_copy()
+        soak = BackupSoak(cluster)
+        soak.deploy(backups=1, every="10s")
+        soak.wait_for_a_backup()
         for fault in faults:
             began = time.monotonic()
-            trial.suffer(fault, rng)
+            soak.suffer(fault, rng)
             print(
                 f"{fault}: the backup is complete; the next one came after {time.monotonic() - began:.0f} s",
                 flush=True,

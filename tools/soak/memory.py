@@ -96,7 +96,7 @@ class Memory:
 
 
 def main() -> int:
-    """Run the trial; one line for each step."""
+    """Run the soak test; one line for each step."""
     parser = argparse.ArgumentParser(
         prog="scripts/soak memory",
         description="Let the holder of a deploy token send all it may to a manager with little"

@@ -34,7 +34,7 @@ EXAMPLE = ROOT / "compose_examples/hello/docker-compose.yml"
 STACK = """
 services:
   web:
-    image: busybox:trial
+    image: busybox:soak
     command: [/busybox, httpd, -f, -p, "80", -h, /run/secrets]
     secrets: [word]
     ports: ["8080:80"]
@@ -52,7 +52,7 @@ for directory in proc sys dev; do mount --rbind /$directory $directory; done
 mkdir -p var/lib/docker mnt
 for directory in run var/lib/docker; do mount -t tmpfs tmpfs $directory; done
 pivot_root . mnt
-cd /trial
+cd /soak
 umount -l /mnt
 mount --make-rshared /
 patiently() { timeout 120 sh -c "until $1; do sleep 0.5; done" >/dev/null 2>&1 || { tail ./*.log; $1; } >&2; }
@@ -63,9 +63,9 @@ stackd install >&2
 stack-netd >netd.log 2>&1 &
 stackd >stackd.log 2>&1 &
 patiently "stack version"
-tar -c busybox | docker import - busybox:trial >&2
+tar -c busybox | docker import - busybox:soak >&2
 stack cluster init --advertise-addr 10.0.0.1 >&2
-timeout 100 stack deploy --resolve-image never -c stack.yml trial >&2 || { tail ./*.log >&2; exit 1; }
+timeout 100 stack deploy --resolve-image never -c stack.yml soak >&2 || { tail ./*.log >&2; exit 1; }
 patiently "./busybox wget -q -O answer http://10.0.0.1:8080/word"
 cmp word answer
 echo "$(getconf GNU_LIBC_VERSION), $(nft --version), $(dockerd --version)"
@@ -73,23 +73,23 @@ echo "$(getconf GNU_LIBC_VERSION), $(nft --version), $(dockerd --version)"
 
 
 def main() -> int:
-    """Run the trials; the exit code says whether all have passed."""
+    """Run the soak tests; the exit code says whether all have passed."""
     parser = argparse.ArgumentParser(
         "scripts/soak packages",
         description=__doc__,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    parser.add_argument("trials", nargs="*", metavar="TRIAL")
+    parser.add_argument("tests", nargs="*", metavar="TEST")
     parser.add_argument("--packages", type=Path, default=ROOT / "dist", metavar="DIRECTORY")
     wanted = parser.parse_args()
-    if unknown := set(wanted.trials) - set(TRIALS):
-        parser.error(f"no such trial: {', '.join(sorted(unknown))}")
+    if unknown := set(wanted.tests) - set(TESTS):
+        parser.error(f"no such test: {', '.join(sorted(unknown))}")
     code = 0
-    for name in wanted.trials or [name for name in TRIALS if name not in ("bookworm", "sid")]:
+    for name in wanted.tests or [name for name in TESTS if name not in ("bookworm", "sid")]:
         started = time.monotonic()
         with tempfile.TemporaryDirectory(prefix="sy-pt-", dir="/var/tmp") as directory:
             try:
-                said = f"passed: {TRIALS[name](wanted.packages.resolve(), Path(directory))}"
+                said = f"passed: {TESTS[name](wanted.packages.resolve(), Path(directory))}"
             except (LabError, OSError, subprocess.TimeoutExpired) as error:
                 code, said = 1, f"FAILED: {error}"
         print(f"{name} ({time.monotonic() - started:.0f} s) {said}", flush=True)
@@ -127,17 +127,17 @@ def debian(suite: str, packages: Path, directory: Path) -> str:
     root = directory / suite
     script = "sid"  # serves all releases, also those that are newer than debootstrap
     run("unshare", "--mount", "debootstrap", "--variant=minbase", suite, root, DEBIAN, script)
-    (root / "trial").mkdir()
-    shutil.copy(package, root / "trial/stackyard.deb")
-    shutil.copy(shutil.which("busybox") or "busybox", root / "trial/busybox")
-    (root / "trial/stack.yml").write_text(STACK)
-    (root / "trial/word").write_text(suite)
+    (root / "soak").mkdir()
+    shutil.copy(package, root / "soak/stackyard.deb")
+    shutil.copy(shutil.which("busybox") or "busybox", root / "soak/busybox")
+    (root / "soak/stack.yml").write_text(STACK)
+    (root / "soak/word").write_text(suite)
     (root / "usr/sbin/policy-rc.d").write_text("#!/bin/sh\nexit 101\n")
     (root / "usr/sbin/policy-rc.d").chmod(0o755)
     client = "" if suite in ("bullseye", "bookworm") else "docker-cli"
     install = (
         "mount -t proc proc /proc && apt-get update && DEBIAN_FRONTEND=noninteractive apt-get"
-        f" install -y --no-install-recommends /trial/stackyard.deb docker.io {client}"
+        f" install -y --no-install-recommends /soak/stackyard.deb docker.io {client}"
     )
     run("unshare", "--mount", "--pid", "--fork", "chroot", root, "sh", "-c", install)
     run("chroot", root, "sh", "-c", 'test -z "$(dpkg --verify stackyard)"')
@@ -185,7 +185,7 @@ def run(*command: str | Path, cwd: Path | None = None) -> str:
     return done.stdout
 
 
-TRIALS = {
+TESTS = {
     "same-bytes": same_bytes,
     "pip": pip,
     **{one: partial(debian, one) for one in ("bullseye", "bookworm", "trixie", "forky", "sid")},

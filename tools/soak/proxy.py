@@ -36,7 +36,7 @@ def echo(who: str, http: object, **deploy: Any) -> dict[str, Any]:
         "expose": [8080],
         "healthcheck": {
             "test": "wget -qO- http://127.0.0.1:8080/",
-            "interval": "2s",
+            "interval": "3s",
             "retries": 60,
         },
         "stop_grace_period": "3s",
@@ -58,17 +58,25 @@ def proxy_host(cluster: Cluster) -> int:
     return cluster.containers(SERVICE)[0].host
 
 
-def run_trial(
-    cluster: Cluster, authority: Authority, requests: int, sockets: int, say: Callable[[str], None]
+def run_soak(
+    cluster: Cluster,
+    authority: Authority,
+    requests: int,
+    sockets: int,
+    say: Callable[[str], None],
+    response_s: float = 0,
 ) -> Counter[str]:
-    """Change a cluster whose proxy runs on a worker, for so many requests; return the counts."""
+    """Change a cluster whose proxy runs on a worker, for so many requests; return the counts.
+
+    Each client always has a request under way. A longer `response_s` makes that cheaper.
+    """
     on_manager = {"constraints": ["node.role==manager"]}
     cluster.deploy("chat", {"web": echo("chat", "chat.test", placement=on_manager)})
     cluster.deploy("shop", {"web": echo("0", "shop.test", replicas=2)})
     for name in NAMES[:2]:
         url = f"https://{name}/"
         wait_for(url, lambda url=url: get(cluster, authority.root, url).endswith(" 200"))  # type: ignore[misc]
-    with _load(cluster, authority.root, sockets) as counts:
+    with _load(cluster, authority.root, sockets, response_s) as counts:
         wait_for("the WebSockets", lambda: counts()["sockets"] == sockets)
 
         lost: dict[str, int] = {}
@@ -118,8 +126,10 @@ def run_trial(
 
 
 @contextmanager
-def _load(cluster: Cluster, root: Path, sockets: int) -> Iterator[Callable[[], Counter[str]]]:
-    urls = ("https://shop.test/", "https://chat.test/")
+def _load(
+    cluster: Cluster, root: Path, sockets: int, response_s: float
+) -> Iterator[Callable[[], Counter[str]]]:
+    urls = (f"https://shop.test/?{response_s}", "https://chat.test/")
     argv = cluster.lab.argv_in(
         1, sys.executable, str(_PROGRAMS), str(root), *urls, str(_CLIENTS), str(sockets)
     )
@@ -138,7 +148,7 @@ def _load(cluster: Cluster, root: Path, sockets: int) -> Iterator[Callable[[], C
 
 
 def main() -> int:
-    """Run the trial in a lab of its own, or prepare the lab of `scripts/lab` for trying by hand."""
+    """Run the soak test in a lab of its own, or prepare the lab of `scripts/lab` for trying by hand."""
     parser = argparse.ArgumentParser(
         prog="scripts/soak proxy",
         description="POST over kept HTTPS connections, and keep WebSockets open, during updates,"
@@ -157,16 +167,16 @@ def main() -> int:
     if options.prepare:
         print("stack proxy up", *_prepared(Lab(), options.prepare).options)
         return 0
-    lab, began = Lab("entry", subnet="10.84.0.0/24"), time.monotonic()
+    lab, began = Lab("proxy", subnet="10.84.0.0/24"), time.monotonic()
     try:
-        with tempfile.TemporaryDirectory(prefix="sy-entry-") as directory:
+        with tempfile.TemporaryDirectory(prefix="sy-proxy-") as directory:
             lab.up(len(HOSTS), stackd=True)
             cluster = Cluster(lab, Path(directory))
             cluster.restore()
             authority = _prepared(lab, NAMES)
             with cluster.long_heartbeats():
                 cluster.stack("proxy", "up", *authority.options, *ON_WORKERS)
-                counts = run_trial(
+                counts = run_soak(
                     cluster,
                     authority,
                     options.requests,

@@ -2,28 +2,32 @@
 
 from __future__ import annotations
 
-import asyncio
 import base64
 import hashlib
 import json
 import os
 import select
 import signal
-import ssl
 import sys
 import threading
+import time
 from collections import Counter
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
 
 class Echo(BaseHTTPRequestHandler):
-    """Returns the body of a POST, short messages of a WebSocket, and else what it was asked."""
+    """Returns the body of a POST, short messages of a WebSocket, and else what it was asked.
+
+    The query of a POST is the number of seconds that its response takes.
+    """
 
     protocol_version = "HTTP/1.1"
 
     def do_POST(self) -> None:
-        self._respond(self.rfile.read(int(self.headers["Content-Length"])))
+        body = self.rfile.read(int(self.headers["Content-Length"]))
+        time.sleep(float(self.path.partition("?")[2] or 0))
+        self._respond(body)
 
     def do_GET(self) -> None:
         if not (key := self.headers["Sec-WebSocket-Key"]):
@@ -65,7 +69,10 @@ def serve() -> None:
 
 async def load(root: str, posted: str, chat: str, clients: int, sockets: int) -> None:
     """POST over kept connections, without a second try; each line of input gets the counts."""
-    import aiohttp  # containers have none
+    import asyncio  # servers start sooner without these, and have no aiohttp
+    import ssl
+
+    import aiohttp
 
     counts: Counter[str] = Counter()
 
@@ -114,4 +121,6 @@ if __name__ == "__main__":
     if len(sys.argv) == 1:
         serve()
     else:
+        import asyncio
+
         asyncio.run(load(*sys.argv[1:4], *map(int, sys.argv[4:])))  # type: ignore[arg-type]

@@ -42,7 +42,7 @@ def workloads(files: int, large_bytes: int) -> list[Workload]:
     return [DB, *[small] * bool(files), *[large] * bool(large_bytes)]
 
 
-class RecoveryTrial:
+class RecoverySoak:
     """The rounds; a broken promise is an `AssertionError`.
 
     Attributes:
@@ -208,7 +208,7 @@ def command_line() -> argparse.ArgumentParser:
 def _hosts(options: argparse.Namespace) -> Iterator[Cluster]:
     lab = Lab(options.name, subnet=options.subnet)
     logs = ROOT / f".lab/results/{options.name}-{options.seed}"
-    with lab, tempfile.TemporaryDirectory(prefix="sy-trial-") as directory:
+    with lab, tempfile.TemporaryDirectory(prefix="sy-soak-") as directory:
         lab.down()  # what a run that was killed has left
         for host in WORKERS if options.file_system else ():
             lab.give_disk(host, (8 << 30) + 4 * options.large_mb * 10**6, options.file_system)
@@ -227,18 +227,18 @@ def _hosts(options: argparse.Namespace) -> Iterator[Cluster]:
 
 
 def main() -> int:
-    """Run the trial; the logs of the hosts are kept in `.lab/results/`."""
+    """Run the soak test; the logs of the hosts are kept in `.lab/results/`."""
     options, began = command_line().parse_args(), time.monotonic()
     loads = workloads(options.files, options.large_mb * 10**6)
     try:
         with _hosts(options) as cluster, ClientHost(cluster.lab).plugged_in() as machine:
             clients = [Client(cluster, machine, one) for one in loads]
-            trial = RecoveryTrial(cluster, clients, options.seed, partial(print, flush=True))
-            trial.run(options.rounds, options.every, options.failover_after)
+            soak = RecoverySoak(cluster, clients, options.seed, partial(print, flush=True))
+            soak.run(options.rounds, options.every, options.failover_after)
     except (AssertionError, LabError) as error:
         print(f"soak recovery: seed {options.seed}: {error}", file=sys.stderr)
         return 1
-    losses = ", ".join(f"{name} {max(one):.1f} s" for name, one in trial.losses_s.items())
+    losses = ", ".join(f"{name} {max(one):.1f} s" for name, one in soak.losses_s.items())
     print(f"{options.rounds} rounds in {time.monotonic() - began:.0f} s; most lost: {losses}")
     return 0
 

@@ -75,7 +75,7 @@ def hosts_with_disks_and_clocks(
     lab: Lab, file_systems: Sequence[FileSystem], managers: int
 ) -> Iterator[Cluster]:
     """Bring up a cluster of three hosts, which get the file systems in turn."""
-    with lab, tempfile.TemporaryDirectory(prefix="sy-trial-") as directory:
+    with lab, tempfile.TemporaryDirectory(prefix="sy-soak-") as directory:
         lab.down()  # what a run that was killed has left
         for host in HOSTS:
             lab.give_disk(host, DISK_BYTES, file_systems[(host - 1) % len(file_systems)])
@@ -89,7 +89,7 @@ def hosts_with_disks_and_clocks(
         yield cluster
 
 
-class FaultTrial:
+class FaultSoak:
     """The rounds and their checks.
 
     Attributes:
@@ -447,7 +447,7 @@ class FaultTrial:
         return ""
 
     def _recovers_with_help(self) -> bool:
-        """Start all hosts anew, so that the trial may go on."""
+        """Start all hosts anew, so that the soak test may go on."""
         for words in (("node", "ls"), ("volume", "ls"), ("ps", STACK), ("cluster", "doctor")):
             self._stack(words)
         self._say("all hosts are powered off and on")

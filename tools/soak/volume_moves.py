@@ -7,16 +7,17 @@ never have been a new, empty database. The short form is an end-to-end test, the
 
 from __future__ import annotations
 
+import itertools
 import random
 import subprocess
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from types import TracebackType
 from typing import Self
 
 from tools.lab.cluster import HOSTS, MANAGER, WORKERS, Cluster, wait_for
-from tools.lab.host import ROOT, LabError, environment
+from tools.lab.host import ROOT, environment
 
 PORT = 5432
 PASSWORD = "only-for-the-lab"
@@ -25,6 +26,9 @@ SERVICE = "shop_db"
 PSQL = "/usr/lib/postgresql/15/bin/psql"
 PAUSE_S = 0.1
 """Between rows: the machine has other things to do."""
+
+ROWS_OF_CONNECTION = 12
+RETRY_S = 0.7
 
 VICTIMS = ("client", "leader", "source", "target", "power")
 """What dies during a move: a process, or a host."""
@@ -47,6 +51,7 @@ class Writer:
         self._thread = threading.Thread(target=self._run, name="writer")
         self.acknowledged: list[int] = []
         self.emptied = ""
+        self._turn = 0
 
     def __enter__(self) -> Self:
         self._thread.start()
@@ -62,32 +67,38 @@ class Writer:
         self._thread.join()
 
     def _run(self) -> None:
-        number = 0
-        while not self._stop.wait(PAUSE_S):
-            number += 1
-            try:
-                query(self._cluster, f"insert into rows values ({number})", number)
-            except LabError as error:
-                if "does not exist" in str(error):
-                    self.emptied = str(error)
-            else:
-                self.acknowledged.append(number)
+        for turn in itertools.count():
+            self._turn = turn
+            numbers = range(turn * ROWS_OF_CONNECTION, (turn + 1) * ROWS_OF_CONNECTION)
+            inserts = (f"insert into rows values ({n}) returning i" for n in numbers)
+            # psql prints the number when the row is committed, and sends the pause after that
+            steps = (one for insert in inserts for one in (insert, f"select pg_sleep({PAUSE_S})"))
+            done = self._cluster.lab.enter(MANAGER, *_psql(self._cluster, steps, turn), check=False)
+            self.acknowledged += [int(line) for line in done.stdout.splitlines() if line.isdigit()]
+            if "does not exist" in done.stderr:
+                self.emptied = done.stderr
+            if self._stop.wait(RETRY_S if done.returncode else 0):
+                return
 
     def wait_for_more(self) -> None:
         """Wait until the database has taken another row."""
-        before = len(self.acknowledged)
-        wait_for("the database to take rows", lambda: len(self.acknowledged) > before)
+        later = (self._turn + 1) * ROWS_OF_CONNECTION  # than those of the present connection
+        wait_for("the database to take rows", lambda: max(self.acknowledged, default=0) >= later)
 
 
-def query(cluster: Cluster, text: str, turn: int = 0) -> str:
+def query(cluster: Cluster, text: str) -> str:
     """Let the manager ask the database through a worker's published port."""
+    return cluster.lab.enter(MANAGER, *_psql(cluster, [text], 0)).stdout
+
+
+def _psql(cluster: Cluster, statements: Iterable[str], turn: int) -> tuple[str, ...]:
     worker = WORKERS[turn % len(WORKERS)]
     target = f"host={cluster.address(worker)} port={PORT} user=postgres connect_timeout=3"
     command = ("env", f"PGPASSWORD={PASSWORD}", "timeout", "10", PSQL, "-X", "-At", target)
-    return cluster.lab.enter(MANAGER, *command, "-c", text).stdout
+    return (*command, "-v", "ON_ERROR_STOP=1", *(f"--command={one}" for one in statements))
 
 
-class VolumeTrial:
+class MoveSoak:
     """The steps; each begins and ends with a database that takes rows."""
 
     def __init__(self, cluster: Cluster, seed: int, say: Callable[[str], None] = print) -> None:
@@ -103,7 +114,8 @@ class VolumeTrial:
         self._cluster.stack(
             "deploy", "-c", file, "--stable", "0", "--resolve-image", "never", "shop"
         )
-        wait_for("the table", lambda: "CREATE" in query(self._cluster, "create table rows (i int)"))
+        create = "create table rows (i int)"
+        wait_for("the table", lambda: "CREATE" in query(self._cluster, create), pause_s=RETRY_S)
         with Writer(self._cluster) as writer:
             writer.wait_for_more()
             for number in range(moves):

@@ -14,8 +14,8 @@ from tools.lab.disk import FILE_SYSTEMS
 from tools.lab.ending import until_signal
 from tools.lab.host import ROOT, LabError
 from tools.lab.lab import Lab
-from tools.soak.volume_faults import FAULTS, FaultTrial, hosts_with_disks_and_clocks
-from tools.soak.volume_moves import VolumeTrial
+from tools.soak.volume_faults import FAULTS, FaultSoak, hosts_with_disks_and_clocks
+from tools.soak.volume_moves import MoveSoak
 
 
 def main() -> int:
@@ -84,8 +84,8 @@ def run_steps(options: argparse.Namespace) -> int:
     with three_hosts(options.name, options.subnet, options.engine) as cluster:
         cluster.restore()
         cluster.load_images("guestbook")
-        trial = VolumeTrial(cluster, options.seed, lambda text: print(text, flush=True))
-        rows = trial.run(moves=options.moves, kills=options.kills)
+        soak = MoveSoak(cluster, options.seed, lambda text: print(text, flush=True))
+        rows = soak.run(moves=options.moves, kills=options.kills)
     print(f"all {rows} acknowledged rows are there; {time.monotonic() - began:.0f} s")
     return 0
 
@@ -102,18 +102,18 @@ def run_faults(options: argparse.Namespace) -> int:
         hosts_with_disks_and_clocks(lab, options.file_systems, options.managers) as cluster,
         ClientHost(lab).plugged_in() as machine,
     ):
-        trial = FaultTrial(cluster, machine, options.seed, say)
+        soak = FaultSoak(cluster, machine, options.seed, say)
         try:
-            trial.run(options.minutes, options.faults, stops_early=options.stop_early)
+            soak.run(options.minutes, options.faults, stops_early=options.stop_early)
         finally:
             logs.mkdir(parents=True, exist_ok=True)
             for log in lab.state.glob("h*/*.log"):
                 shutil.copy(log, logs / f"{log.parent.name}-{log.name}")
             hosts_s = sum(lab.cpu_seconds(host) for host in cluster.hosts)
-            print(*trial.summary(), sep="\n")
-            print(f"CPU time: hosts {hosts_s:.0f} s, trial {time.process_time():.0f} s")
+            print(*soak.summary(), sep="\n")
+            print(f"CPU time: hosts {hosts_s:.0f} s, this program {time.process_time():.0f} s")
             print(f"seed {options.seed}; the logs are in {logs}")
-    return 1 if trial.violations else 0
+    return 1 if soak.violations else 0
 
 
 if __name__ == "__main__":
