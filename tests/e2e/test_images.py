@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import io
+import os
 import re
+import tarfile
 from pathlib import Path
 from subprocess import CompletedProcess
 
-from tests.support.small_image import SMALL, import_small
+from tests.support.small_image import SMALL, busybox_archive, import_small
 from tools.lab.cluster import HOSTS, Cluster
 from tools.lab.programs import tool
 
@@ -19,6 +22,7 @@ services:
     deploy: {replicas: 3, placement: {max_replicas_per_node: 1}}
 """
 
+BASE = "stackyard/base:1"
 LAPTOP = 2  # a host with an engine; the client there only reaches the manager's API
 
 COMPOSE = """
@@ -31,7 +35,7 @@ services:
     build: {context: ./worker, args: {NAME: ann}}
     stop_grace_period: 1s
   ready:
-    image: stackyard/hello:1
+    image: stackyard/small:1  # every node has it
     stop_grace_period: 1s
   db:
     image: only-here  # no registry has it, nor another node
@@ -40,10 +44,21 @@ services:
 """
 
 
+def import_base(cluster: Cluster, host: int, directory: Path) -> None:
+    """Give one engine `BASE`: small, and with a layer that the cluster has never seen."""
+    file, noise = directory / "base.tar", tarfile.TarInfo("noise")
+    file.write_bytes(busybox_archive())
+    noise.size = 500_000
+    with tarfile.open(file, "a") as tar:
+        tar.addfile(noise, io.BytesIO(os.urandom(noise.size)))
+    idle = """CMD ["sh", "-c", "trap 'exit 0' TERM; sleep 100000 & wait"]"""
+    cluster.lab.enter(host, "docker", "import", "--change", idle, str(file), BASE)
+
+
 def test_a_project_with_builds_runs_on_all_nodes(cluster: Cluster, tmp_path: Path) -> None:
     for name, lines in (
-        ("web", ["FROM stackyard/test:1", "COPY page /srv/page"]),
-        ("worker", ["FROM stackyard/test:1", "ARG NAME", "ENV NAME=$NAME"]),
+        ("web", [f"FROM {BASE}", "COPY page /srv/page"]),
+        ("worker", [f"FROM {BASE}", "ARG NAME", "ENV NAME=$NAME"]),
     ):
         (tmp_path / name).mkdir()
         (tmp_path / name / "Dockerfile").write_text("\n".join([*lines, ""]))
@@ -68,10 +83,12 @@ def test_a_project_with_builds_runs_on_all_nodes(cluster: Cluster, tmp_path: Pat
             name: float(size) * {"B": 0.001, "kB": 1, "MB": 1000}[unit] for name, size, unit in sent
         }
 
-    cluster.lab.enter(LAPTOP, "docker", "tag", "stackyard/test:1", "only-here")
+    import_small(cluster.lab, *HOSTS)
+    import_base(cluster, LAPTOP, tmp_path)
+    cluster.lab.enter(LAPTOP, "docker", "tag", BASE, "only-here")
     first = deploy("one")
     cluster.wait_running("shop_db", 1)
-    assert first["web"] > 1000  # the base as well: the plan has sent nothing
+    assert first["web"] > 500  # the base as well: the plan has sent nothing
     assert first["worker"] < 100  # whose base is there now
     web = cluster.wait_running("shop_web", 3)
     assert {container.host for container in web} == set(HOSTS)
@@ -96,13 +113,13 @@ services:
     build:
       dockerfile_inline: |
         FROM lower
-        RUN --mount=type=secret,id=token cp /run/secrets/token /token && echo ${WORD} >/word
+        RUN --mount=type=secret,id=token cat /run/secrets/token >/token && echo ${WORD} >/word
       additional_contexts: {lower: "service:base"}
       secrets: [token]
       network: none
     stop_grace_period: 1s
   base:
-    build: {dockerfile_inline: "FROM stackyard/test:1\\nENV BASE=built"}
+    build: {dockerfile_inline: "FROM stackyard/base:1\\nENV BASE=built"}
     scale: 0
 secrets: {token: {environment: TOKEN}}
 """
@@ -111,6 +128,7 @@ secrets: {token: {environment: TOKEN}}
 def test_dry_runs_build_with_the_whole_project_and_push_nothing(
     cluster: Cluster, tmp_path: Path
 ) -> None:
+    import_base(cluster, 3, tmp_path)
     (tmp_path / "compose.yaml").write_text(LAYERED)
     (tmp_path / ".env").write_text("TOKEN=of-dot-env\nWORD=one\n")
     (tmp_path / "docker").mkdir()
