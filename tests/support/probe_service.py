@@ -44,6 +44,13 @@ def server(*ports: Any, replicas: int = 2, **deploy: Any) -> dict[str, Any]:
     }
 
 
+def unchecked_server(*ports: Any, **deploy: Any) -> dict[str, Any]:
+    """A cheaper `server` without a health check, for tests that wait until it answers."""
+    service = server(*ports, **deploy)
+    del service["healthcheck"]
+    return service
+
+
 def both(published: int, **more: Any) -> list[dict[str, Any]]:
     """A port for TCP and UDP in its long form."""
     port = {"target": PORT, "published": published, **more}

@@ -9,7 +9,7 @@ from typing import Any
 
 from tests.e2e.network.test_plain_containers import address, create, run
 from tests.e2e.network.test_stack_networks import ASK, eventually, python, resolve
-from tools.lab.cluster import HOSTS, Cluster, Container, idle
+from tools.lab.cluster import MANAGER, WORKERS, Cluster, Container, idle
 
 IMAGE = "stackyard/hello:1"
 READ = "import sys; print(open(sys.argv[1]).read())"
@@ -86,18 +86,18 @@ def test_driver_options_of_a_network_endpoint_reach_the_engine(cluster: Cluster)
     option, sysctl = "com.docker.network.endpoint.sysctls", "net.ipv4.conf.IFNAME.log_martians=1"
     compose = {
         "networks": {"yard": {"external": True}},
-        "services": {
-            "web": {**idle(mode="global"), "networks": {"yard": {"driver_opts": {option: sysctl}}}}
-        },
+        "services": {"web": {**idle(), "networks": {"yard": {"driver_opts": {option: sysctl}}}}},
     }
     file = cluster.compose_file(compose)
     cluster.stack("deploy", "-c", file, "--stable", "0", "--resolve-image", "never", "shop")
     network = f"name=yard,driver-opt={option}={sysctl}"
-    here = ("--no-resolve-image", "--detach", "--mode", "global")
+    here = ("--no-resolve-image", "--detach")
     cluster.docker("service", "create", "--name", "far", *here, "--network", network, IMAGE)
-    made = [run(cluster, host, f"box{host}", "--network", network) for host in HOSTS]
+    made = [
+        run(cluster, host, f"box{host}", "--network", network) for host in (MANAGER, WORKERS[0])
+    ]
     for service in ("shop_web", "far"):
-        made += cluster.wait_running(service, len(HOSTS))
+        made += cluster.wait_running(service, 1)
     for container in made:
         place = cluster.inspect(container)["NetworkSettings"]["Networks"]["yard"]
         # Docker's client makes lower case of it

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.support.host_firewalls import firewalld, restart_engine, ufw
-from tests.support.probe_service import PORT, server
+from tests.support.probe_service import PORT, unchecked_server
 from tools.lab.client_host import ClientHost
 from tools.lab.cluster import Cluster, wait_for
 
@@ -38,14 +38,16 @@ def test_the_doctor_names_exactly_the_ports_that_an_outsider_reaches_past_a_fire
         return set(map(int, outsider.run("sh", "-c", script).stdout.split()))
 
     only_ours = {"x-allow": "cluster"}
-    web = server(
+    web = unchecked_server(
         port(BYPASSING),
         port(OPENED),
         port(GUARDED, **only_ours),
         port(LOOPBACK, host_ip="127.0.0.1"),
         port(BESIDE_INGRESS, mode="host"),
     )
-    direct = server(port(OF_ENGINE, mode="host"), port(GUARDED_OF_ENGINE, mode="host", **only_ours))
+    direct = unchecked_server(
+        port(OF_ENGINE, mode="host"), port(GUARDED_OF_ENGINE, mode="host", **only_ours)
+    )
     services = {"web": web, "direct": direct}
     for service in services.values():
         service["deploy"] = {"mode": "global"}

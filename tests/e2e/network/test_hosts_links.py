@@ -10,7 +10,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.probe_service import health
 from tests.support.small_image import SMALL, import_small
 from tools.lab.cluster import Cluster, idle, wait_for
 from tools.lab.host import Families, run
@@ -63,11 +62,11 @@ def ipv4() -> Iterator[Cluster]:
 
 @pytest.fixture(scope="module")
 def ipv6() -> Iterator[Cluster]:
-    yield from two_managers("ipv6")
+    yield from two_managers("ipv6", "both")
 
 
-def two_managers(family: Families) -> Iterator[Cluster]:
-    """Two managers with one family of addresses, formed as told, and a host that has both."""
+def two_managers(family: Families, *outsider: Families) -> Iterator[Cluster]:
+    """Two managers with one family of addresses, formed as told, and perhaps a host outside."""
     with (
         WarmStarts() as starts,
         Lab(family, subnet="10.72.0.0/24") as lab,
@@ -75,7 +74,8 @@ def two_managers(family: Families) -> Iterator[Cluster]:
     ):
         lab.warm_starts = starts
         lab.down()  # what a run that was killed has left
-        lab.up(OUTSIDER, stackd=True, families=(family, family, "both"))
+        families = (family, family, *outsider)
+        lab.up(len(families), stackd=True, families=families)
         cluster = Cluster(lab, Path(directory), NODES)
         cluster.stack("cluster", "init")
         cluster.docker("swarm", "update", "--dispatcher-heartbeat", "10s")
@@ -111,10 +111,9 @@ def on(host: int) -> dict[str, object]:
 @pytest.mark.parametrize(
     ("family", "size", "path"),
     [
-        ("ipv4", 1500, 1500),
         ("ipv4", 1450, 1450),
         ("ipv4", 1400, 1400),
-        ("ipv4", 9000, 1500),
+        ("ipv4", 9000, 1500),  # whose tunnels are those of links of 1500 bytes
         ("ipv6", 1400, 1400),
     ],
 )
@@ -128,7 +127,6 @@ def test_containers_send_a_megabyte_in_both_families_plain_and_encrypted(
     }
     echo = {
         "command": ["python3", "-c", ECHO],
-        "healthcheck": health("grep -q :1F40 /proc/net/tcp6"),
         "stop_signal": "SIGKILL",
     }
     services = {

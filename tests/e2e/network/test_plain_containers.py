@@ -60,9 +60,9 @@ def test_plain_containers_and_services_resolve_each_others_names(cluster: Cluste
         answers = python(cluster, plain, ASK, "http://web:8080/", "3").split()
         assert sorted(answers) == sorted(c.id[:12] for c in web)
     where = address(cluster, on_worker, "yard")
-    for name in ("box", "crate", on_worker.id[:12], "box.yard"):
-        for asking in (on_manager, *web):
-            eventually(name, [where], partial(resolve, cluster, asking, name))
+    known = ("box", "crate", on_worker.id[:12], "box.yard")
+    for asking in (on_manager, *web):
+        eventually("its names", [where] * len(known), partial(resolve, cluster, asking, *known))
     assert python(cluster, web[0], ASK, "http://crate:8080/", "1") == on_worker.id[:12]
     shown = cluster.api("GET", "/networks/yard?verbose=true")
     assert {t["Name"] for t in shown["Services"][""]["Tasks"]} == {"box", "bin"}

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from tests.support.held_connection import holding
-from tests.support.probe_service import PORT, both, health, load, probe, server
+from tests.support.probe_service import PORT, both, load, probe, unchecked_server
 from tools.lab.client_host import ClientHost
 from tools.lab.cluster import HOSTS, Cluster, wait_for
 from tools.lab.host import LabError
@@ -31,11 +31,12 @@ def ask(client: ClientHost, kind: str, address: str, port: int) -> str:
 
 def on(host: int, *ports: Any, is_dual: bool = False, **more: Any) -> dict[str, Any]:
     """One server on a host; with `is_dual` it listens on IPv6 too."""
-    service = server(*ports, replicas=1, placement={"constraints": [f"node.hostname == h{host}"]})
+    service = unchecked_server(
+        *ports, replicas=1, placement={"constraints": [f"node.hostname == h{host}"]}
+    )
     service["deploy"]["update_config"] = {"order": "stop-first", "monitor": "1s"}
     if is_dual:
         service["command"][-1] += " both"
-        service["healthcheck"] = health(f"grep -q ':{PORT:04X} 0*:0000 0A' /proc/net/tcp6")
     return service | more
 
 
@@ -63,16 +64,20 @@ def test_ports_of_both_modes_are_refused_to_all_but_their_allowed_sources(
         command = probe("ask", "tcp", cluster.address(host), port, 1)
         return cluster.lab.enter(3, *command).stdout.strip()
 
+    def wait_open_to_nodes() -> None:
+        for place in places:
+            wait_for(f"{place} to answer h3", lambda p=place: from_h3(*p).startswith("1 "))
+
     places = [(3, 8080), (1, 8081), (2, 8082)]
     knocking = [client.argv(*probe("load", port, cluster.address(host))) for host, port in places]
     with load(*knocking) as tally:
         deploy(["cluster", client.address6])
         cluster.wait_running("shop_mesh", 1)
         (node,) = cluster.wait_running("shop_node", 1)
+        wait_open_to_nodes()
     assert tally.bad
     assert not tally.good
     wait_seen({"address6": True, "address": False})
-    assert all(from_h3(*place).startswith("1 ") for place in places)
     assert (
         f"*:8080->8000/tcp (only cluster {client.address6})"
         in cluster.stack("service", "ls").stdout
@@ -98,6 +103,7 @@ def test_ports_of_both_modes_are_refused_to_all_but_their_allowed_sources(
     deploy(None)
     wait_seen({"address": True, "address6": True})
     deploy("cluster")
+    wait_open_to_nodes()
     wait_seen({"address": False, "address6": False})
 
 

@@ -15,7 +15,7 @@ import pytest
 from tests.e2e.conftest import Measure
 from tests.support.held_connection import holding
 from tests.support.network_leftovers import leftovers
-from tests.support.probe_service import PORT, PROBE, both, load, probe, server
+from tests.support.probe_service import PORT, PROBE, both, load, probe, server, unchecked_server
 from tools.lab.client_host import ClientHost
 from tools.lab.cluster import HOSTS, Cluster, Container, idle, wait_for
 from tools.lab.host import ROOT, in_parallel
@@ -88,37 +88,33 @@ def test_every_node_accepts_connections_and_the_server_sees_the_client(
 ) -> None:
     for host in HOSTS:
         cluster.lab.enter(host, "iptables", "-P", "FORWARD", "DROP")  # as Docker has it by default
-    cluster.deploy("shop", {"web": server(*both(8080), placement=TWO_HOSTS)})
+    services = {
+        "web": unchecked_server(*both(8080), placement=TWO_HOSTS),
+        "other": idle(mode="global", placement={"constraints": ["node.hostname != h2"]}),
+    }
+    cluster.deploy("shop", services)
     web = cluster.wait_running("shop_web", 2)
+    others = cluster.wait_running("shop_other", 2)  # one beside a server, and one without any
     assert {container.host for container in web} == {1, 2}
     answers_everywhere(cluster, client, 8080, {"1", "2"})
     for host, kind in product(HOSTS, KINDS):
         answers = Counter(from_client(client, kind, cluster.address(host), 8080, 4))
         assert answers == {f"1 {client.address}": 2, f"2 {client.address}": 2}, f"h{host}/{kind}"
     line = cluster.docker("service", "ls", "--format", "{{.Name}} {{.Ports}}").stdout
-    assert line.strip() == "shop_web *:8080->8000/tcp, *:8080->8000/udp"
+    assert "shop_web *:8080->8000/tcp, *:8080->8000/udp" in line.splitlines()
 
-
-def test_hosts_and_containers_can_use_published_ports(cluster: Cluster, client: ClientHost) -> None:
-    services = {
-        "web": server(*both(8080), placement=TWO_HOSTS),
-        "other": idle(mode="global"),
-    }
-    cluster.deploy("shop", services)
-    web = cluster.wait_running("shop_web", 2)
-    others = cluster.wait_running("shop_other", len(HOSTS))
-    answers_everywhere(cluster, client, 8080, {"1", "2"})
+    # The hosts and their containers can use the port too.
     for host, kind in product(HOSTS, KINDS):
         for address in ("127.0.0.1", cluster.address(host)):
             answers = names(from_host(cluster, host, kind, address, 8080, 4))
             assert answers == {"1": 2, "2": 2}, f"h{host} to {address}/{kind}"
     for container, kind in product((web[0], *others), KINDS):
-        places = [(cluster.address(host), 8080) for host in (container.host, 3)]
+        places = {(cluster.address(host), 8080) for host in (container.host, 3)}
         for address, port in (*places, ("web", PORT)):
             answers = names(from_container(cluster, container, kind, address, port, 4))
             where = f"{container.service} on h{container.host} to {address}/{kind}"
             assert answers == {"1": 2, "2": 2}, where
-    for container, kind in zip((others[0], others[-1]), KINDS, strict=True):
+    for container, kind in zip(others, KINDS, strict=True):
         answers = names(from_container(cluster, container, kind, "tasks.web", PORT, 1))
         assert answers in ({"1": 1}, {"2": 1}), f"h{container.host}"
 
@@ -126,48 +122,35 @@ def test_hosts_and_containers_can_use_published_ports(cluster: Cluster, client: 
 def test_a_port_is_published_only_on_its_addresses(cluster: Cluster, client: ClientHost) -> None:
     on_h2 = cluster.address(2)
     services = {
-        "mesh": server(
+        "mesh": unchecked_server(
             *both(8081, host_ip="127.0.0.1"),
             *both(8082, host_ip=on_h2),
             *both(8083, **{"x-hide-client": True}),
+            *both(9090, mode="host"),  # beside ingress ports of the same service
             replicas=1,
         ),
-        "node": server(*both(8084, mode="host", host_ip="127.0.0.1"), mode="global"),
+        "node": unchecked_server(*both(8084, mode="host", host_ip="127.0.0.1"), mode="global"),
     }
     del services["node"]["deploy"]["replicas"]
     cluster.deploy("shop", services)
-    cluster.wait_running("shop_mesh", 1)
+    (mesh,) = cluster.wait_running("shop_mesh", 1)
     cluster.wait_running("shop_node", len(HOSTS))
     answers_everywhere(cluster, client, 8083, {"1"})
     for host, kind in product(HOSTS, KINDS):
         for port in (8081, 8084):
-            assert len(from_host(cluster, host, kind, "127.0.0.1", port, 1)[0].split()) == 2
+            ask = partial(from_host, cluster, host, kind, "127.0.0.1", port, 1)
+            wait_for(f"h{host}:{port}", lambda ask=ask: not ask()[0].startswith("error"))
             for said in (
                 from_host(cluster, host, kind, cluster.address(host), port, 1),
                 from_client(client, kind, cluster.address(host), port, 1),
             ):
                 assert said[0].startswith("error"), f"h{host}:{port}: {said}"
-        said = from_client(client, kind, cluster.address(host), 8082, 1)
-        assert said == [f"1 {client.address}"] if host == 2 else said[0].startswith("error")
+        for port, only in ((8082, 2), (9090, mesh.host)):
+            said = from_client(client, kind, cluster.address(host), port, 1)
+            assert said == [f"1 {client.address}"] if host == only else said[0].startswith("error")
         (hidden,) = from_client(client, kind, cluster.address(host), 8083, 1)
         node = cluster.node(host)
         assert hidden.split()[1] != client.address, f"h{host}: {node['ID']} {hidden}"
-
-
-def test_a_service_can_publish_host_mode_and_ingress_ports(
-    cluster: Cluster, client: ClientHost
-) -> None:
-    ports = [*both(8080), *both(9090, mode="host")]
-    cluster.deploy("shop", {"web": server(*ports, replicas=1)})
-    (web,) = cluster.wait_running("shop_web", 1)
-    answers_everywhere(cluster, client, 8080, {"1"})
-    for host in HOSTS:
-        for kind in ("tcp", "udp"):
-            said = from_client(client, kind, cluster.address(host), 9090, 1)
-            if host == web.host:
-                assert said == [f"1 {client.address}"]
-            else:
-                assert said[0].startswith("error")
 
 
 def test_a_renamed_service_gets_its_port_only_once_it_runs(
@@ -194,92 +177,81 @@ def test_a_renamed_service_gets_its_port_only_once_it_runs(
     answers_everywhere(cluster, client, 8080, {"front"})
 
 
-def test_a_port_follows_its_tasks(cluster: Cluster, client: ClientHost) -> None:
-    cluster.deploy("shop", {"web": server(f"8080:{PORT}")})
-    cluster.wait_running("shop_web", 2)
-    answers_everywhere(cluster, client, 8080, {"1", "2"})
-    cluster.stack("service", "scale", "shop_web=3")
-    web = cluster.wait_running("shop_web", 3)
-    answers_everywhere(cluster, client, 8080, {"1", "2", "3"})
-    cluster.stack("node", "drain", "h2")
-    cluster.wait_running("shop_web", 3, without=[c.id for c in web if c.host == 2])
-    answers_everywhere(cluster, client, 8080, {"1", "2", "3"})
-    cluster.stack("service", "scale", "shop_web=1")
-    cluster.wait_running("shop_web", 1)
-    answers_everywhere(cluster, client, 8080, {"1"})
-
-
-def test_updates_scaling_and_drains_lose_almost_no_request(
+def test_ports_and_virtual_addresses_follow_updates_scaling_and_drains_under_load(
     cluster: Cluster, client: ClientHost
 ) -> None:
-    cluster.deploy("shop", {"web": server(f"8080:{PORT}", replicas=3)})
+    def slots() -> set[str]:
+        return {str(task.slot) for task in cluster.running_tasks("shop_web")}
+
+    on_h1 = {"constraints": ["node.hostname == h1"]}
+    cluster.deploy(
+        "shop", {"web": server(f"8080:{PORT}", replicas=3), "other": idle(placement=on_h1)}
+    )
     web = cluster.wait_running("shop_web", 3)
+    (other,) = cluster.wait_running("shop_other", 1)
     answers_everywhere(cluster, client, 8080, {"1", "2", "3"})
     nodes = [cluster.address(host) for host in HOSTS]
-    with load(client.argv(*probe("load", 8080, *nodes))) as tally:
-        cluster.docker("service", "update", "--detach", "--force", "shop_web")
-        web = cluster.wait_running("shop_web", 3, without=[c.id for c in web])
-        cluster.stack("service", "scale", "shop_web=1")
-        web = cluster.wait_running("shop_web", 1)
-        cluster.stack("service", "scale", "shop_web=3")
-        web = cluster.wait_running("shop_web", 3)
+    by_name = cluster.argv_in(other, "python3", "-c", PROBE.read_text(), "load", str(PORT), "web")
+    with load(client.argv(*probe("load", 8080, *nodes))) as outer:
+        with load(by_name) as inner:
+            cluster.docker("service", "update", "--detach", "--force", "shop_web")
+            cluster.wait_running("shop_web", 3, without=[c.id for c in web])
+            cluster.stack("service", "scale", "shop_web=1")
+            cluster.wait_running("shop_web", 1)
+            answers_everywhere(cluster, client, 8080, slots())
+            cluster.stack("service", "scale", "shop_web=3")
+            web = cluster.wait_running("shop_web", 3)
         cluster.stack("node", "drain", "h2")
         cluster.wait_running("shop_web", 3, without=[c.id for c in web if c.host == 2])
-    assert tally.good > 100
+    answers_everywhere(cluster, client, 8080, slots())
+    assert inner.good > 100
+    assert not inner.bad, inner.errors
+    assert outer.good > 100
     # About one connection in several thousand may be refused on a busy machine; docs/requirements.md.
-    assert tally.bad <= 1 + tally.good // 1000, tally.errors
+    assert outer.bad <= 1 + outer.good // 1000, outer.errors
 
 
-def test_a_changed_port_number_restarts_no_task(cluster: Cluster, client: ClientHost) -> None:
-    cluster.deploy("shop", {"web": server(f"8080:{PORT}")})
-    cluster.wait_running("shop_web", 2)
-    answers_everywhere(cluster, client, 8080, {"1", "2"})
-    before = cluster.container_ids("shop_web")
-    change = ("--publish-rm", f"{PORT}", "--publish-add", f"8090:{PORT}")
-    cluster.docker("service", "update", "--detach", *change, "shop_web")
-    answers_everywhere(cluster, client, 8090, {"1", "2"})
-    gone = f"error {ConnectionRefusedError.__name__}"
-    for host in HOSTS:
-        assert from_client(client, "tcp", cluster.address(host), 8080, 1) == [gone]
-    assert cluster.container_ids("shop_web") == before
-
-
-def test_a_port_in_use_is_refused_until_its_service_is_removed(
+def test_a_port_belongs_to_its_service_until_it_is_changed_or_removed(
     cluster: Cluster, client: ClientHost
 ) -> None:
-    cluster.deploy("shop", {"web": server(f"8080:{PORT}")})
+    def is_refused(host: int, port: int) -> bool:
+        said = from_client(client, "tcp", cluster.address(host), port, 1)
+        return said == [f"error {ConnectionRefusedError.__name__}"]
+
+    cluster.deploy("shop", {"web": unchecked_server(f"8090:{PORT}")})
     cluster.wait_running("shop_web", 2)
+    answers_everywhere(cluster, client, 8090, {"1", "2"})
+
+    # A changed number restarts no task.
+    before = cluster.container_ids("shop_web")
+    change = ("--publish-rm", f"{PORT}", "--publish-add", f"8080:{PORT}")
+    cluster.docker("service", "update", "--detach", *change, "shop_web")
+    answers_everywhere(cluster, client, 8080, {"1", "2"})
+    assert all(is_refused(host, 8090) for host in HOSTS)
+    assert cluster.container_ids("shop_web") == before
+
     owner = cluster.service("shop_web")["ID"]
     taken = f"port '8080' is already in use by service 'shop_web' ({owner}) as an ingress port"
     for port in (f"8080:{PORT}", {"target": PORT, "published": 8080, "mode": "host"}):
-        said = cluster.deploy("far", {"web": server(port)}, code=1)
+        said = cluster.deploy("far", {"web": unchecked_server(port)}, code=1)
         assert taken in said.stderr
     cluster.docker("service", "create", "--detach", "-p", str(PORT), "--name", "any", "nosuch:1")
     assert cluster.service("any")["Endpoint"]["Ports"][0]["PublishedPort"] == 30000
-    cluster.stack("rm", "shop")
-    cluster.deploy("far", {"web": server(f"8080:{PORT}", replicas=1)})
-    cluster.wait_running("far_web", 1)
-    answers_everywhere(cluster, client, 8080, {"1"})
 
-
-def test_nothing_is_left_of_a_port_after_its_stack_was_removed(
-    cluster: Cluster, client: ClientHost
-) -> None:
-    cluster.deploy("shop", {"web": server(f"8080:{PORT}")})
-    cluster.wait_running("shop_web", 2)
-    answers_everywhere(cluster, client, 8080, {"1", "2"})
+    cluster.docker("service", "rm", "any")
     cluster.stack("rm", "shop")
     for host in HOSTS:
         wait_for(f"nothing left on h{host}", partial(port_is_gone, cluster, host))
-        said = from_client(client, "tcp", cluster.address(host), 8080, 1)
-        assert said == [f"error {ConnectionRefusedError.__name__}"]
+        assert is_refused(host, 8080)
+    cluster.deploy("far", {"web": unchecked_server(f"8080:{PORT}", replicas=1)})
+    answers_everywhere(cluster, client, 8080, {"1"})
 
 
 def test_connections_and_tasks_survive_killed_engines_with_live_restore(
     cluster: Cluster, client: ClientHost, measure: Measure
 ) -> None:
     services = {
-        "web": server(f"8080:{PORT}", replicas=1, placement=TWO_HOSTS),
+        "web": unchecked_server(f"8080:{PORT}", replicas=1, placement=TWO_HOSTS),
         "other": idle(mode="global"),
     }
     cluster.deploy("shop", services)
@@ -289,6 +261,8 @@ def test_connections_and_tasks_survive_killed_engines_with_live_restore(
     far = next(c for c in others if c.host != web.host)
     pid = cluster.inspect(far)["State"]["Pid"]
     inside = ("nsenter", "-t", str(pid), "-n", "--", *probe("hold", vip_of(cluster, "web"), PORT))
+    asking = ("python3", "-c", PROBE.read_text(), "ask", "tcp", "web", str(PORT), "1")
+    resolving = ("nsenter", "-t", str(pid), "-m", "-n", "--", *asking)  # with its resolv.conf
     with cluster.lab.live_restore(*HOSTS), cluster.long_heartbeats():
         with (
             holding(cluster.lab.argv_in(far.host, *inside)) as inner,
@@ -301,6 +275,8 @@ def test_connections_and_tasks_survive_killed_engines_with_live_restore(
                 for host in HOSTS:
                     said = from_client(client, "tcp", cluster.address(host), 8080, 1)
                     assert said == [f"1 {client.address}"], f"h{host}"
+                by_name = partial(cluster.lab.enter, far.host, *resolving)
+                wait_for("names without an engine", lambda: by_name().stdout.startswith("1 "))
                 in_parallel(lambda host: cluster.lab.start_engine(host.index), cluster.lab.hosts())
                 with measure("names are answered after kill -9 of all engines and their start"):
                     for container in others:
@@ -347,27 +323,32 @@ def test_connections_survive_restarts_of_the_daemons(
         assert held.say("and after a change") == "and after a change"
 
 
-def test_a_node_without_its_network_process_publishes_nothing_and_reports_it(
+def test_a_node_without_its_network_process_gets_no_task_and_publishes_nothing(
     cluster: Cluster, client: ClientHost
 ) -> None:
+    def has_plugin() -> bool:
+        plugins = cluster.node(3)["Description"]["Engine"]["Plugins"]
+        return {"Type": "Network", "Name": "stackyard"} in plugins
+
     cluster.lab.kill_netd(3)
     Path(cluster.lab.host(3).netd_socket).unlink()
     try:
-        on_h3 = {"constraints": ["node.hostname == h3"]}
+        wait_for("the node to say so", lambda: not has_plugin())
         services = {
-            "web": server(f"8080:{PORT}", placement=TWO_HOSTS),
-            "lost": server(f"8081:{PORT}", replicas=1, placement=on_h3),
+            "web": unchecked_server(f"8080:{PORT}", replicas=3),
+            "lost": idle(placement={"constraints": ["node.hostname == h3"]}),
         }
         cluster.deploy("shop", services, "--detach")
-        cluster.wait_running("shop_web", 2)
+        assert {c.host for c in cluster.wait_running("shop_web", 3)} == {1, 2}
         for host in (1, 2):
-            ask = partial(from_client, client, "tcp", cluster.address(host), 8080, 4)
-            wait_for(f"h{host}", lambda ask=ask: names(ask()) == {"1": 2, "2": 2})
+            ask = partial(from_client, client, "tcp", cluster.address(host), 8080, 3)
+            wait_for(f"h{host}", lambda ask=ask: names(ask()) == {"1": 1, "2": 1, "3": 1})
         assert from_client(client, "tcp", cluster.address(3), 8080, 1)[0].startswith("error")
-        reason = "stack-netd does not run"
+        reason = "stack-netd does not run on 1 node"
         wait_for(reason, lambda: any(reason in t.error for t in cluster.tasks("shop_lost")))
     finally:
         cluster.lab.start_netd(3)
+    assert {c.host for c in cluster.wait_running("shop_lost", 1)} == {3}
 
 
 def test_a_port_used_by_a_program_of_the_host_is_not_taken_over(
@@ -382,7 +363,7 @@ def test_a_port_used_by_a_program_of_the_host_is_not_taken_over(
         assert program.stdout is not None
         assert program.stdin is not None
         program.stdout.readline()
-        cluster.deploy("shop", {"web": server(f"8080:{PORT}", replicas=1)})
+        cluster.deploy("shop", {"web": unchecked_server(f"8080:{PORT}", replicas=1)})
         cluster.wait_running("shop_web", 1)
         for host in (1, 3):
             ask = partial(from_client, client, "tcp", cluster.address(host), 8080, 1)

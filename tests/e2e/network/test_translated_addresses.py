@@ -12,9 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from tools.lab.cluster import Cluster, Container, idle, wait_for
+from tools.lab.cluster import Cluster, Container, wait_for
 from tools.lab.host import run
 from tools.lab.lab import Lab
+from tools.lab.warm_start import WarmStarts
 
 PUBLIC = {1: "203.0.113.1", 2: "203.0.113.2"}  # RFC 5737; the lab has no way out
 
@@ -57,13 +58,20 @@ print(urllib.request.urlopen(sys.argv[1], timeout=20).read().decode().split()[-1
 """
 
 
+@pytest.fixture(scope="module")
+def starts() -> Iterator[WarmStarts]:
+    with WarmStarts() as started:
+        yield started
+
+
 @pytest.fixture
-def apart() -> Iterator[Cluster]:
+def apart(starts: WarmStarts) -> Iterator[Cluster]:
     """Two hosts with stackd that reach each other at their public addresses only."""
     with (
         Lab("nat", subnet="10.74.0.0/24") as lab,
         tempfile.TemporaryDirectory(prefix="sy-e2e-") as directory,
     ):
+        lab.warm_starts = starts
         lab.down()  # what a run that was killed has left
         lab.up(len(PUBLIC), stackd=True)
         router = ("ip", "netns", "exec", lab.switch.name)
@@ -131,10 +139,10 @@ def test_networks_can_use_other_addresses_than_the_nodes(apart: Cluster) -> None
 def _check_that_networks_work(cluster: Cluster) -> None:
     """Ask a service on each host from each host, and have the doctor look at both ways."""
     web = {"image": "stackyard/hello:1", "deploy": {"mode": "global"}}
-    cluster.deploy("shop", {"web": web, "client": idle(mode="global")})
-    clients = cluster.wait_running("shop_client", len(PUBLIC))
-    servers = {container.id[:12] for container in cluster.wait_running("shop_web", len(PUBLIC))}
-    for client in clients:
+    cluster.deploy("shop", {"web": web})
+    tasks = cluster.wait_running("shop_web", len(PUBLIC))
+    servers = {container.id[:12] for container in tasks}
+    for client in tasks:
         seen: set[str] = set()
 
         def all_seen(client: Container = client) -> bool:
