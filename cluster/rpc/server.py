@@ -26,8 +26,8 @@ Each call is checked once, when it begins. So the owner of the server must call 
 when a node is removed or demoted. A renewed certificate and newly accepted roots hold for new
 connections; existing ones stay as they are.
 
-A client that fails to authenticate is logged with its address and the reason, whether gRPC refused
-it in the handshake (`cluster.rpc.handshake_observer`) or a call was refused here.
+A client that fails to authenticate is logged with its address and the reason. gRPC does not report
+a handshake that it refuses, so a TLS connection that ends at once, without a call, counts as one.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ import itertools
 import secrets
 import socket
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import aclosing, contextmanager, suppress
+from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
 from typing import Any, Final, NoReturn, TypeVar
 
 import grpc
@@ -63,7 +63,6 @@ from cluster.model.units import Timestamp
 from cluster.rpc.authorization import check_caller
 from cluster.rpc.connection_limit import UnauthenticatedClient
 from cluster.rpc.error_status import KIND_KEY, LEADER_KEY, LeaderRedirect, code_of, kind_of
-from cluster.rpc.handshake_observer import HandshakeObserver
 from cluster.rpc.messages import RaftBatch
 from cluster.rpc.methods import RAFT_MESSAGES, Method
 from cluster.rpc.refusal_log import RefusalLog
@@ -76,6 +75,15 @@ Response = TypeVar("Response")
 Handler = Callable[[NodeIdentity, Request], Awaitable[Response]]
 StreamHandler = Callable[[NodeIdentity, Request], AsyncGenerator[Response, None]]
 DuplexHandler = Callable[[NodeIdentity, AsyncIterator[Request]], AsyncGenerator[Response, None]]
+
+REFUSED_WITHIN_S: Final = 1.0
+"""A connection that ends later without a call was not refused: its client ran into a timeout."""
+
+HANDSHAKE_FAILED: Final = (
+    "its connection ended before the first call, probably as a certificate is missing, expired or"
+    " of another cluster: if it is your node, check the clocks of both hosts, and only if they are"
+    " right leave on that node and join again; otherwise block the address in the firewall"
+)
 
 _STOP_GRACE_S: Final = 0.5
 _CLOCK_DIGITS: Final = 20
@@ -130,6 +138,7 @@ class RpcServer:
         self._name = ""
         # by the address that gRPC sees
         self._unauthenticated: dict[str, UnauthenticatedClient] = {}
+        self._without_call: set[str] = set()
         self._numbers = itertools.count(1)
         self._fatal_errors: asyncio.Queue[Exception] = asyncio.Queue()
 
@@ -139,15 +148,12 @@ class RpcServer:
         """Have `handler` respond to calls of a method."""
 
         async def respond(body: bytes, context: Context) -> bytes:
-            try:
-                caller, request = await self._admit(method, body, context)
-                return msgspec.msgpack.encode(await handler(caller, request))
-            except Superseded as error:
-                await self._refuse(context, self._judged(method, body, context, error))
-            except ClusterError as error:
-                await self._refuse(context, error)
-            except Exception as error:  # noqa: BLE001 - it must not end other calls
-                await self._fail(context, method, error)
+            async with self._errors_sent(method, context):
+                try:
+                    caller, request = await self._admit(method, body, context)
+                    return msgspec.msgpack.encode(await handler(caller, request))
+                except Superseded as error:
+                    raise self._judged(method, body, context, error) from None
 
         self._methods[method.path] = grpc.unary_unary_rpc_method_handler(respond)
 
@@ -157,16 +163,12 @@ class RpcServer:
         """Have `handler`, an asynchronous generator, respond to calls of a streaming method."""
 
         async def respond(body: bytes, context: Context) -> AsyncIterator[bytes]:
-            try:
+            async with self._errors_sent(method, context):
                 caller, request = await self._admit(method, body, context)
                 with self._tracked_stream(caller.node_id, as_manager=method.is_for_managers):
                     async with aclosing(handler(caller, request)) as responses:
                         async for response in responses:
                             yield msgspec.msgpack.encode(response)
-            except ClusterError as error:
-                await self._refuse(context, error)
-            except Exception as error:  # noqa: BLE001 - it must not end other calls
-                await self._fail(context, method, error)
 
         self._methods[method.path] = grpc.unary_stream_rpc_method_handler(respond)
 
@@ -180,17 +182,13 @@ class RpcServer:
         """
 
         async def respond(bodies: AsyncIterator[bytes], context: Context) -> AsyncIterator[bytes]:
-            try:
+            async with self._errors_sent(method, context):
                 caller = self._admit_caller(method, context)
                 requests = _requests_of(method, bodies)
                 with self._tracked_stream(caller.node_id, as_manager=method.is_for_managers):
                     async with aclosing(handler(caller, requests)) as responses:
                         async for response in responses:
                             yield msgspec.msgpack.encode(response)
-            except ClusterError as error:
-                await self._refuse(context, error)
-            except Exception as error:  # noqa: BLE001 - it must not end other calls
-                await self._fail(context, method, error)
 
         self._methods[method.path] = grpc.stream_stream_rpc_method_handler(respond)
 
@@ -241,13 +239,16 @@ class RpcServer:
         name = f"{self._name}-{next(self._numbers)}{_ADDRESS_MARK}{address}"
         seen_as = f"unix-abstract:{name}"
         self._unauthenticated[seen_as] = client
-        handshake = HandshakeObserver()
+        self._without_call.add(seen_as)
+        began_s = self._clock.monotonic_s()
         try:
-            await relay_to_unix(connection, self.socket_path, client, handshake, name=f"\0{name}")
+            await relay_to_unix(connection, self.socket_path, client, name=f"\0{name}")
+            is_early = self._clock.monotonic_s() - began_s < REFUSED_WITHIN_S
+            if is_early and seen_as in self._without_call:
+                self._refusals.refused(address, HANDSHAKE_FAILED)
         finally:
             self._unauthenticated.pop(seen_as, None)
-            if handshake.failure:
-                self._refusals.refused(address, handshake.failure)
+            self._without_call.discard(seen_as)
 
     @property
     def socket_path(self) -> str:
@@ -288,6 +289,8 @@ class RpcServer:
         return caller, request
 
     def _admit_caller(self, method: Method[Any, Any], context: Context) -> NodeIdentity:
+        if self._without_call:
+            self._without_call.discard(context.peer())
         try:
             caller = self._caller_of(method, context)
         except (PermissionDenied, Unauthenticated) as error:
@@ -354,21 +357,25 @@ class RpcServer:
         except InvalidArgument as invalid:
             return invalid
 
-    async def _fail(self, context: Context, method: Method[Any, Any], error: Exception) -> NoReturn:
-        if ExceptionGroup("", [error]).subgroup(FatalStorageError) is None:
-            log.exception("RPC handler failed", method=method.name)  # noqa: LOG004 - called in one
-        else:
-            self._fatal_errors.put_nowait(error)
-        await context.abort(
-            grpc.StatusCode.INTERNAL, f"{method.name} failed: see the log of the manager"
-        )
-
-    async def _refuse(self, context: Context, error: ClusterError) -> NoReturn:
-        metadata = [(KIND_KEY, kind_of(error))]
-        if isinstance(error, NotLeader):
-            known = error.leader_addr if isinstance(error, LeaderRedirect) else ""
-            metadata.append((LEADER_KEY, known or self._leader_addr()))
-        await context.abort(code_of(error), str(error), tuple(metadata))
+    @asynccontextmanager
+    async def _errors_sent(self, method: Method[Any, Any], context: Context) -> AsyncIterator[None]:
+        """End a call with the status of the error that its handler raises."""
+        try:
+            yield
+        except ClusterError as error:
+            metadata = [(KIND_KEY, kind_of(error))]
+            if isinstance(error, NotLeader):
+                known = error.leader_addr if isinstance(error, LeaderRedirect) else ""
+                metadata.append((LEADER_KEY, known or self._leader_addr()))
+            await context.abort(code_of(error), str(error), tuple(metadata))
+        except Exception as error:  # it must not end other calls
+            if ExceptionGroup("", [error]).subgroup(FatalStorageError) is None:
+                log.exception("RPC handler failed", method=method.name)
+            else:
+                self._fatal_errors.put_nowait(error)
+            await context.abort(
+                grpc.StatusCode.INTERNAL, f"{method.name} failed: see the log of the manager"
+            )
 
 
 class _Methods(grpc.GenericRpcHandler):

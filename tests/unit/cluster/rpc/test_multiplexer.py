@@ -10,7 +10,6 @@ import ssl
 import pytest
 
 from cluster.errors import FailedPrecondition
-from cluster.rpc.handshake_observer import HandshakeObserver
 from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.tls_context import server_context, unverified_client_context
 from cluster.rpc.unix_relay import relay_to_unix
@@ -20,7 +19,7 @@ from tests.support.virtual_time import in_virtual_time
 
 def relayed_to(path: str):
     async def serve(connection, client):
-        await relay_to_unix(connection, path, client, HandshakeObserver())
+        await relay_to_unix(connection, path, client)
 
     return serve
 

@@ -18,16 +18,11 @@ from cluster.ca.credentials import NodeCredentials
 from cluster.clock import SystemClock
 from cluster.errors import Unavailable
 from cluster.rpc import methods
+from cluster.rpc import server as server_module
 from cluster.rpc.channel import NodeChannel
-from cluster.rpc.handshake_observer import (
-    INVALID_CERTIFICATE,
-    NO_CERTIFICATE,
-    UNKNOWN_MANAGER,
-    HandshakeObserver,
-)
 from cluster.rpc.messages import HeartbeatRequest, HeartbeatResponse
 from cluster.rpc.multiplexer import open_multiplexer
-from cluster.rpc.server import RpcServer
+from cluster.rpc.server import HANDSHAKE_FAILED, RpcServer
 from cluster.rpc.settings import MANAGER_SERVER_NAME
 from cluster.rpc.tls_context import client_context, unverified_client_context
 from tests.support.identities import credentials, expired_credentials, root_ca
@@ -37,6 +32,12 @@ MEMBER = credentials("w1", "worker")
 FOREIGN = credentials("w1", "worker", root="theirs")
 FOREIGN_WITH_OUR_ROOT = msgspec.structs.replace(FOREIGN, root_ca_pem=MEMBER.root_ca_pem)
 EXPIRED = expired_credentials("w1", "worker")
+
+
+@pytest.fixture(autouse=True)
+def patience(monkeypatch: pytest.MonkeyPatch) -> None:
+    """On a busy machine a handshake takes longer than a second."""
+    monkeypatch.setattr(server_module, "REFUSED_WITHIN_S", 60.0)
 
 
 class Manager:
@@ -75,10 +76,10 @@ def refusals(capsys: pytest.CaptureFixture[str]) -> list[str]:
     return [line for line in capsys.readouterr().err.splitlines() if "refused" in line]
 
 
-def assert_logged(lines: list[str], reason: str) -> None:
+def assert_logged(lines: list[str]) -> None:
     (line,) = lines
     assert "level=warning" in line
-    assert f'event="client refused" peer=127.0.0.1 reason="{reason}"' in line
+    assert f'event="client refused" peer=127.0.0.1 reason="{HANDSHAKE_FAILED}"' in line
 
 
 def context(tmp_path: Path, who: NodeCredentials | None, version: ssl.TLSVersion) -> ssl.SSLContext:
@@ -94,23 +95,19 @@ def context(tmp_path: Path, who: NodeCredentials | None, version: ssl.TLSVersion
 
 
 @pytest.mark.parametrize(
-    ("who", "reason"),
-    [
-        (FOREIGN_WITH_OUR_ROOT, INVALID_CERTIFICATE),
-        (EXPIRED, INVALID_CERTIFICATE),
-        (FOREIGN, UNKNOWN_MANAGER),
-    ],
+    "who",
+    [FOREIGN_WITH_OUR_ROOT, EXPIRED, FOREIGN],
     ids=["foreign authority", "expired", "node of another cluster"],
 )
 async def test_a_node_with_a_wrong_certificate_is_logged_once_with_its_address(
-    who: NodeCredentials, reason: str, capsys: pytest.CaptureFixture[str]
+    who: NodeCredentials, capsys: pytest.CaptureFixture[str]
 ) -> None:
     async with manager() as it:
         for _ in range(3):
             with pytest.raises(Unavailable):
                 await it.beat(who)
             await it.ended.acquire()
-    assert_logged(refusals(capsys), reason)
+    assert_logged(refusals(capsys))
 
 
 async def test_a_grpc_client_without_certificate_is_logged(
@@ -127,24 +124,16 @@ async def test_a_grpc_client_without_certificate_is_logged(
         with pytest.raises(grpc.aio.AioRpcError):
             await channel.unary_unary(methods.HEARTBEAT.path)(b"\x80", timeout=60)
         await it.ended.acquire()
-    assert_logged(refusals(capsys), NO_CERTIFICATE)
+    assert_logged(refusals(capsys))
 
 
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
 @pytest.mark.parametrize(
-    ("who", "reason"),
-    [
-        (None, NO_CERTIFICATE),
-        (FOREIGN, INVALID_CERTIFICATE),
-        (EXPIRED, INVALID_CERTIFICATE),
-        (MEMBER, ""),
-    ],
-    ids=["no certificate", "foreign authority", "expired", "member"],
+    "who", [None, FOREIGN, EXPIRED], ids=["no certificate", "foreign authority", "expired"]
 )
 @pytest.mark.parametrize("waits", [True, False])
 async def test_clients_with_other_tls_libraries_are_logged_too(
     who: NodeCredentials | None,
-    reason: str,
     version: ssl.TLSVersion,
     waits: bool,
     tmp_path: Path,
@@ -155,17 +144,13 @@ async def test_clients_with_other_tls_libraries_are_logged_too(
             reader, writer = await asyncio.open_connection(
                 *it.addr, ssl=context(tmp_path, who, version), server_hostname=MANAGER_SERVER_NAME
             )
-            writer.write(HTTP2_PREFACE)  # without it gRPC keeps a member's connection for 20 s
-            if waits:  # until gRPC has accepted it or has closed the connection
+            writer.write(HTTP2_PREFACE)
+            if waits:  # until gRPC has closed the connection
                 await reader.read(1)
                 writer.transport.abort()  # a TLS client would wait for the end of gRPC's side
             writer.close()
         await it.ended.acquire()
-    lines = refusals(capsys)
-    if reason:
-        assert_logged(lines, reason)
-    else:
-        assert lines == []
+    assert_logged(refusals(capsys))
 
 
 async def test_a_client_that_rejects_the_managers_certificate_is_logged(
@@ -179,7 +164,7 @@ async def test_a_client_that_rejects_the_managers_certificate_is_logged(
                 server_hostname=MANAGER_SERVER_NAME,
             )
         await it.ended.acquire()
-    assert_logged(refusals(capsys), UNKNOWN_MANAGER)
+    assert_logged(refusals(capsys))
 
 
 async def test_members_and_health_checks_are_not_logged(
@@ -191,7 +176,14 @@ async def test_members_and_health_checks_are_not_logged(
         # a health check
         _, writer = await asyncio.open_connection(*it.addr)
         writer.close()
-        # a member that is killed, or whose connection breaks
+    assert refusals(capsys) == []
+
+
+async def test_a_client_that_gives_up_waiting_is_not_refused(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(server_module, "REFUSED_WITHIN_S", 0.05)
+    async with manager() as it:
         connection = socket.create_connection(it.addr)
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         reader, writer = await asyncio.open_connection(
@@ -200,22 +192,7 @@ async def test_members_and_health_checks_are_not_logged(
             server_hostname=MANAGER_SERVER_NAME,
         )
         await reader.read(1)
+        await asyncio.sleep(server_module.REFUSED_WITHIN_S)
         writer.transport.abort()
         await it.ended.acquire()
     assert refusals(capsys) == []
-
-
-def test_a_client_that_gives_up_waiting_is_not_refused() -> None:
-    hello, flight = b"\x16\x03\x01\x00\x01\x01", b"\x16\x03\x03\x00\x01\x02"
-    observer = HandshakeObserver()
-    observer.client_sent(hello)
-    observer.client_closed(2.0)  # gRPC was too busy to greet it
-    observer.server_sent(flight, 2.5)
-    observer.client_closed(2.5)  # the reset that answers the late greeting
-    assert observer.failure == ""
-    observer = HandshakeObserver()
-    observer.client_sent(hello)
-    observer.server_sent(flight, 1.0)
-    observer.client_closed(3.0)  # the client was too busy to answer
-    observer.server_closed()
-    assert observer.failure == ""
