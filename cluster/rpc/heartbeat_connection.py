@@ -26,6 +26,7 @@ from cluster.model.units import SECOND_NS
 from cluster.rpc.connection_limit import UnauthenticatedClient
 from cluster.rpc.settings import HEARTBEAT_SERVER_NAME
 from cluster.rpc.tls_context import client_context, server_context
+from cluster.task_group import wait_at_most
 
 KEY_BYTES: Final = 32
 PERIOD_BYTES: Final = 8
@@ -64,13 +65,45 @@ class HeartbeatServer:
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, SILENCE_S)
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, PROBE_INTERVAL_S)
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, PROBES)
-        tls = _ServerSide(self._context, self._beat, client)
-        loop = asyncio.get_running_loop()
-        transport, _ = await loop.connect_accepted_socket(lambda: tls, connection)
+        # asyncio's own TLS would take 256 KiB for each connection
+        with self._context.wrap_socket(
+            connection, server_side=True, do_handshake_on_connect=False
+        ) as tls:
+            await _shake_hands(tls)
+            client.responded()
+            loop, ended = asyncio.get_running_loop(), asyncio.Event()
+            # a callback takes half the CPU time of a task that waits for each heartbeat
+            loop.add_reader(tls, self._respond, tls, bytearray(), client, ended)
+            try:
+                await ended.wait()
+            finally:
+                loop.remove_reader(tls)
+
+    def _respond(
+        self,
+        tls: ssl.SSLSocket,
+        key: bytearray,
+        client: UnauthenticatedClient,
+        ended: asyncio.Event,
+    ) -> None:
+        """Respond to the heartbeats in one TLS record; `key` keeps an incomplete one."""
         try:
-            await tls.lost
-        finally:
-            transport.abort()
+            while data := tls.recv(KEY_BYTES - len(key)):
+                key += data
+                if len(key) == KEY_BYTES:
+                    period_ns = self._beat(key.decode(errors="replace").rstrip())
+                    if period_ns is None:
+                        break
+                    key.clear()
+                    client.release()
+                    tls.send(period_ns.to_bytes(PERIOD_BYTES, "big"))
+                if not tls.pending():
+                    return
+        except ssl.SSLWantReadError:
+            return
+        except (OSError, ClusterError):
+            pass  # the node sends its next heartbeat through gRPC, which names the problem
+        ended.set()
 
 
 class HeartbeatConnection:
@@ -136,8 +169,7 @@ class HeartbeatConnection:
             connection.close()
             raise
         try:
-            while not _is_open(tls):
-                await wait_readable(tls)
+            await _shake_hands(tls)
             certificate = tls.getpeercert(binary_form=True)
             assert certificate is not None, "the context requires one"
             if identity_of(ssl.DER_cert_to_PEM_cert(certificate)).role != "manager":
@@ -148,13 +180,12 @@ class HeartbeatConnection:
         return tls
 
 
-def _is_open(tls: ssl.SSLSocket) -> bool:
-    """Go on with the handshake, and return whether it has completed."""
-    try:
-        tls.do_handshake()
-    except ssl.SSLWantReadError:
-        return False
-    return True
+async def _shake_hands(tls: ssl.SSLSocket) -> None:
+    while True:
+        try:
+            return tls.do_handshake()
+        except ssl.SSLWantReadError:
+            await wait_readable(tls)
 
 
 async def _response(tls: ssl.SSLSocket, deadline_s: float) -> int:
@@ -184,72 +215,9 @@ async def _response(tls: ssl.SSLSocket, deadline_s: float) -> int:
 async def wait_readable(connection: socket.socket, limit_s: float | None = None) -> None:
     """Return when there is something to read, or the time is over."""
     loop, descriptor = asyncio.get_running_loop(), connection.fileno()
-    readable: asyncio.Future[None] = loop.create_future()
-
-    def notice() -> None:
-        loop.remove_reader(descriptor)
-        readable.set_result(None)
-
-    loop.add_reader(descriptor, notice)
+    readable = asyncio.Event()
+    loop.add_reader(descriptor, readable.set)
     try:
-        await asyncio.wait((readable,), timeout=limit_s)
+        await wait_at_most(limit_s, readable.wait())
     finally:
         loop.remove_reader(descriptor)
-
-
-class _ServerSide(asyncio.Protocol):
-    """Responds to the heartbeats of a connection.
-
-    asyncio's own TLS takes 256 KiB for each connection.
-    """
-
-    def __init__(self, context: ssl.SSLContext, beat: Beat, client: UnauthenticatedClient) -> None:
-        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
-        self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
-        self._beat = beat
-        self._client = client
-        self._received = b""
-        self._is_open = False
-        self._is_known = False
-        self._transport: asyncio.Transport | None = None
-        self.lost: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        assert isinstance(transport, asyncio.Transport)
-        self._transport = transport
-
-    def data_received(self, data: bytes) -> None:
-        assert self._transport is not None
-        self._incoming.write(data)
-        try:
-            self._proceed()
-        except ssl.SSLWantReadError:
-            if response := self._outgoing.read():
-                self._transport.write(response)
-        except (ssl.SSLError, ClusterError):
-            self._transport.abort()
-
-    def connection_lost(self, error: Exception | None) -> None:
-        del error  # it makes no difference
-        if not self.lost.done():
-            self.lost.set_result(None)
-
-    def _proceed(self) -> None:
-        """Handle what was received, until more is needed."""
-        assert self._transport is not None
-        if not self._is_open:
-            self._tls.do_handshake()
-            self._is_open = True
-            self._client.responded()
-        while data := self._tls.read(KEY_BYTES - len(self._received)):
-            self._received += data
-            if len(self._received) == KEY_BYTES:
-                key, self._received = self._received.decode(errors="replace").rstrip(), b""
-                period_ns = self._beat(key)
-                if period_ns is None:
-                    break
-                if not self._is_known:
-                    self._is_known = True
-                    self._client.release()
-                self._tls.write(period_ns.to_bytes(PERIOD_BYTES, "big"))
-        self._transport.abort()  # the key is unknown, or the node has closed the connection
