@@ -151,7 +151,8 @@ class NodeLines:
                             await exchange.send(ResponsePart(data=part))
             last = ResponsePart(is_end=True)
         except ClusterError as error:
-            last = ResponsePart(error=str(error), kind=kind_of(error), hint=error.hint)
+            text = str(error) or kind_of(error)  # a part without a text is no error
+            last = ResponsePart(error=text, kind=kind_of(error), hint=error.hint)
         finally:
             sent.end()  # what still comes is ignored
         await exchange.send(last)
