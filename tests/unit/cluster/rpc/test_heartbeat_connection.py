@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import queue
 import socket
+import struct
 import threading
 import time
 from collections.abc import AsyncIterator, Iterator
@@ -17,9 +18,10 @@ from cluster.rpc import heartbeat_connection
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.connection_limit import UnauthenticatedClient
 from cluster.rpc.error_status import DeadlineExceeded
-from cluster.rpc.heartbeat_connection import HeartbeatServer
+from cluster.rpc.heartbeat_connection import KEY_BYTES, HeartbeatServer
 from cluster.rpc.multiplexer import ConnectionHandler, open_multiplexer
 from cluster.rpc.settings import HEARTBEAT_SERVER_NAME
+from cluster.rpc.tls_context import client_context
 from tests.support.identities import credentials
 
 TCP_REPAIR = 19  # linux/tcp.h
@@ -196,3 +198,21 @@ def served_by_thread(server: HeartbeatServer, addrs: queue.Queue[str]) -> Iterat
     finally:
         loops[0].call_soon_threadsafe(stop.set)
         manager.join()
+
+
+async def test_keys_may_arrive_in_parts_and_together() -> None:
+    manager = credentials("m1", "manager")
+    one, two = (key.encode().ljust(KEY_BYTES) for key in PERIODS)
+    async with served(HeartbeatServer(manager, PERIODS.get).serve_connection) as addr:
+        host, port = addr.split(":")
+        reader, writer = await asyncio.open_connection(
+            host,
+            int(port),
+            ssl=client_context(manager.root_ca_pem),
+            server_hostname=HEARTBEAT_SERVER_NAME,
+        )
+        writer.write(one + two + one[:2])
+        assert await reader.readexactly(16) == struct.pack(">QQ", *PERIODS.values())
+        writer.write(one[2:])
+        assert await reader.readexactly(8) == struct.pack(">Q", PERIODS["one"])
+        writer.transport.abort()
