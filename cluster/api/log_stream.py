@@ -6,7 +6,6 @@ none.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping, Sequence
 from typing import Final
 from urllib.parse import quote
@@ -16,7 +15,7 @@ from aiohttp import web
 from cluster.api.context import RequestContext
 from cluster.api.convert.objects import rfc3339_fixed
 from cluster.api.error_response import PART_BYTES
-from cluster.api.query import lenient_flag
+from cluster.api.query import lenient_flag, read_timestamp
 from cluster.api.request import ApiRequest
 from cluster.api.token_memory import OF_ONE_LOG
 from cluster.engine.api_version import ApiVersion
@@ -24,7 +23,7 @@ from cluster.errors import InvalidArgument
 from cluster.model.logs import ALL_LINES, LogLine, LogOptions, LogSelection
 from cluster.model.service import TaskSpec
 from cluster.model.task import Task
-from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.units import Timestamp
 from stack.engine_api.log_frames import encode_frame
 from stack.engine_api.well_known import NODE_ID_LABEL, SERVICE_ID_LABEL, TASK_ID_LABEL
 
@@ -98,12 +97,10 @@ def _options(query: Mapping[str, str]) -> LogOptions:
 
 
 def _since(text: str) -> Timestamp:
-    if not text:
-        return Timestamp(0)
-    match = re.fullmatch(rf"([0-9]{{1,{_MAX_DIGITS}}})(?:\.([0-9]{{0,9}})[0-9]*)?", text)
-    if match is None or int(match[1]) > Timestamp((1 << 63) // SECOND_NS - 1):
+    since = read_timestamp("since", text) or Timestamp(0)
+    if since >= 1 << 63:
         raise InvalidArgument(f"invalid since {text!r}: expected seconds since 1970")
-    return Timestamp(int(match[1]) * SECOND_NS + int((match[2] or "0").ljust(9, "0")))
+    return since
 
 
 def _tail(text: str) -> int:

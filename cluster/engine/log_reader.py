@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from datetime import datetime
 from functools import lru_cache
 from typing import Final
 
@@ -150,14 +151,8 @@ class LogReader:
 
 @lru_cache(maxsize=64)  # the lines of a second share it
 def _second_ns(text: bytes) -> int:
-    """Return the nanoseconds from 1970 to ``2026-12-21T18:05:59``; the engine writes UTC.
-
-    Days are counted as in `cluster.api.convert.objects` (Howard Hinnant, days_from_civil).
-    """
-    year, month, day, hour, minute, second = (int(part) for part in re.split(rb"[-T:]", text))
-    year -= month <= 2
-    era, year_of_era = divmod(year, 400)
-    day_of_year = (153 * (month - 3 if month > 2 else month + 9) + 2) // 5 + day - 1
-    day_of_era = year_of_era * 365 + year_of_era // 4 - year_of_era // 100 + day_of_year
-    days = era * 146_097 + day_of_era - 719_468
-    return (days * 86_400 + hour * 3_600 + minute * 60 + second) * SECOND_NS
+    """Return the nanoseconds from 1970 to ``2026-12-21T18:05:59``; the engine writes UTC."""
+    try:
+        return int(datetime.fromisoformat(f"{text.decode()}Z").timestamp()) * SECOND_NS
+    except ValueError:  # a container's own text, at which a long line was cut
+        return 0

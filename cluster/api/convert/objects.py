@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from datetime import datetime, timedelta
 from functools import cache, lru_cache
 from typing import Any, Final
 
@@ -13,6 +14,7 @@ from cluster.model.units import SECOND_NS, Timestamp
 ZERO_TIME = "0001-01-01T00:00:00Z"
 """What Go prints for a timestamp that was never set."""
 
+_EPOCH: Final = datetime(1970, 1, 1)  # noqa: DTZ001 - UTC, written as Z
 _ABBREVIATIONS: Final = {"id": "ID"}
 
 
@@ -60,26 +62,4 @@ def rfc3339_fixed(timestamp: Timestamp) -> str:
 
 @lru_cache(maxsize=64)  # the log lines of a second share it
 def _seconds(seconds: int) -> str:
-    days, second_of_day = divmod(seconds, 86_400)
-    hour, rest = divmod(second_of_day, 3_600)
-    minute, second = divmod(rest, 60)
-    year, month, day = _date(days)
-    return f"{year:04d}-{month:02d}-{day:02d}T{hour:02d}:{minute:02d}:{second:02d}"
-
-
-def _date(days: int) -> tuple[int, int, int]:
-    """Return year, month and day, `days` after 1970-01-01.
-
-    The date is counted from the days since 1970 in eras of 400 years that begin in March, so that
-    the leap day is a year's last (Howard Hinnant, "chrono-Compatible Low-Level Date Algorithms",
-    civil_from_days).
-    """
-    era, day_of_era = divmod(days + 719_468, 146_097)
-    year_of_era = (
-        day_of_era - day_of_era // 1_460 + day_of_era // 36_524 - day_of_era // 146_096
-    ) // 365
-    day_of_year = day_of_era - (365 * year_of_era + year_of_era // 4 - year_of_era // 100)
-    shifted_month = (5 * day_of_year + 2) // 153
-    day = day_of_year - (153 * shifted_month + 2) // 5 + 1
-    month = shifted_month + 3 if shifted_month < 10 else shifted_month - 9
-    return year_of_era + era * 400 + (month <= 2), month, day
+    return (_EPOCH + timedelta(seconds=seconds)).isoformat()

@@ -127,3 +127,8 @@ def test_a_frame_is_parsed_alike_whatever_came_before_it(frames, has_details: bo
     encoded = [encode_frame(stream, b"".join(parts)) for stream, *parts in frames]
     alone = [line for one in encoded for line in _fed(reader(), one)]
     assert _fed(reader(), b"".join(encoded)) == alone
+
+
+def test_a_date_that_does_not_exist_does_not_end_the_log() -> None:
+    lines = _fed(LogReader(TASK, has_terminal=True), b"2026-13-45T00:00:00Z a\r\n")
+    assert [(line.timestamp, line.data) for line in lines] == [(0, b"a\r\n")]
