@@ -35,7 +35,6 @@ from cluster.api.request import ApiRequest
 from cluster.api.scrape_cache import ScrapeCache
 from cluster.api.throttling import PollThrottle
 from cluster.api.viewers import Viewers
-from cluster.api.write_rates import WriteRates
 from cluster.clock import Clock
 from cluster.commands.token_quota import Sizes
 from cluster.commands.token_scope import check_own, visible
@@ -46,6 +45,7 @@ from cluster.model.audit import Author
 from cluster.model.ids import NewId, TokenId
 from cluster.model.spec_struct import Labels
 from cluster.model.token import DeployToken
+from cluster.rpc.write_limit import WriteLimit
 from cluster.store.audit_log import may_record_read, may_record_refusal, record_read, record_refusal
 from cluster.store.change import StoredObject
 from cluster.store.state import ClusterState
@@ -74,7 +74,7 @@ class RequestContext(msgspec.Struct, frozen=True, kw_only=True):
     new_id: NewId
     events: ClusterEvents
     group: TaskGroup
-    write_rates: WriteRates = msgspec.field(default_factory=WriteRates)
+    write_rates: WriteLimit = msgspec.field(default_factory=WriteLimit)
     sizes: Sizes = msgspec.field(default_factory=Sizes)
     json_cache: JsonCache = msgspec.field(default_factory=JsonCache)
     throttle: PollThrottle = msgspec.field(default_factory=PollThrottle)

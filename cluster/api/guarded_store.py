@@ -23,16 +23,18 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple, TypeVar
 
-from cluster.api.write_rates import WriteRates
+import msgspec
+
 from cluster.commands.leases import check_leased_changes
 from cluster.commands.token_quota import Sizes, check_quota
 from cluster.commands.token_scope import check_changes, denied, visible
-from cluster.errors import Unauthenticated
+from cluster.errors import Unauthenticated, Unavailable
 from cluster.model.audit import Author
 from cluster.model.token import DeployToken
-from cluster.model.units import Timestamp
+from cluster.model.units import SECOND_NS, Timestamp
+from cluster.rpc.write_limit import WriteLimit
 from cluster.store.audit_log import record
-from cluster.store.change import Change
+from cluster.store.change import Change, Deleted
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Transaction
 
@@ -43,7 +45,7 @@ class TokenLimits(NamedTuple):
     """A deploy token, what each token has written lately, and what it has already."""
 
     token: DeployToken
-    rates: WriteRates
+    rates: WriteLimit
     sizes: Sizes
 
 
@@ -93,7 +95,7 @@ class GuardedStore:
                 result = work(tx)
                 check_changes(tx, before, token)
                 check_quota(tx, before, token, limits.sizes)
-                limits.rates.check(token, tx.changes, tx.now)
+                _check_rate(tx, token, limits.rates)
                 written.append((tx.changes, tx.now))
             if self._lease is not None:
                 check_leased_changes(tx, before, self._lease)
@@ -104,8 +106,21 @@ class GuardedStore:
 
         result = await self._store.update(guarded)
         if limits is not None:
-            limits.rates.record(limits.token, *written[-1])
+            changes, now = written[-1]
+            for change in changes:
+                size_bytes = len(msgspec.msgpack.encode(change))
+                limits.rates.record(limits.token.id, size_bytes, now / SECOND_NS)
         return result
+
+
+def _check_rate(tx: Transaction, token: DeployToken, rates: WriteLimit) -> None:
+    """Check that a token may write, as the quota misses what it deletes again; it may delete."""
+    wait_s = rates.wait_s(token.id, tx.now / SECOND_NS)
+    if wait_s and not all(isinstance(change, Deleted) for change in tx.changes):
+        raise Unavailable(
+            f"deploy token {token.name} has changed too much in a short time: try again in"
+            f" {int(wait_s) + 1} s"
+        )
 
 
 def _current_token(state: ClusterState, token: DeployToken, now: Timestamp) -> DeployToken:

@@ -2,7 +2,7 @@
 
 `cluster.rpc.server` checks each request of a method that `is_stored`. A node that reports a little
 too fast is slowed down: what changes meanwhile is in its next report. Only one that is broken, or
-in wrong hands, is refused. `cluster.api.write_rates` uses the limit for deploy tokens.
+in wrong hands, is refused. `cluster.api.guarded_store` uses the limit for deploy tokens.
 """
 
 from __future__ import annotations
