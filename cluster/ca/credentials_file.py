@@ -17,7 +17,7 @@ from cluster.ca.credentials import (
     encrypted_key,
 )
 from cluster.ca.node_lock import NodeLock
-from cluster.durable_files import fatal_errors, make_directory, write_atomically
+from cluster.durable_files import make_directory, write_atomically
 from cluster.errors import FatalStorageError
 
 FILE_NAME: Final = "node.pem"
@@ -84,16 +84,6 @@ class CredentialsFile:
         if not fits:
             raise self._damaged("its key, certificate and root do not belong together")
         return credentials
-
-    def remove(self) -> None:
-        """Delete the credentials, after the node has left its cluster.
-
-        Raises:
-            FatalStorageError: the directory cannot be written.
-        """
-        with fatal_errors("remove", self._path):
-            for path in self._directory.glob(FILE_NAME + "*"):  # what a crash left, too
-                path.unlink()
 
     def _decrypted(self, key_pem: str) -> str:
         for wrapping in self._lock.keys if self._lock else ():

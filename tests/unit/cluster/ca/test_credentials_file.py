@@ -21,9 +21,6 @@ def test_saved_credentials_can_be_loaded(tmp_path) -> None:
     files.save(TWO)
     assert files.load() == TWO
     assert [p.name for p in (tmp_path / "certificates").iterdir()] == [FILE_NAME]
-    files.remove()
-    files.remove()
-    assert files.load() is None
 
 
 def test_only_the_owner_may_read(tmp_path) -> None:
