@@ -19,7 +19,7 @@ open them.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from email.utils import formatdate
 from pathlib import Path
 from typing import Any, Final
@@ -351,10 +351,6 @@ class DetachableTransport(asyncio.Transport):
     def write(self, data: Any) -> None:
         if self._attached is not None:
             self._attached.write(data)
-
-    def writelines(self, list_of_data: Iterable[Any]) -> None:
-        if self._attached is not None:
-            self._attached.writelines(list_of_data)
 
     def close(self) -> None:
         if self._attached is not None:

@@ -28,34 +28,11 @@ def end_output(transport: asyncio.Transport) -> None:
         transport.abort()
 
 
-class _EngineSide(asyncio.Protocol):
-    """The connection to the engine."""
-
-    def __init__(self, relay: EngineRelay) -> None:
-        self._relay = relay
-
-    def data_received(self, data: bytes) -> None:
-        self._relay.from_engine(data)
-
-    def eof_received(self) -> bool:
-        self._relay.engine_ended()
-        return True
-
-    def pause_writing(self) -> None:
-        self._relay.client.pause_reading()
-
-    def resume_writing(self) -> None:
-        self._relay.client.resume_reading()
-
-    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - given by asyncio
-        self._relay.close()
-
-
-class EngineRelay:
+class EngineRelay(asyncio.Protocol):
     """Relays a client's bytes to the engine and back, from the head of a request on.
 
-    The client's protocol calls it for what asyncio reports: data, end of data, flow control, and
-    the loss of the connection.
+    It is the protocol of the connection to the engine. The client's protocol calls it for what
+    asyncio reports: data, end of data, flow control, and the loss of the connection.
     """
 
     def __init__(
@@ -84,9 +61,7 @@ class EngineRelay:
         """
         loop = asyncio.get_running_loop()
         self.client.pause_reading()
-        transport, _ = await loop.create_unix_connection(
-            lambda: _EngineSide(self), str(engine_socket)
-        )
+        transport, _ = await loop.create_unix_connection(lambda: self, str(engine_socket))
         if self._is_closed:
             transport.close()
             return
@@ -122,7 +97,7 @@ class EngineRelay:
 
     # -- from the engine ---------------------------------------------------------------------
 
-    def from_engine(self, data: bytes) -> None:
+    def data_received(self, data: bytes) -> None:
         """Send data to the client."""
         if self.client.is_closing():
             return
@@ -131,11 +106,21 @@ class EngineRelay:
         else:
             self._relay_response(self._answer, data)
 
-    def engine_ended(self) -> None:
+    def eof_received(self) -> bool:
         """Close the direction to the client, and keep the other one open."""
         self._engine_has_ended = True
         end_output(self.client)
         self._close_if_both_ended()
+        return True
+
+    def pause_writing(self) -> None:
+        self.client.pause_reading()
+
+    def resume_writing(self) -> None:
+        self.client.resume_reading()
+
+    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - given by asyncio
+        self.close()
 
     def _relay_response(self, answer: MessageScanner, data: bytes) -> None:
         """Send the beginning of the engine's response to the client.

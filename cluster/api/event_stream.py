@@ -24,7 +24,7 @@ from cluster.api.query import read_timestamp
 from cluster.api.request import ApiRequest
 from cluster.clock import Clock
 from cluster.engine.api_version import ApiVersion
-from cluster.engine.client import EngineClient
+from cluster.engine.client import EngineClient, lines_of
 from cluster.errors import NotManager, Unavailable
 from cluster.model.units import Timestamp
 from cluster.store.change import StoredObject
@@ -160,7 +160,9 @@ async def serve_events(
             response = web.StreamResponse(headers={"Content-Type": kind})
             request.add_headers(response)
             await response.prepare(request.http)
-            lines = _lines(answer, redact)
+            lines = lines_of(answer.content.iter_any())  # whole, so that streams can be merged
+            if redact is not None:
+                lines = (redact(line) async for line in lines)
             earlier = [e for e in past if window.includes_past(e.at) and e.fits(filters)]
             try:
                 if window.is_over(clock.now()):
@@ -250,20 +252,6 @@ async def _write_both(
         async for line in engines:
             await _write(response, line)
         writing.cancel()
-
-
-async def _lines(
-    answer: aiohttp.ClientResponse, redact: Callable[[bytes], bytes] | None
-) -> AsyncIterator[bytes]:
-    """Iterate over the engine's events, each whole, so that the two streams can be merged."""
-    shown = redact or (lambda line: line)
-    rest = b""
-    async for chunk in answer.content.iter_any():
-        *whole, rest = (rest + chunk).split(b"\n")
-        for line in whole:
-            yield shown(line + b"\n")
-    if rest:
-        yield shown(rest + b"\n")
 
 
 def _time_of(line: bytes) -> int:

@@ -7,14 +7,13 @@ itself, and neither side sends faster than the other receives.
 from __future__ import annotations
 
 import asyncio
-from collections import deque
 from typing import Final
 
 from cluster.api.engine_relay import end_output
 from cluster.errors import ClusterError
 from cluster.rpc.messages import ResponsePart
 from cluster.rpc.running_request import RunningRequest
-from cluster.task_group import TaskGroup
+from cluster.task_group import run_beside
 from stack.engine_api.log_frames import STDERR, encode_frame
 
 _MAX_WAITING_BYTES: Final = 256 * 1024
@@ -29,8 +28,7 @@ class RemoteRelay:
         """Prepare for a client; `notices` shows it why a session ends early."""
         self._client = client
         self._notices = notices
-        self._waiting: deque[bytes] = deque()
-        self._waiting_bytes = 0
+        self._waiting = bytearray()
         self._has_client_ended = False
         self._has_output_ended = False
         self._has_changed = asyncio.Event()
@@ -43,14 +41,7 @@ class RemoteRelay:
         self._client.write(_head_bytes(head, protocol))
         self._client.resume_reading()
         try:
-            async with TaskGroup() as group:
-                tasks = (
-                    group.create_task(self._send(remote)),
-                    group.create_task(self._receive(remote)),
-                )
-                await self._is_closed.wait()
-                for task in tasks:
-                    task.cancel()
+            await run_beside(self._is_closed.wait(), self._send(remote), self._receive(remote))
         finally:
             self._client.close()
 
@@ -58,9 +49,8 @@ class RemoteRelay:
 
     def from_client(self, data: bytes) -> None:
         """Take data from the client; stop reading when the node does not keep up."""
-        self._waiting.append(data)
-        self._waiting_bytes += len(data)
-        if self._waiting_bytes > _MAX_WAITING_BYTES:
+        self._waiting += data
+        if len(self._waiting) > _MAX_WAITING_BYTES:
             self._client.pause_reading()
         self._has_changed.set()
 
@@ -88,9 +78,8 @@ class RemoteRelay:
                     self._has_changed.clear()
                     await self._has_changed.wait()
                     continue
-                data = b"".join(self._waiting)
+                data = bytes(self._waiting)
                 self._waiting.clear()
-                self._waiting_bytes = 0
                 await remote.send(data)
                 if not self._client.is_closing():
                     self._client.resume_reading()

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
@@ -221,9 +221,6 @@ class TlsTransport(asyncio.Transport):
     def write(self, data: Any) -> None:
         if not self._has_ended and not self._below.is_closing():
             self._protocol.encrypt(bytes(data))
-
-    def writelines(self, list_of_data: Iterable[Any]) -> None:
-        self.write(b"".join(list_of_data))
 
     def write_eof(self) -> None:
         """Close the direction to the client, and go on reading."""

@@ -272,6 +272,17 @@ class EngineClient:
             return self._running
 
 
+async def lines_of(chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    """Iterate over the lines of a stream, each whole and with its end."""
+    rest = b""
+    async for chunk in chunks:
+        *lines, rest = (rest + chunk).split(b"\n")
+        for line in lines:
+            yield line + b"\n"
+    if rest:
+        yield rest + b"\n"
+
+
 class IdleConnection:
     """A connection that carries no data; it closes when the engine that accepted it ends."""
 

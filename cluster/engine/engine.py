@@ -21,7 +21,7 @@ from docker.types import IPAMConfig
 from docker.utils import parse_repository_tag
 
 from cluster.engine.api_version import ApiVersion
-from cluster.engine.client import EngineClient, RunningEngine
+from cluster.engine.client import EngineClient, RunningEngine, lines_of
 from cluster.engine.errors import EngineFailure, response_error
 from cluster.engine.exchange import upgraded_exchange
 from cluster.engine.log_reader import LogReader
@@ -333,8 +333,8 @@ class Engine:
         async with self._pulls:
             await self.running()  # with the patience of a call, as a busy engine answers late
             async with self._client.chunks("POST", path, headers=headers) as chunks:
-                async for progress in _json_lines(chunks):
-                    if failure := _pull_failure(progress):
+                async for line in lines_of(chunks):
+                    if failure := _pull_failure(_decoded(line)):
                         raise EngineFailure(failure)
 
     # ---- streams
@@ -374,19 +374,9 @@ class Engine:
 
 
 async def _events(chunks: AsyncIterator[bytes]) -> AsyncIterator[Json]:
-    async for event in _json_lines(chunks):
-        yield event
+    async for line in lines_of(chunks):
+        yield _decoded(line)
     raise Unavailable("the local Docker Engine ended its event stream")
-
-
-async def _json_lines(chunks: AsyncIterator[bytes]) -> AsyncIterator[Json]:
-    rest = b""
-    async for chunk in chunks:
-        *lines, rest = (rest + chunk).split(b"\n")
-        for line in lines:
-            yield _decoded(line)
-    if rest:
-        yield _decoded(rest)
 
 
 def _decoded(line: bytes) -> Json:

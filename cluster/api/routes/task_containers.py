@@ -10,7 +10,6 @@ The ID of a command that was begun with ``exec`` ends with its node, so that any
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
 from contextlib import nullcontext, suppress
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote
@@ -145,7 +144,7 @@ async def handle_exec(api: RequestContext, request: ApiRequest) -> web.StreamRes
         await _check_exec(api, request, node, exec_id)
     body = await request.body()
     sent = replace(_request(request, action, exec_id=exec_id), body=body)
-    return await _on_node(api, request, node, sent, has_terminal=_wants_terminal(body))
+    return await _on_node(api, request, node, sent, has_terminal=bool(_members_of(body).get("Tty")))
 
 
 UPGRADING: Final = (handle_container, handle_exec)
@@ -257,11 +256,12 @@ def _has_terminal(task: Task) -> bool:
     return task.spec.container_spec is not None and task.spec.container_spec.tty
 
 
-def _wants_terminal(body: bytes) -> bool:
+def _members_of(body: bytes) -> Json:
+    """Return the members of a request, none for an invalid one: the engine reports that."""
     try:
-        return bool(msgspec.json.decode(body, type=Json).get("Tty"))
+        return msgspec.json.decode(body, type=Json)
     except (msgspec.DecodeError, RecursionError):
-        return False
+        return {}
 
 
 # -- who may ---------------------------------------------------------------------------------
@@ -307,7 +307,7 @@ async def _check_exec(api: RequestContext, request: ApiRequest, node: Node, exec
     )
     async with api.node.containers().open(node, asked) as remote:
         head = await remote.head()
-        content = b"".join([chunk async for chunk in remote.chunks()])
+        content = await remote.result()
     found: Json = msgspec.json.decode(content) if head.status == _OK else {}
     container = find_by_id(api.state, found.get("ContainerID", "-"))
     if container is None:
@@ -339,10 +339,7 @@ async def _record(api: RequestContext, action: str, target: _Target, body: bytes
 
 def _command_name(body: bytes) -> str:
     """Return the name of the program that ``exec`` starts; its arguments may be secrets."""
-    try:
-        command = msgspec.json.decode(body, type=Json).get("Cmd")
-    except (msgspec.DecodeError, RecursionError):
-        return "a command"
+    command = _members_of(body).get("Cmd")
     words = str(command[0]).split() if isinstance(command, list) and command else []
     return words[0] if words and "=" not in words[0] else "a command"
 
@@ -418,7 +415,7 @@ async def _create_exec(
         sent = replace(_request(request, "exec", container_id=target.container_id), body=body)
         async with api.node.containers().open(target.node, sent) as remote:
             status = (await remote.head()).status
-            content = b"".join([chunk async for chunk in remote.chunks()])
+            content = await remote.result()
     if status == _CREATED:
         created = msgspec.json.decode(content, type=Json)
         content = msgspec.json.encode({**created, "Id": exec_id_on(node_id, created["Id"])})
@@ -478,17 +475,12 @@ async def _return_data(
 
 async def _feed(remote: RunningRequest, request: ApiRequest) -> None:
     try:
-        async for chunk in _slices(request.body_chunks()):
-            await remote.send(chunk)
+        async for chunk in request.body_chunks():
+            for start in range(0, len(chunk), _CHUNK_BYTES):
+                await remote.send(chunk[start : start + _CHUNK_BYTES])
         await remote.send_end()
     except ClusterError:
         pass  # the response says why
     except Exception:  # noqa: BLE001 - the HTTP library's, for a client that has gone or sends garbage
         if request.http.transport is not None:
             request.http.transport.abort()  # ends the request, whose data is incomplete
-
-
-async def _slices(chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-    async for chunk in chunks:
-        for start in range(0, len(chunk), _CHUNK_BYTES):
-            yield chunk[start : start + _CHUNK_BYTES]
