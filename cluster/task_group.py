@@ -19,6 +19,7 @@ from types import TracebackType
 from typing import Any, Protocol, TypeVar
 
 T = TypeVar("T")
+E = TypeVar("E", bound=BaseException)
 
 
 class FailureWatcher(Protocol):
@@ -94,6 +95,14 @@ async def run_beside(work: Awaitable[T], *beside: Coroutine[Any, Any, object]) -
     except ExceptionGroup as failures:
         raise failures.exceptions[0] from None
     return result
+
+
+def errors_in(group: BaseExceptionGroup[E]) -> list[E]:
+    """Return the errors of a group and of the groups in it."""
+    found: list[E] = []
+    for error in group.exceptions:
+        found += errors_in(error) if isinstance(error, BaseExceptionGroup) else [error]
+    return found
 
 
 async def wait_at_most(seconds: float | None, waiting: Awaitable[object]) -> None:

@@ -58,9 +58,8 @@ class LogPublisher:
             else:
                 async with aclosing(self._read(task, order.options)) as chunks:
                     async for lines in chunks:
-                        await self._send_lines(order, tuple(lines))
-        except LogClosed:
-            return
+                        if not await self._send_lines(order, tuple(lines)):
+                            return
         except ClusterError as failure:
             error = str(failure)
         end = PublishLogsRequest(
@@ -71,11 +70,10 @@ class LogPublisher:
         except ClusterError as failure:
             log.debug("cannot report the end of a log", task=order.task_id, error=str(failure))
 
-    async def _send_lines(self, order: LogOrder, lines: tuple[LogLine, ...]) -> None:
-        """Send lines, and wait while the reader's buffer is full.
+    async def _send_lines(self, order: LogOrder, lines: tuple[LogLine, ...]) -> bool:
+        """Send lines, wait while the reader's buffer is full, and return whether it wants more.
 
         Raises:
-            LogClosed: no client reads the log any more.
             ClusterError: the manager cannot be reached.
         """
         request = PublishLogsRequest(log_id=order.log_id, task_id=order.task_id, lines=lines)
@@ -83,15 +81,6 @@ class LogPublisher:
             response = await self._link.call(
                 methods.PUBLISH_LOGS, request, timeout_s=PUBLISH_TIMEOUT_S
             )
-            if not response.is_wanted:
-                raise LogClosed
-            if not response.is_full:
-                return
+            if not (response.is_wanted and response.is_full):
+                return response.is_wanted
             request = PublishLogsRequest(log_id=order.log_id, task_id=order.task_id)
-
-
-class LogClosed(ClusterError):
-    """No client reads the log any more."""
-
-    def __init__(self) -> None:
-        super().__init__("no client reads the log any more")

@@ -42,7 +42,7 @@ from cluster.rpc.messages import (
     UpdateTaskStatusRequest,
 )
 from cluster.rpc.methods import Method
-from cluster.task_group import TaskGroup, wait_at_most
+from cluster.task_group import TaskGroup, errors_in, wait_at_most
 
 Request = TypeVar("Request")
 Response = TypeVar("Response")
@@ -375,7 +375,7 @@ class Session:
                     async with self._leaving:
                         pass  # the manager ends the session before it responds to the goodbye
         except* ClusterError as group:
-            causes.extend(_flatten(group))
+            causes.extend(errors_in(group))
         finally:
             if self._opened is not None:
                 self._opened, self._error = None, None
@@ -523,13 +523,10 @@ class Session:
 
     async def _watch_description(self, reported: NodeDescription, note: str) -> NoReturn:
         while True:
-            await self._wait_description_due()
+            await wait_at_most(self._times.describe_every_s, self._node.wait_unreachable())
             if (await self._describe_with_retries(), self.note) != (reported, note):
                 raise DescriptionChanged("the node's description changed")
             await asyncio.sleep(self._times.engine_retry_s)
-
-    async def _wait_description_due(self) -> None:
-        await wait_at_most(self._times.describe_every_s, self._node.wait_unreachable())
 
     async def _describe_with_retries(self) -> NodeDescription:
         """Describe the node, and retry while its engine may be restarting."""
@@ -566,13 +563,3 @@ class SessionEnded(Unavailable):
 
     def __init__(self) -> None:
         super().__init__("the manager ended the session")
-
-
-def _flatten(group: BaseExceptionGroup[ClusterError]) -> list[ClusterError]:
-    found: list[ClusterError] = []
-    for error in group.exceptions:
-        if isinstance(error, BaseExceptionGroup):
-            found.extend(_flatten(error))
-        else:
-            found.append(error)
-    return found

@@ -17,7 +17,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import serialization
 
 from cluster.errors import InvalidArgument
-from cluster.model.ids import ID_ALPHABET
+from cluster.model.ids import id_from_int
 from cluster.model.node import Role
 from cluster.model.spec_struct import ObjectStruct
 
@@ -43,7 +43,7 @@ class JoinToken(ObjectStruct, frozen=True, kw_only=True, gc=False):
 def new_join_token(root_ca_pem: str) -> str:
     """Create a token with a new secret for the cluster with this root."""
     secret = int.from_bytes(secrets.token_bytes(16), "big")
-    return join_token_of(root_ca_pem, _base36(secret, _SECRET_DIGITS))
+    return join_token_of(root_ca_pem, id_from_int(secret, _SECRET_DIGITS))
 
 
 def join_token_of(root_ca_pem: str, secret: str) -> str:
@@ -77,7 +77,7 @@ def root_digest(root_ca_pem: str) -> str:
     except ValueError as error:
         raise InvalidArgument("the root certificate is not readable as PEM") from error
     digest = hashlib.sha256(certificate.public_bytes(serialization.Encoding.DER)).digest()
-    return _base36(int.from_bytes(digest, "big"), _DIGEST_DIGITS)
+    return id_from_int(int.from_bytes(digest, "big"), _DIGEST_DIGITS)
 
 
 def is_root_of(token: JoinToken, root_ca_pem: str) -> bool:
@@ -103,11 +103,3 @@ def role_for(text: str, *, worker_token: str, manager_token: str) -> Role:
         "invalid join token: it belongs to another cluster, or was rotated;"
         " a manager prints the current ones with `stack cluster token worker`"
     )
-
-
-def _base36(number: int, width: int) -> str:
-    digits = []
-    for _ in range(width):
-        number, digit = divmod(number, 36)
-        digits.append(ID_ALPHABET[digit])
-    return "".join(reversed(digits))

@@ -12,6 +12,7 @@ import click
 
 from cluster.errors import ClusterError, FatalStorageError
 from cluster.log import LEVELS
+from cluster.task_group import errors_in
 from stack.version import package_version
 
 Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
@@ -56,17 +57,8 @@ def errors_printed(program: str) -> Iterator[None]:
     try:
         yield
     except* (ClusterError, FatalStorageError, OSError) as group:
-        for error in _each_error(group):
+        for error in errors_in(group):
             click.echo(f"{program}: {error}", err=True)
         is_over = True  # an exit in here would become part of a group, and that a trace
     if is_over:
         sys.exit(1)
-
-
-def _each_error(group: BaseExceptionGroup[Exception]) -> Iterator[BaseException]:
-    """The errors of a group and of the groups in it."""
-    for error in group.exceptions:
-        if isinstance(error, BaseExceptionGroup):
-            yield from _each_error(error)
-        else:
-            yield error

@@ -7,24 +7,20 @@ from typing import Any
 
 from cluster.allocator.allocate import Allocator
 from cluster.ca.root_rotation import RootRotations
-from cluster.clock import Clock
 from cluster.commands.removed_stacks import RemovedStacks
 from cluster.commands.rollouts import Rollouts
-from cluster.control.controller import Controller, Reconciler
+from cluster.control.controller import Reconciler
 from cluster.errors import NotLeader
 from cluster.features.interface import Feature
 from cluster.log import log
-from cluster.model.ids import NewId
 from cluster.orchestrator.constraint_enforcer import ConstraintEnforcer
 from cluster.orchestrator.global_services import GlobalServices
 from cluster.orchestrator.jobs import Jobs
 from cluster.orchestrator.replicated_services import ReplicatedServices
 from cluster.orchestrator.task_reaper import TaskReaper
 from cluster.replication.replicated_store import ReplicatedStore
-from cluster.replication.role_manager import RoleManager
 from cluster.scheduler.rebalancer import Rebalancer
 from cluster.scheduler.schedule import Scheduler
-from cluster.store.transaction import ClusterStore
 from cluster.task_group import TaskGroup
 
 Duty = Callable[[], Coroutine[Any, Any, None]]
@@ -51,23 +47,6 @@ async def run_duties(store: ReplicatedStore, duties: Callable[[], Sequence[Duty]
         except* NotLeader:
             pass  # a duty noticed it first
         log.info("no longer leader")
-
-
-def leader_duties(
-    store: ClusterStore,
-    streams: Sequence[Duty],
-    roles: RoleManager,
-    clock: Clock,
-    new_id: NewId,
-    features: Sequence[Feature],
-) -> Callable[[], Sequence[Duty]]:
-    """Return a function that creates the duties of one term; `streams` serve the nodes."""
-
-    def duties() -> Sequence[Duty]:
-        controller = Controller(store, all_reconcilers(features), clock, new_id)
-        return (controller.run, *streams, roles.run)
-
-    return duties
 
 
 def all_reconcilers(features: Sequence[Feature] = ()) -> tuple[Reconciler, ...]:

@@ -26,9 +26,10 @@ from cluster.ca.identity import NodeIdentity
 from cluster.ca.issuer import CertificateIssuer, next_raft_id
 from cluster.ca.root_rotation import accepted_roots
 from cluster.control.change_counts import ChangeCounts
+from cluster.control.controller import Controller
 from cluster.daemon.addresses import listening_place
 from cluster.daemon.autolock import Autolock
-from cluster.daemon.leader_duties import Duty, leader_duties, run_duties
+from cluster.daemon.leader_duties import Duty, all_reconcilers, run_duties
 from cluster.daemon.leaderless_diagnosis import check_majority_lost
 from cluster.daemon.leave import (
     LEADER_TIMEOUT_S,
@@ -48,7 +49,6 @@ from cluster.dispatcher.host_check import host_responds
 from cluster.dispatcher.log_broker import LogBroker
 from cluster.dispatcher.volume_reports import ReportedVolumes
 from cluster.errors import (
-    ClusterError,
     FailedPrecondition,
     NotLeader,
     PermissionDenied,
@@ -89,7 +89,7 @@ from cluster.rpc.settings import (
 )
 from cluster.store.change import Deleted
 from cluster.store.state import ClusterState
-from cluster.task_group import TaskGroup
+from cluster.task_group import TaskGroup, run_beside
 
 ASK_TIMEOUT_S: Final = 2.0
 CATCH_UP_S: Final = 2.0
@@ -201,8 +201,14 @@ class ManagerRole:
         ForwardedRequests(context.config.socket, lambda: self.store.is_leader).serve_on(self.server)
         roles = RoleManager(self.store, self.raft, next_raft_id)
         hand_over = partial(hand_over_if_wrong, clock, self.store, self.raft, itertools.count())
-        streams: list[Duty] = [self.dispatcher.run, self.logs.run, *self.features.duties, hand_over]
-        self._duties = leader_duties(self.store, streams, roles, clock, new_id, context.features)
+        self._duties: Callable[[], Sequence[Duty]] = lambda: (
+            Controller(self.store, all_reconcilers(context.features), clock, new_id).run,
+            self.dispatcher.run,
+            self.logs.run,
+            *self.features.duties,
+            hand_over,
+            roles.run,
+        )
         self.counts = ChangeCounts()
         self.listening = asyncio.Event()
         self.is_informed = False  # whether the state was current once since the start
@@ -214,19 +220,13 @@ class ManagerRole:
 
     def address_of(self, raft_id: int) -> str:
         """Return a member's host:port, "" if unknown."""
-        node = self._node_of(raft_id)
+        node = self.store.view().manager(raft_id)
         return node.manager_status.addr if node and node.manager_status else ""
 
     def owner_of(self, raft_id: int) -> NodeId | None:
         """Return the node that a raft ID was given to, None if unknown."""
-        node = self._node_of(raft_id)
+        node = self.store.view().manager(raft_id)
         return node.id if node else None
-
-    def _node_of(self, raft_id: int) -> Node | None:
-        for node in self.store.view().nodes:
-            if node.manager_status is not None and node.manager_status.raft_id == raft_id:
-                return node
-        return None
 
     def _other_managers(self) -> list[str]:
         found = (node.manager_status for node in self.store.view().nodes)
@@ -297,9 +297,7 @@ class ManagerRole:
         """
         try:
             async with asyncio.timeout(LEADER_TIMEOUT_S):
-                while True:
-                    if await self._is_current():
-                        return
+                while not await self._is_current():  # noqa: ASYNC110 - it asks the leader
                     await asyncio.sleep(RETRY_S)
         except TimeoutError as error:
             raise self.no_leader() from error
@@ -363,30 +361,21 @@ class ManagerRole:
 
         A leader that hangs is replaced long before its connections time out.
         """
-        head: ForwardPart | None = None
-        failure: ClusterError | None = None
         try:
-            async with asyncio.timeout(None) as limit, TaskGroup() as group:
-                watching = group.create_task(self._until_replaced(limit))
-                try:
-                    head = await anext(parts, None)
-                except ClusterError as error:
-                    failure = error
-                finally:
-                    watching.cancel()
+            async with asyncio.timeout(None) as limit:
+                return await run_beside(anext(parts, None), self._until_replaced(limit))
         except TimeoutError as error:
             raise Unavailable(
                 "leadership has moved while the request was carried out, which may still come to "
                 "pass: check before you retry"
             ) from error
-        if failure is None:
-            return head
-        if isinstance(failure, NotLeader | NotConnected) or not isinstance(failure, Unavailable):
-            raise failure
-        raise Unavailable(
-            "the leader went away while the request was carried out, which may still take effect:"
-            f" check before you retry ({failure})"
-        ) from failure
+        except (NotLeader, NotConnected):
+            raise
+        except Unavailable as error:
+            raise Unavailable(
+                "the leader went away while the request was carried out, which may still take"
+                f" effect: check before you retry ({error})"
+            ) from error
 
     async def _until_replaced(self, limit: asyncio.Timeout) -> None:
         asked = self.store.leader

@@ -35,7 +35,7 @@ from cluster.rpc.channel import NodeChannel
 from cluster.rpc.error_status import LeaderRedirect
 from cluster.rpc.messages import Empty, RenewCertificateRequest
 from cluster.rpc.methods import Method
-from cluster.task_group import TaskGroup
+from cluster.task_group import TaskGroup, errors_in
 
 if TYPE_CHECKING:
     from cluster.daemon.manager_role import ManagerRole
@@ -485,17 +485,12 @@ async def end_of(member: Member) -> ClusterError:
     try:
         await member.run()
     except* ClusterError as group:
-        errors.append(_first(group))
+        errors += errors_in(group)
     except* OSError as group:
         if group.split(lacks_files)[1] is not None:
             raise
         errors.append(Unavailable(f"{os.strerror(errno.EMFILE)}: allow more (LimitNOFILE=)"))
     return errors[0]
-
-
-def _first(group: BaseExceptionGroup[ClusterError]) -> ClusterError:
-    error = group.exceptions[0]
-    return _first(error) if isinstance(error, BaseExceptionGroup) else error
 
 
 async def machine_is_stopping() -> bool:

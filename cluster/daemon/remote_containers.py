@@ -163,11 +163,8 @@ class RemoteContainers:
 
     def _leader(self) -> Node | None:
         """Return the node that leads, None if it is not known or has no name yet."""
-        for node in self._store.view().nodes:
-            status = node.manager_status
-            if status is not None and status.raft_id == self._store.leader and node.hostname:
-                return node
-        return None
+        node = self._store.view().manager(self._store.leader)
+        return node if node is not None and node.hostname else None
 
     async def _write(self, caller: NodeIdentity | None, entry: EntryRecord) -> Empty:  # noqa: ARG002
         def work(tx: Transaction) -> None:

@@ -100,7 +100,7 @@ from cluster.store.change import Change, Deleted
 from cluster.store.encryption import with_own_key
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Committed, Subscription, Transaction
-from cluster.task_group import TaskGroup
+from cluster.task_group import TaskGroup, wait_at_most
 
 LINE_TIMEOUT_S: Final = 10.0
 """For how long a node gets the order to open a line."""
@@ -680,12 +680,7 @@ class _Term:
 
     async def _reached(self, until_s: float) -> bool:
         """Wait until a time; return False earlier when there may be a nearer deadline."""
-        pause_s = until_s - self._clock.monotonic_s()
-        timer = asyncio.get_running_loop().call_later(pause_s, self._deadline_added.set)
-        try:
-            await self._deadline_added.wait()
-        finally:
-            timer.cancel()
+        await wait_at_most(until_s - self._clock.monotonic_s(), self._deadline_added.wait())
         self._deadline_added.clear()
         return self._clock.monotonic_s() >= until_s
 

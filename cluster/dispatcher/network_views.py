@@ -12,7 +12,7 @@ from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
-from cluster.allocator.service_networks import is_in_ipv6_network
+from cluster.allocator.service_networks import ingress_network, is_in_ipv6_network
 from cluster.model.attachment import Attachment
 from cluster.model.cluster import Cluster
 from cluster.model.encryption import encryption_port
@@ -169,7 +169,7 @@ class NetworkViews:
         if before == self._places.get(node.id):
             return set()
         self._peers = self._node_addresses = None
-        ingress = _ingress_network(self.state)  # other nodes forward published ports to its tasks
+        ingress = ingress_network(self.state)  # other nodes forward published ports to its tasks
         return {node.id, *(self.nodes_in(ingress.id) if ingress else ())}
 
     def _joined_by(self, node_id: NodeId) -> set[NetworkId]:
@@ -260,7 +260,7 @@ class NetworkViews:
         return self._peers
 
     def _ingress(self, state: ClusterState, node: Node) -> IngressView | None:
-        network = _ingress_network(state)
+        network = ingress_network(state)
         if network is None or network.allocation is None or not node.ingress_address:
             return None
         if self._ports is None:
@@ -309,10 +309,6 @@ def _index_of(state: ClusterState, node_id: NodeId) -> int:
     """Return the index by which others reach a node, 0 if they cannot."""
     node = state.node(node_id)
     return 0 if node is None or node.status.state == "down" else node.network_index
-
-
-def _ingress_network(state: ClusterState) -> Network | None:
-    return next((n for n in state.networks if n.spec.ingress), None)
 
 
 def _place_of(node: Node) -> tuple[object, ...]:

@@ -18,6 +18,7 @@ from cluster.dispatcher.session import Order, Session
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.units import Timestamp
+from cluster.task_group import wait_at_most
 
 T = TypeVar("T")
 
@@ -68,11 +69,8 @@ class NodeQueries:
         try:
             for node_id in query.orders:
                 self._sessions[node_id].node_changed.set()
-            async with asyncio.timeout(timeout_s):
-                if query.orders:
-                    await query.completed.wait()
-        except TimeoutError:
-            pass
+            if query.orders:
+                await wait_at_most(timeout_s, query.completed.wait())
         finally:
             self._running.remove(query)
         return query.responses

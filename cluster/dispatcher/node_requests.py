@@ -32,7 +32,7 @@ from cluster.rpc.running_request import RunningRequest
 from cluster.rpc.server import RpcServer
 from cluster.store.change import Deleted
 from cluster.store.transaction import ClusterStore
-from cluster.task_group import TaskGroup
+from cluster.task_group import TaskGroup, wait_at_most
 
 CONNECT_TIMEOUT_S: Final = 10.0
 """How long a node may take to fetch a request, a first connection included."""
@@ -231,12 +231,9 @@ class NodeRequests:
         """Have the leader order a line; the line's arrival cancels that."""
         try:
             await self._order_line(node_id)
-            async with asyncio.timeout(CONNECT_TIMEOUT_S):
-                await asyncio.shield(opening)
+            await wait_at_most(CONNECT_TIMEOUT_S, asyncio.shield(opening))
         except ClusterError as error:
             _end_opening(opening, error)
-        except TimeoutError:
-            pass
         finally:
             _end_opening(opening, Unavailable("the node did not respond in time: try again"))
             if self._openings.get(node_id) is opening:

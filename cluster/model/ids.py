@@ -28,10 +28,10 @@ ID_LENGTH = 25
 ID_ALPHABET = "0123456789abcdefghijklmnopqrstuvwxyz"
 
 
-def id_from_int(number: int) -> str:
-    """Return a number below 36**25 as an ID; with 129 random bits or more, IDs never collide."""
+def id_from_int(number: int, length: int = ID_LENGTH) -> str:
+    """Return a number in digits of base 36; with 129 random bits or more, IDs never collide."""
     digits = []
-    for _ in range(ID_LENGTH):
+    for _ in range(length):
         number, digit = divmod(number, 36)
         digits.append(ID_ALPHABET[digit])
     return "".join(reversed(digits))

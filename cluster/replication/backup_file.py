@@ -76,11 +76,11 @@ def decrypt_backup(data: bytes, passphrase: str) -> ClusterState:
         InvalidArgument: the file is not a backup, has an unsupported format, or is damaged.
         Unauthenticated: the passphrase is wrong.
     """
-    header, head, offset = _read_header(data)
-    cipher = _cipher(passphrase, header)
-    digest = hashlib.sha256(head).digest()
     chunks = []
     try:
+        header, head, offset = _read_header(data)
+        cipher = _cipher(passphrase, header)
+        digest = hashlib.sha256(head).digest()
         for number, (encrypted, is_last) in enumerate(_encrypted_chunks(data, offset)):
             if number == 0:
                 _check_passphrase(cipher, encrypted, digest)
@@ -92,7 +92,7 @@ def decrypt_backup(data: bytes, passphrase: str) -> ClusterState:
         return decode_snapshot(_decompressed(b"".join(chunks)))
     except NewerFormat as error:
         raise InvalidArgument(f"the backup cannot be restored: {error}") from error
-    except (CorruptData, ValueError, zlib.error) as error:
+    except (CorruptData, ValueError, msgspec.DecodeError, struct.error, zlib.error) as error:
         raise InvalidArgument(
             f"the backup is damaged or truncated ({error}): use another copy"
         ) from error
@@ -102,20 +102,15 @@ def _read_header(data: bytes) -> tuple[BackupHeader, bytes, int]:
     """Return the header, its bytes, and the offset of the frames."""
     if data[: len(_MAGIC)] != _MAGIC:
         raise InvalidArgument("the file is not a backup of a cluster")
-    try:
-        [length] = _LENGTH.unpack_from(data, len(_MAGIC))
-        if length > _MAX_HEADER_BYTES:
-            raise CorruptData("its header is too long")
-        end = len(_MAGIC) + _LENGTH.size + length
-        [checksum] = _LENGTH.unpack_from(data, end)
-        head = data[:end]
-        if zlib.crc32(head) != checksum:
-            raise CorruptData("the checksum of its header does not match")
-        header = msgspec.json.decode(head[len(_MAGIC) + _LENGTH.size :], type=BackupHeader)
-    except (struct.error, CorruptData, msgspec.DecodeError) as error:
-        raise InvalidArgument(
-            f"the backup is damaged or truncated ({error}): use another copy"
-        ) from error
+    [length] = _LENGTH.unpack_from(data, len(_MAGIC))
+    if length > _MAX_HEADER_BYTES:
+        raise CorruptData("its header is too long")
+    end = len(_MAGIC) + _LENGTH.size + length
+    [checksum] = _LENGTH.unpack_from(data, end)
+    head = data[:end]
+    if zlib.crc32(head) != checksum:
+        raise CorruptData("the checksum of its header does not match")
+    header = msgspec.json.decode(head[len(_MAGIC) + _LENGTH.size :], type=BackupHeader)
     if header.format != 1 or not 2 <= header.cost <= _MAX_COST:
         raise InvalidArgument(
             f"the backup has format {header.format}; this version supports format 1"

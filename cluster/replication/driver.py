@@ -65,7 +65,7 @@ from cluster.raft.ready import ReadState, Ready, Role, SoftState
 from cluster.replication.member_tracker import MemberTracker
 from cluster.replication.snapshot_policy import SnapshotPolicy
 from cluster.replication.storage import RaftStorage
-from cluster.task_group import TaskGroup, wait_at_most
+from cluster.task_group import TaskGroup, errors_in, wait_at_most
 
 T = TypeVar("T")
 
@@ -329,7 +329,7 @@ class Driver:
             fatal, _ = failures.split(FatalStorageError)
             if fatal is None:
                 raise
-            raise _first(fatal) from failures
+            raise errors_in(fatal)[0] from failures
         finally:
             self._is_stopped = True
             machine.role_changed(SoftState(Role.FOLLOWER, 0, self._core.soft.term))
@@ -682,8 +682,3 @@ class Driver:
         self._is_stopped = True
         self._failure = self._failure or error
         self._has_failed.set()
-
-
-def _first(group: BaseExceptionGroup[FatalStorageError]) -> FatalStorageError:
-    error = group.exceptions[0]
-    return _first(error) if isinstance(error, BaseExceptionGroup) else error

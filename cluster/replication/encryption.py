@@ -57,21 +57,16 @@ class FileCipher:
 class DataKey:
     """A data key of the node."""
 
-    __slots__ = ("_key", "id")
+    __slots__ = ("id", "secret")
 
     def __init__(self, key: bytes) -> None:
-        """Use a key of 32 bytes."""
+        """Use a key of 32 bytes, which is kept as `secret` to be stored."""
         assert len(key) == 32
-        self._key = key
+        self.secret = key
         self.id = hashlib.sha256(b"stackyard data key id" + key).digest()[:KEY_ID_BYTES]
 
     def __repr__(self) -> str:
         return f"DataKey(id={self.id.hex()})"
-
-    @property
-    def secret(self) -> bytes:
-        """The key itself, to be stored."""
-        return self._key
 
     def cipher(self, salt: bytes, purpose: bytes) -> FileCipher:
         """Derive the key of one file.
@@ -80,7 +75,7 @@ class DataKey:
             salt: `SALT_BYTES` random bytes, stored in the file.
             purpose: kind of file, so that one kind cannot be replaced with another.
         """
-        derived = HKDF(algorithm=SHA256(), length=32, salt=salt, info=purpose).derive(self._key)
+        derived = HKDF(algorithm=SHA256(), length=32, salt=salt, info=purpose).derive(self.secret)
         return FileCipher(derived)
 
 

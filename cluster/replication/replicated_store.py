@@ -370,10 +370,8 @@ class ReplicatedStore:
             proposed.waiting.clear()
 
     def _name_of(self, raft_id: int) -> str:
-        for node in self._committed.nodes:
-            if node.manager_status is not None and node.manager_status.raft_id == raft_id:
-                return node.shown_name
-        return f"raft member {raft_id}"
+        node = self._committed.manager(raft_id)
+        return f"raft member {raft_id}" if node is None else node.shown_name
 
     def _publish(self, changes: tuple[Change, ...], state: ClusterState) -> None:
         self._committed = state

@@ -86,20 +86,14 @@ async def read_frame(
     Raises:
         InvalidFrame: it is none that this version knows.
     """
-    body = await _read_body(reader)
-    try:
-        return decoder.decode(body)
-    except (msgspec.DecodeError, RecursionError) as error:  # the latter if nested deeply
-        raise InvalidFrame("invalid message") from error
-
-
-async def _read_body(reader: asyncio.StreamReader) -> bytes:
     try:
         length = int.from_bytes(await reader.readexactly(_LENGTH_BYTES), "big")
         if length > _MAX_FRAME_BYTES:
             raise InvalidFrame(
                 f"a message of {length} bytes exceeds the limit of {_MAX_FRAME_BYTES}"
             )
-        return await reader.readexactly(length)
+        return decoder.decode(await reader.readexactly(length))
     except asyncio.IncompleteReadError as error:
         raise InvalidFrame("the connection ended before the message was complete") from error
+    except (msgspec.DecodeError, RecursionError) as error:  # the latter if nested deeply
+        raise InvalidFrame("invalid message") from error

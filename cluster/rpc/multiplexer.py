@@ -101,31 +101,29 @@ def listen(host: str, port: int) -> socket.socket:
 async def _accept(
     listener: socket.socket, routes: Mapping[str, ConnectionHandler], default: ConnectionHandler
 ) -> None:
-    slots = asyncio.Semaphore(_MAX_CONNECTIONS)
+    serving: set[asyncio.Task[None]] = set()
     limit = ConnectionLimit()
     async with TaskGroup() as group:
         for number in itertools.count(1):
             if number % _ACCEPT_BATCH == 0:
                 await asyncio.sleep(0)  # let other tasks run
-            await slots.acquire()
-            if not limit.has_room():  # the others wait in the kernel's queue: all may be nodes
-                slots.release()
+            if len(serving) >= _MAX_CONNECTIONS or not limit.has_room():
+                # the others wait in the kernel's queue: all may be nodes
                 await asyncio.sleep(_ACCEPT_RETRY_S)
                 continue
             try:
                 connection, address = listener.accept()
             except BlockingIOError:
-                slots.release()
                 await wait_readable(listener)
                 continue
             except OSError as error:
                 # most likely too many open files; the kernel's queue keeps the connection
                 log.warning("cannot accept a connection", error=str(error))
-                slots.release()
                 await asyncio.sleep(_ACCEPT_RETRY_S)
                 continue
-            serving = group.create_task(_admit(connection, address[0], limit, routes, default))
-            serving.add_done_callback(lambda _: slots.release())
+            task = group.create_task(_admit(connection, address[0], limit, routes, default))
+            serving.add(task)
+            task.add_done_callback(serving.remove)
 
 
 async def _admit(

@@ -182,6 +182,13 @@ class ClusterState(ObjectStruct, frozen=True, kw_only=True, gc=False, eq=False):
         """The cluster object, None before the cluster is initialized."""
         return next(iter(self.clusters), None)
 
+    def manager(self, raft_id: int) -> Node | None:
+        """Return the node that has a raft ID, or None."""
+        for node in self.nodes:
+            if node.manager_status is not None and node.manager_status.raft_id == raft_id:
+                return node
+        return None
+
     def node(self, node_id: NodeId) -> Node | None:
         return self.nodes.get(node_id)
 
