@@ -2,23 +2,16 @@
 
 from __future__ import annotations
 
-import os
 import secrets
 from pathlib import Path
 from typing import Final
 
-from cryptography.exceptions import InvalidTag
-from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-from cryptography.hazmat.primitives.hashes import SHA256
-from cryptography.hazmat.primitives.kdf.hkdf import HKDF
-
-from cluster.ca.node_lock import NodeLock
+from cluster.ca.node_lock import NodeLock, SaltedCipher
 from cluster.durable_files import write_atomically
 from cluster.errors import FatalStorageError
 
 _KEY_BYTES: Final = 32
-_SALT_BYTES: Final = 16
-_NONCE: Final = bytes(12)
+_CIPHER: Final = SaltedCipher(salt_bytes=16, info=b"stackyard file")
 _CLEAR: Final = b"clear   "
 _WRAPPED: Final = b"wrapped "
 _PURPOSE: Final = b"file key"
@@ -45,16 +38,11 @@ class FileKey:
 
     def seal(self, data: bytes) -> bytes:
         """Encrypt and authenticate."""
-        salt = os.urandom(_SALT_BYTES)
-        return salt + AESGCM(self._derived(salt)).encrypt(_NONCE, data, _PURPOSE)
+        return _CIPHER.encrypt(self._key, data, _PURPOSE)
 
     def unseal(self, sealed: bytes) -> bytes | None:
         """Decrypt the result of `seal`; return None if the key or the data does not match."""
-        salt, rest = sealed[:_SALT_BYTES], sealed[_SALT_BYTES:]
-        try:
-            return AESGCM(self._derived(salt)).decrypt(_NONCE, rest, _PURPOSE)
-        except InvalidTag:
-            return None
+        return _CIPHER.decrypt(self._key, sealed, _PURPOSE)
 
     def save(self) -> None:
         """Write the key, wrapped if autolock is on.
@@ -76,7 +64,3 @@ class FileKey:
         kind, body = content[: len(_CLEAR)], content[len(_CLEAR) :]
         key = self._lock.unwrap(body, _PURPOSE) if kind == _WRAPPED else body
         return key if key and len(key) == _KEY_BYTES else b""
-
-    def _derived(self, salt: bytes) -> bytes:
-        # Each version of the file has its own key, so the constant nonce is never used twice.
-        return HKDF(SHA256(), _KEY_BYTES, salt, b"stackyard file").derive(self._key)

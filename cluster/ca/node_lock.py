@@ -21,7 +21,7 @@ import os
 import re
 import secrets
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 from cryptography.exceptions import InvalidTag
@@ -58,6 +58,32 @@ def parse_unlock_key(text: str) -> bytes:
     if found is None:
         raise InvalidArgument("invalid unlock key: it must look like SWMKEY-1-<43 characters>")
     return base64.b64decode(found[0].removeprefix(_PREFIX) + "=")
+
+
+class SaltedCipher(NamedTuple):
+    """AES-GCM with a derived key for each result, so that its constant nonce is used only once."""
+
+    salt_bytes: int
+    info: bytes
+
+    def encrypt(self, key: bytes, data: bytes, purpose: bytes) -> bytes:
+        """Return a new salt, followed by the encrypted data."""
+        salt = os.urandom(self.salt_bytes)
+        return salt + self._derived(key, salt).encrypt(bytes(_NONCE_BYTES), data, purpose)
+
+    def decrypt(self, key: bytes, encrypted: bytes, purpose: bytes) -> bytes | None:
+        """Return the data, None if the key, the data or the purpose does not match."""
+        salt, rest = encrypted[: self.salt_bytes], encrypted[self.salt_bytes :]
+        try:
+            return self._derived(key, salt).decrypt(bytes(_NONCE_BYTES), rest, purpose)
+        except InvalidTag:
+            return None
+
+    def _derived(self, key: bytes, salt: bytes) -> AESGCM:
+        return AESGCM(HKDF(SHA256(), _KEY_BYTES, salt, self.info).derive(key))
+
+
+_CIPHER: Final = SaltedCipher(salt_bytes=32, info=b"node lock")
 
 
 class _File(ObjectStruct, frozen=True, kw_only=True):
@@ -125,10 +151,10 @@ class NodeLock:
         """
         cipher_key = parse_unlock_key(unlock_key)
         assert self._file is not None, "nothing is locked"
-        try:
-            self._keys = _split(_decrypt(cipher_key, self._file.sealed, b"node keys"))
-        except InvalidTag:
-            raise Unauthenticated("swarm could not be unlocked: invalid key provided") from None
+        keys = _CIPHER.decrypt(cipher_key, self._file.sealed, b"node keys")
+        if keys is None:
+            raise Unauthenticated("swarm could not be unlocked: invalid key provided")
+        self._keys = _split(keys)
         self._unlock_key = unlock_key.strip()
 
     def begin(self, unlock_key: str) -> None:
@@ -164,21 +190,19 @@ class NodeLock:
     def wrap(self, data: bytes, purpose: bytes) -> bytes | None:
         """Encrypt data with the node key; return None if it has to be written in plain text."""
         key = self.wrapping_key
-        return None if key is None else _encrypt(key, data, purpose)
+        return None if key is None else _CIPHER.encrypt(key, data, purpose)
 
     def unwrap(self, encrypted: bytes, purpose: bytes) -> bytes | None:
         """Decrypt the result of `wrap`; return None if no key matches or the data has changed."""
         for key in self._keys:
-            try:
-                return _decrypt(key, encrypted, purpose)
-            except InvalidTag:
-                continue
+            if (data := _CIPHER.decrypt(key, encrypted, purpose)) is not None:
+                return data
         return None
 
     def _write_sealed(
         self, keys: tuple[bytes, ...], unlock_key: str, *, is_complete: bool = False
     ) -> None:
-        encrypted = _encrypt(parse_unlock_key(unlock_key), b"".join(keys), b"node keys")
+        encrypted = _CIPHER.encrypt(parse_unlock_key(unlock_key), b"".join(keys), b"node keys")
         self._write(_File(sealed=encrypted, is_complete=is_complete))
         self._keys, self._unlock_key = keys, unlock_key
 
@@ -202,18 +226,3 @@ class NodeLock:
 
 def _split(keys: bytes) -> tuple[bytes, ...]:
     return tuple(keys[at : at + _KEY_BYTES] for at in range(0, len(keys), _KEY_BYTES))
-
-
-def _encrypt(key: bytes, data: bytes, purpose: bytes) -> bytes:
-    # Each result has its own key, so the constant nonce is never used twice.
-    salt = os.urandom(_KEY_BYTES)
-    return salt + AESGCM(_derived(key, salt)).encrypt(bytes(_NONCE_BYTES), data, purpose)
-
-
-def _decrypt(key: bytes, encrypted: bytes, purpose: bytes) -> bytes:
-    salt, rest = encrypted[:_KEY_BYTES], encrypted[_KEY_BYTES:]
-    return AESGCM(_derived(key, salt)).decrypt(bytes(_NONCE_BYTES), rest, purpose)
-
-
-def _derived(key: bytes, salt: bytes) -> bytes:
-    return HKDF(algorithm=SHA256(), length=_KEY_BYTES, salt=salt, info=b"node lock").derive(key)
