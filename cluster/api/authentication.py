@@ -28,6 +28,7 @@ from cluster.log import log
 from cluster.model.ids import NodeId
 from cluster.model.token import DeployToken
 from cluster.rpc.attempt_limit import AttemptLimit
+from cluster.store.audit_log import printable
 
 FORWARDED: Final = "X-Stackyard-Forwarded"
 """Names the node that forwarded a request; the audit log trusts it from this process only."""
@@ -119,12 +120,13 @@ def caller_of_connection(http: web.BaseRequest) -> Caller:
         raise Unauthenticated(_NO_CREDENTIALS)
     origin = origin_of(http)
     if transport.get_extra_info("ssl_object") is not None:
-        return Caller(_printable(f"certificate {_common_name(transport)}"), origin=origin)
+        name = f"certificate {_common_name(transport)}"
+        return Caller(printable(name, _LONGEST_NAME), origin=origin)
     peer = _unix_peer(transport)
     if peer is None:
         return Caller("plain tcp", origin=origin)
     if peer.is_this_process and CALLER in http.headers:
-        return Caller(_printable(unquote(http.headers[CALLER])), origin=origin)
+        return Caller(printable(unquote(http.headers[CALLER]), _LONGEST_NAME), origin=origin)
     return Caller(f"user {_user_name(peer.uid)}", origin=origin)
 
 
@@ -138,7 +140,7 @@ def origin_of(http: web.BaseRequest) -> Origin:
         address = transport.get_extra_info("peername")
         return Origin(f"tcp {address[0]}" if address else "")
     if peer.is_this_process and ORIGIN in http.headers:
-        place = _printable(unquote(http.headers[ORIGIN]))
+        place = printable(unquote(http.headers[ORIGIN]), _LONGEST_NAME)
         return Origin(place, NodeId(http.headers.get(FORWARDED, "")))
     return Origin(f"unix uid {peer.uid}")
 
@@ -165,11 +167,6 @@ def _common_name(transport: Any) -> str:
     subject = (transport.get_extra_info("peercert") or {}).get("subject", ())
     names = [value for part in subject for key, value in part if key == "commonName"]
     return str(names[-1]) if names else "without a name"
-
-
-def _printable(text: str) -> str:
-    """Return a client's text shortened, without characters that could forge a line in a list."""
-    return "".join(c if c.isprintable() else "?" for c in text)[:_LONGEST_NAME]
 
 
 @functools.lru_cache(maxsize=64)

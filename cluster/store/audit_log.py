@@ -75,7 +75,7 @@ def record_volume(
 ) -> None:
     """Add an entry about a user's request for the data of a volume, which is not in the store."""
     note = "" if node is None else f"on {node.shown_name}"
-    change = AuditedChange(deed=deed, kind="volume", name=_cut(name), note=_cut(note))
+    change = AuditedChange(deed=deed, kind="volume", name=printable(name), note=printable(note))
     _add(tx, author, action, [change])
 
 
@@ -83,7 +83,7 @@ def record_removed_images(
     tx: Transaction, author: Author, action: str, names: Sequence[str]
 ) -> None:
     """Add an entry about a user who has removed pushed images, which are not in the store."""
-    changes = [AuditedChange(deed="removed", kind="image", name=_cut(name)) for name in names]
+    changes = [AuditedChange(deed="removed", kind="image", name=printable(name)) for name in names]
     _add(tx, author, action, changes)
 
 
@@ -107,7 +107,7 @@ def may_record_container(
 
 
 def _cut_change(change: AuditedChange) -> AuditedChange:
-    return replace(change, name=_cut(change.name), note=_cut(change.note))
+    return replace(change, name=printable(change.name), note=printable(change.note))
 
 
 def record_read(tx: Transaction, author: Author, action: str) -> None:
@@ -138,7 +138,7 @@ def _is_new(
 
 def record_old_certificate(tx: Transaction, node: Node) -> None:
     """Add an entry about a node that has renewed its certificate with an outdated one."""
-    name = _cut(node.shown_name)
+    name = printable(node.shown_name)
     why = "by a certificate that is not its newest: somebody may have a copy"
     change = AuditedChange(deed="rotated", kind="node certificate of", name=name, note=why)
     _add(tx, Author(name=f"node {name}", node_id=node.id), "certificate renew", [change])
@@ -147,7 +147,7 @@ def record_old_certificate(tx: Transaction, node: Node) -> None:
 def record_refusal(tx: Transaction, author: Author, action: str, reason: str) -> None:
     """Add an entry about a rejected request of a deploy token, unless a recent one exists."""
     if may_record_refusal(tx.state, author.token_id, tx.now):
-        _add(tx, author, _cut(action), refusal=_cut(reason))
+        _add(tx, author, printable(action), refusal=printable(reason))
 
 
 def may_record_refusal(state: ClusterState, token_id: TokenId, now: Timestamp) -> bool:
@@ -220,7 +220,7 @@ def _changes_of(change: Change, before: ClusterState) -> Iterator[AuditedChange]
         case Service(timetable=Timetable(last_started=Run(is_manual=True) as run)) if (
             former is not None and former.job_iteration != item.job_iteration
         ):
-            name, note = _cut(item.spec.name), f"run {run.number}"
+            name, note = printable(item.spec.name), f"run {run.number}"
             yield AuditedChange(deed="updated", kind="service", name=name, note=note)
         case Service() | Network() | Secret() | Config() | Node() if (
             deed == "updated" and item.spec == former.spec
@@ -230,9 +230,9 @@ def _changes_of(change: Change, before: ClusterState) -> Iterator[AuditedChange]
             yield _of_service(deed, item, former)
         case Network() | Secret() | Config():
             kind = type(item).__name__.lower()
-            yield AuditedChange(deed=deed, kind=kind, name=_cut(item.spec.name))
+            yield AuditedChange(deed=deed, kind=kind, name=printable(item.spec.name))
         case Task() if item.is_restarted and not (former and former.is_restarted):
-            yield AuditedChange(deed="updated", kind="task", name=_cut(item.name))
+            yield AuditedChange(deed="updated", kind="task", name=printable(item.name))
         case Node():
             yield _of_node(deed, item, former)
         case Cluster():
@@ -240,13 +240,13 @@ def _changes_of(change: Change, before: ClusterState) -> Iterator[AuditedChange]
         case Stack():
             lease, was_broken = item.lease, former and former.lease and former.lease.broken_by
             if deed == "updated" and lease is not None and lease.broken_by and not was_broken:
-                note = _cut(f"of {lease.holder}")
+                note = printable(f"of {lease.holder}")
                 yield AuditedChange(deed="removed", kind="lease", name=item.name, note=note)
         case DeployToken():
             scope = f"for {', '.join(item.stacks)}" if item.stacks else "read-only"
             note = "" if deed == "removed" else scope
             done: Deed = "rotated" if deed == "updated" else deed
-            yield AuditedChange(deed=done, kind="token", name=item.name, note=_cut(note))
+            yield AuditedChange(deed=done, kind="token", name=item.name, note=printable(note))
         case _:
             return
 
@@ -263,7 +263,7 @@ def _of_service(deed: Deed, service: Service, former: Service | None) -> Audited
         if replace(before, mode=spec.mode) == spec:
             deed = "scaled"
     return AuditedChange(
-        deed=deed, kind="service", name=_cut(spec.name), note=_cut("; ".join(notes))
+        deed=deed, kind="service", name=printable(spec.name), note=printable("; ".join(notes))
     )
 
 
@@ -282,18 +282,20 @@ def _of_node(deed: Deed, node: Node, former: Node | None) -> AuditedChange:
             notes.append(f"availability {spec.availability}")
         if before.labels != spec.labels:
             notes.append("labels")
-    return AuditedChange(deed=deed, kind="node", name=_cut(node.shown_name), note="; ".join(notes))
+    return AuditedChange(
+        deed=deed, kind="node", name=printable(node.shown_name), note="; ".join(notes)
+    )
 
 
 def _of_cluster(deed: Deed, cluster: Cluster, former: Cluster | None) -> Iterator[AuditedChange]:
     if former is None or deed != "updated":
-        yield AuditedChange(deed=deed, kind="cluster", name=_cut(cluster.spec.name))
+        yield AuditedChange(deed=deed, kind="cluster", name=printable(cluster.spec.name))
         return
     if cluster.spec != former.spec:
-        yield AuditedChange(deed="updated", kind="cluster", name=_cut(cluster.spec.name))
+        yield AuditedChange(deed="updated", kind="cluster", name=printable(cluster.spec.name))
     there, was = (one and replace(one, saved={}) for one in (cluster.offsite, former.offsite))
     if there != was:
-        note = _cut(there.destination.url) if there else ""
+        note = printable(there.destination.url) if there else ""
         deed = "updated" if there else "removed"
         yield AuditedChange(deed=deed, kind="cluster", name="destination", note=note)
     for name, is_new in (
@@ -306,6 +308,6 @@ def _of_cluster(deed: Deed, cluster: Cluster, former: Cluster | None) -> Iterato
             yield AuditedChange(deed="rotated", kind="cluster", name=name)
 
 
-def _cut(text: str) -> str:
+def printable(text: str, length: int = _MAX_TEXT_LENGTH) -> str:
     """Return text from a user, shortened and without characters that are not printable."""
-    return "".join(c if c.isprintable() else "?" for c in text[:_MAX_TEXT_LENGTH])
+    return "".join(c if c.isprintable() else "?" for c in text[:length])
