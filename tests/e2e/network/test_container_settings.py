@@ -21,8 +21,8 @@ def resolv_conf(cluster: Cluster, container: Container) -> list[str]:
     return python(cluster, container, READ, "/etc/resolv.conf").splitlines()
 
 
-def is_known(cluster: Cluster, client: Container, name: str) -> bool:
-    return resolve(cluster, client, name) != ["unknown"]
+def is_known(cluster: Cluster, client: Container, *names: str) -> bool:
+    return "unknown" not in resolve(cluster, client, *names)
 
 
 @contextmanager
@@ -41,13 +41,12 @@ def test_names_resolve_with_any_ndots(cluster: Cluster) -> None:
     def asking(ndots: int) -> dict[str, Any]:
         return {**idle(), "dns_opt": [f"ndots:{ndots}"], "dns_search": ["far.example"]}
 
-    cluster.deploy("shop", {"web": idle(), "none": asking(0), "two": asking(2)})
-    [web] = cluster.wait_running("shop_web", 1)
-    for service in ("shop_none", "shop_two"):
-        [client] = cluster.wait_running(service, 1)
+    cluster.deploy("shop", {"none": asking(0), "two": asking(2)})
+    tasks = {name: cluster.wait_running(f"shop_{name}", 1)[0] for name in ("none", "two")}
+    for client, other in ((tasks["none"], "two"), (tasks["two"], "none")):
         assert "search stackyard.internal far.example" in resolv_conf(cluster, client)
-        for name in ("web", "shop_web", "tasks.web", "web.shop_default", web.id[:12]):
-            eventually(name, True, partial(is_known, cluster, client, name))
+        names = (other, f"shop_{other}", f"tasks.{other}", f"{other}.shop_default")
+        eventually(other, True, partial(is_known, cluster, client, *names, tasks[other].id[:12]))
         assert not is_known(cluster, client, "nobody")
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 import sys
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from functools import partial
 from itertools import product
 from pathlib import Path
@@ -294,33 +294,33 @@ def test_connections_and_tasks_survive_killed_engines_with_live_restore(
             wait_for(f"nothing left on h{host}", partial(port_is_gone, cluster, host))
 
 
-@pytest.mark.parametrize("what", ["netd", "stackd"])
 def test_connections_survive_restarts_of_the_daemons(
-    cluster: Cluster, client: ClientHost, measure: Measure, what: str
+    cluster: Cluster, client: ClientHost, measure: Measure
 ) -> None:
-    cluster.deploy("shop", {"web": server(f"8080:{PORT}", replicas=1, placement=TWO_HOSTS)})
+    ports = [f"8080:{PORT}"]
+    cluster.deploy("shop", {"web": unchecked_server(*ports, replicas=1, placement=TWO_HOSTS)})
     (web,) = cluster.wait_running("shop_web", 1)
     answers_everywhere(cluster, client, 8080, {"1"})
-    kill: Callable[[int], None] = getattr(cluster.lab, f"kill_{what}")
-    start: Callable[[int], None] = getattr(cluster.lab, f"start_{what}")
     command = client.argv(*probe("hold", cluster.address(3), 8080))
     with cluster.long_heartbeats(), holding(command) as held:
         assert held.peer == f"1 {client.address}"
-        for host in HOSTS:
-            kill(host)
-        assert held.say("while they are away") == "while they are away"
-        for host in HOSTS:
-            said = from_client(client, "tcp", cluster.address(host), 8080, 1)
-            assert said == [f"1 {client.address}"], f"h{host}"
-        with measure(f"names are answered after the start of {what} on all hosts"):
+        for what, new_port in (("netd", 8081), ("stackd", 8082)):
             for host in HOSTS:
-                start(host)
-            ask = partial(from_container, cluster, web, "tcp", "web", PORT, 1)
-            wait_for("web to answer", lambda: names(ask()) == {"1": 1})
-        assert held.say("when they are back") == "when they are back"
-        cluster.deploy("shop", {"web": server(f"8080:{PORT}", f"8081:{PORT}", replicas=1)})
-        answers_everywhere(cluster, client, 8081, {"1"})
-        assert held.say("and after a change") == "and after a change"
+                getattr(cluster.lab, f"kill_{what}")(host)
+            assert held.say(f"without {what}") == f"without {what}"
+            for host in HOSTS:
+                said = from_client(client, "tcp", cluster.address(host), 8080, 1)
+                assert said == [f"1 {client.address}"], f"h{host} without {what}"
+            with measure(f"names are answered after the start of {what} on all hosts"):
+                for host in HOSTS:
+                    getattr(cluster.lab, f"start_{what}")(host)
+                ask = partial(from_container, cluster, web, "tcp", "web", PORT, 1)
+                wait_for("web to answer", lambda ask=ask: names(ask()) == {"1": 1})
+            assert held.say(f"{what} is back") == f"{what} is back"
+            ports.append(f"{new_port}:{PORT}")
+            cluster.deploy("shop", {"web": unchecked_server(*ports, replicas=1)})
+            answers_everywhere(cluster, client, new_port, {"1"})
+            assert held.say("and after a change") == "and after a change"
 
 
 def test_a_node_without_its_network_process_gets_no_task_and_publishes_nothing(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.support.probe_service import PORT, PROBE, probe, server
+from tests.support.probe_service import PORT, PROBE, probe, unchecked_server
 from tools.lab.cluster import HOSTS, Cluster, wait_for
 from tools.lab.host import Host, in_parallel
 
@@ -18,7 +18,9 @@ def test_a_stack_returns_after_a_power_failure(cluster: Cluster) -> None:
         for program in ORDERS[host.index].split():
             start[program](host.index)
 
-    cluster.deploy("shop", {"web": server(f"8080:{PORT}", placement={"max_replicas_per_node": 1})})
+    cluster.deploy(
+        "shop", {"web": unchecked_server(f"8080:{PORT}", placement={"max_replicas_per_node": 1})}
+    )
     cluster.wait_running("shop_web", 2)
     for host in HOSTS:
         lab.poweroff(host)

@@ -161,6 +161,9 @@ def test_the_name_of_an_unhealthy_task_is_removed_while_it_still_runs(cluster: C
     cluster.enter(sick, "touch", "/tmp/sick")
     eventually("the healthy one", [remaining], partial(resolve, cluster, client, "tasks.web"))
     assert cluster.inspect(sick)["State"]["Running"]
+    cluster.api("DELETE", "/services/shop_web")
+    for task in (sick, well):  # else the next test waits for their grace period
+        cluster.lab.engine(task.host, "POST", f"/containers/{task.id}/kill")
 
 
 @pytest.mark.parametrize("netd_dies", [False, True])
