@@ -31,27 +31,27 @@ for package in (cluster, stack):
 
 def release_archive(source: str | Path = ROOT) -> Path:
     """Return the archive for this machine of a checkout, or of a commit of this history."""
-    return _built("archive", source)
+    return _built("*.tar.gz", source)
 
 
 def release_deb(source: str | Path = ROOT) -> Path:
     """Return the same as a package for Debian."""
-    return _built("deb", source)
+    return _built("*.deb", source)
 
 
-def _built(kind: str, source: str | Path) -> Path:
-    place = _BUILT / hashlib.sha256(f"{kind} {source}".encode()).hexdigest()[:16]
+def _built(pattern: str, source: str | Path) -> Path:
+    place = _BUILT / hashlib.sha256(str(source).encode()).hexdigest()[:16]
     place.mkdir(parents=True, exist_ok=True)
     with (_BUILT / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         directory = place / _state_of(source)
         if not (directory / "SHA256SUMS").exists():  # which is written last
             shutil.rmtree(place)
-            command = [ROOT / "scripts/package", "--quick", kind, "--source", source]
+            command = [ROOT / "scripts/package", "--quick", "both", "--source", source]
             command += ["--output", directory]
             done = subprocess.run(command, capture_output=True, text=True, check=False)
             assert done.returncode == 0, done.stderr
-    (package,) = directory.glob("stackyard*")
+    (package,) = directory.glob(pattern)
     return package
 
 
