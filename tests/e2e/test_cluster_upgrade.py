@@ -1,4 +1,4 @@
-"""`stack cluster upgrade` on hosts with systemd and sshd: forth, back and forth, under load.
+"""`stack cluster upgrade` on hosts with systemd and sshd: back and forth, under load.
 
 The tests share one cluster, and each begins where the one before has ended.
 """
@@ -6,9 +6,12 @@ The tests share one cluster, and each begins where the one before has ended.
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import json
+import re
 import subprocess
 import sys
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -18,13 +21,14 @@ from tests.support.packages import release_archive
 from tests.support.probe_service import load, probe
 from tests.support.small_image import SMALL, busybox_archive
 from tools.lab.cluster import wait_for
-from tools.lab.host import environment, in_parallel
+from tools.lab.host import environment, in_parallel, run
 from tools.lab.lab import Lab
 from tools.lab.ssh_hosts import SshHosts
 
 pytestmark = pytest.mark.timeout(1800)  # the first one sets up four hosts
 
 STACK = str(Path(sys.executable).with_name("stack"))
+OLD = "f05db087"
 MANAGERS, HOSTS = (1, 2, 3), (1, 2, 3, 4)
 PASSPHRASE = {"STACK_BACKUP_PASSPHRASE": "long enough"}
 CONTAINERS = "docker inspect -f '{{.Id}} {{.State.StartedAt}}' $(docker ps -aq) | sort"
@@ -60,6 +64,7 @@ services:
     deploy: {{mode: replicated-job}}
     x-stack: {{schedule: "0 3 * * *"}}
 """
+DROP_IN = "/etc/systemd/system/stackd.service.d/broken.conf"
 OUT_OF_ORDER = """[Service]
 SyslogIdentifier=stackd
 ExecStart=
@@ -72,12 +77,15 @@ class Site:
 
     def __init__(self, hosts: SshHosts) -> None:
         self.hosts = hosts
-        self.old, self.new = release_archive("f05db087"), release_archive()
+        self.old, self.new = release_archive(OLD), release_archive()
 
-    def set_up(self) -> None:
+    def set_up(self, unpacked: Path) -> None:
         hosts = self.hosts
+        run("tar", "-xzf", str(self.new), "-C", str(unpacked), "--strip-components=1")
         hosts.up(len(HOSTS))
-        in_parallel(lambda host: self._install(host.index), [hosts.lab.host(n) for n in HOSTS])
+        in_parallel(
+            lambda host: self._install(host.index, unpacked), [hosts.lab.host(n) for n in HOSTS]
+        )
         first = hosts.lab.host(1).address
         key = hosts.run(1, "cat /etc/ssh/ssh_host_ed25519_key.pub")
         (hosts.home / ".ssh/known_hosts").write_text(f"{first} {key}")
@@ -96,29 +104,32 @@ class Site:
             pause_s=POLL_PAUSE_S,
         )
 
-    def _install(self, host: int) -> None:
+    def _install(self, host: int, unpacked: Path) -> None:
+        """All hosts mount one unpacked package: managers where an upgrade finds it again."""
+        digest = hashlib.sha256((unpacked / "CONTENTS").read_bytes()).hexdigest()
+        version = json.loads((unpacked / "release.json").read_text())["version"]
+        place = f"/opt/stackyard-{version}-{digest[:8]}" if host in MANAGERS else "/opt/stackyard"
         self.hosts.path_in(host, "/root/image.tar").write_bytes(busybox_archive())
-        self.hosts.path_in(host, "/root/old.tar.gz").write_bytes(self.old.read_bytes())
         self.hosts.run(
             host,
-            "systemctl -q enable --now docker;"
-            f" docker import /root/image.tar {SMALL}; mkdir /opt/stackyard;"
-            " tar -xzf /root/old.tar.gz -C /opt/stackyard --strip-components=1;"
-            " /opt/stackyard/bin/stackd install --log-level info",
+            f"systemctl -q enable --now docker; docker import /root/image.tar {SMALL};"
+            f" mkdir {place}; mount --bind {unpacked} {place};"
+            f" {place}/bin/stackd install --log-level info",
         )
 
-    def begin(self, package: Path, *options: str) -> subprocess.Popen[str]:
+    def begin(self, package: Path, *options: str, through: int = 1) -> subprocess.Popen[str]:
         backups = self.hosts.home / "backups"
         backups.mkdir(exist_ok=True)
-        command = (STACK, "-H", "ssh://root@h1", "cluster", "upgrade", "--package", str(package))
+        manager = f"ssh://root@h{through}"
+        command = (STACK, "-H", manager, "cluster", "upgrade", "--package", str(package))
         return subprocess.Popen(
             self.hosts.argv_on_laptop(*command, *options),
             stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
             cwd=backups, env={**environment(), **PASSPHRASE},
         )  # fmt: skip
 
-    def upgrade(self, package: Path, *options: str, code: int = 0) -> str:
-        process = self.begin(package, *options)
+    def upgrade(self, package: Path, *options: str, through: int = 1, code: int = 0) -> str:
+        process = self.begin(package, *options, through=through)
         said = process.communicate()[0]
         print(said)
         assert process.returncode == code, said
@@ -165,66 +176,71 @@ class Site:
 
 @pytest.fixture(scope="module")
 def site() -> Iterator[Site]:
-    with Lab("cluster-upgrade", subnet="10.93.0.0/24") as lab:
+    with (
+        tempfile.TemporaryDirectory(prefix="sy-package-", dir="/var/tmp") as unpacked,
+        Lab("cluster-upgrade", subnet="10.93.0.0/24") as lab,
+    ):
         lab.down()  # what a run that was killed has left
-        made = Site(SshHosts(lab, keeps_engine=True))
-        made.set_up()
+        made = Site(SshHosts(lab, with_engine=HOSTS))
+        made.set_up(Path(unpacked))
         yield made
 
 
 def test_a_dry_run_shows_the_order_and_a_host_that_is_another_node_stops_all(site: Site) -> None:
-    said = site.upgrade(site.new, "--dry-run")
+    said = site.upgrade(site.old, "--dry-run")
     steps = [line.split(", 0.")[0] for line in said.splitlines() if line.startswith("Step")]
     assert [step.split("(")[1] for step in steps] == ["manager", "manager", "leader", "worker"]
     site.hosts.run(1, "stack node update --label-add com.stackyard.ssh=root@h2 h4")
-    said = site.upgrade(site.new, code=1)
+    said = site.upgrade(site.old, code=1)
     site.hosts.run(1, "stack node update --label-rm com.stackyard.ssh h4")
     assert "this host is not node" in said
     assert "nothing was changed, as h4 cannot be upgraded" in said
-    assert not any(site.hosts.run(host, "ls /opt | grep stackyard-", check=False) for host in HOSTS)
+    assert not any(site.hosts.run(host, f"ls /opt | grep {OLD}", check=False) for host in HOSTS)
     assert not list((site.hosts.home / "backups").iterdir())
 
 
-def test_an_upgrade_goes_on_when_the_leader_is_killed(site: Site) -> None:
-    leader, said = site.leader(), ""
-    with site.undisturbed(), site.begin(site.new) as process:
-        assert process.stdout is not None
-        for line in process.stdout:
-            if " runs " in line and " runs " not in said:  # one manager is new
-                site.hosts.run(leader, "systemctl kill --kill-whom=main --signal=KILL stackd")
-            said += line
-        print(said)
-        assert process.wait() == 0, said
-    assert said.count(" runs ") == len(HOSTS)
-    assert len(site.having(site.new)) == len(HOSTS)
-    assert len(list((site.hosts.home / "backups").iterdir())) == 1
-    assert "--log-level" in site.hosts.run(4, "systemctl cat stackd")
-    assert site.upgrade(site.new).startswith("All nodes run")
-
-
 def test_the_older_package_goes_back_also_on_locked_managers(site: Site) -> None:
-    site.hosts.run(1, "stack service scale shop_back=3; stack cluster lock on")
+    site.hosts.run(1, "stack cluster lock on")
     with site.undisturbed():
-        site.upgrade(site.old)
+        said = site.upgrade(site.old)
+    assert said.count(" runs ") == len(HOSTS)
     assert len(site.having(site.old)) == len(HOSTS)
-    site.hosts.run(1, "stack cluster lock off; stack service scale shop_back=4")
+    assert len(list((site.hosts.home / "backups").iterdir())) == 1
+    site.hosts.run(1, "stack cluster lock off; stack service scale shop_back=3")
 
 
-def test_it_stops_at_a_node_that_does_not_come_back_and_then_goes_on(site: Site) -> None:
-    first, second = [host for host in MANAGERS if host != site.leader()]
-    hindrance = site.hosts.path_in(second, "/etc/systemd/system/stackd.service.d/broken.conf")
-    hindrance.parent.mkdir()
+def test_an_upgrade_outlives_its_leader_stops_at_a_broken_node_and_then_goes_on(site: Site) -> None:
+    leader, said = site.leader(), ""
+    first = min(host for host in MANAGERS if host != leader)
+    # Which manager is second depends on the election. Its `stackd install` makes systemd read this.
+    hindrances = [site.hosts.path_in(host, DROP_IN) for host in MANAGERS if host != first]
     with site.undisturbed():
-        hindrance.write_text(OUT_OF_ORDER)
-        said = site.upgrade(site.new, "--no-backup", code=1)
-        hindrance.unlink()
+        for hindrance in hindrances:
+            hindrance.parent.mkdir()
+            hindrance.write_text(OUT_OF_ORDER)
+        with site.begin(site.new, through=first) as process:
+            assert process.stdout is not None
+            for line in process.stdout:
+                if f" h{first} runs " in line:
+                    site.hosts.run(leader, "systemctl kill --kill-whom=main --signal=KILL stackd")
+                said += line
+        print(said)
+        for hindrance in hindrances:
+            hindrance.unlink()
+        assert process.returncode == 1
         assert "stackd does not start; the end of 'journalctl -u stackd': out of order" in said
-        assert f"stopped at h{second}" in said
-        assert said.count("restarting") == 2
-        said = site.upgrade(site.new, "--no-backup")
-        assert f"Step 1: h{second} " in said
+        restarted = re.findall(r"restarting the \w+ h(\d)", said)
+        assert len(restarted) == 2
+        assert f" h{first} runs " in said
+        assert f"stopped at h{restarted[1]}" in said
+
+        said = site.upgrade(site.new, "--no-backup", through=first)
+        assert f"Step 1: h{restarted[1]} " in said
         assert f" h{first} (" not in said
     assert len(site.having(site.new)) == len(HOSTS)
+    assert len(list((site.hosts.home / "backups").iterdir())) == 2
+    assert "--log-level" in site.hosts.run(4, "systemctl cat stackd")
+    assert site.upgrade(site.new).startswith("All nodes run")
 
 
 def test_there_is_no_way_back_once_a_new_feature_is_in_use(site: Site) -> None:

@@ -1,6 +1,7 @@
 """`stack node add` and `stack node uninstall` on hosts that have only systemd, sshd and apt.
 
-The tests share three hosts, and each begins where the one before has ended. h1 has ufw.
+The tests share three hosts, and each begins where the one before has ended. h1 has ufw, and h3
+has a Docker Engine already.
 """
 
 from __future__ import annotations
@@ -54,6 +55,7 @@ class Site:
         hosts.up(len(HOSTS))
         hosts.install(1, "ufw")
         hosts.run(1, "ufw logging off; ufw allow 22/tcp; ufw --force enable")
+        hosts.run(3, "dpkg --purge --force-depends rsync restic wireguard-go")
         self.at_first = {host: hosts.state(host) for host in HOSTS}
 
     def stack(self, *arguments: str, code: int = 0, password: str = PASSWORD) -> str:
@@ -93,7 +95,7 @@ class Site:
 def site() -> Iterator[Site]:
     with Lab("node-add", subnet="10.94.0.0/24") as lab:
         lab.down()  # what a run that was killed has left
-        yield Site(SshHosts(lab))
+        yield Site(SshHosts(lab, with_engine=[3]))
 
 
 def failure(said: str, host: str) -> str:
@@ -210,7 +212,7 @@ def test_a_later_host_is_let_in_by_the_others_once_its_engine_has_left_its_swarm
     site: Site,
 ) -> None:
     hosts = site.hosts
-    hosts.install(3, "docker.io", "nftables")
+    hosts.run(3, "systemctl -q enable --now docker")
     hosts.run(3, f"docker swarm init --advertise-addr {site.address(3)}")
     assert "swarm mode" in failure(site.add("root@far", code=1), "root@far")
     hosts.run(3, "docker swarm leave --force")

@@ -14,7 +14,7 @@ import re
 import shlex
 import subprocess
 import time
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from pathlib import Path
 
 from tools.lab.host import (
@@ -56,7 +56,7 @@ rm -rf /etc/apt/sources.list /etc/apt/sources.list.d/* /var/lib/apt/lists/* /etc
 echo "deb [trusted=yes] file:{repository} ./" >/etc/apt/sources.list
 echo 'APT::Sandbox::User "root";' >/etc/apt/apt.conf.d/lab
 echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/lab
-rm -f /var/lib/man-db/auto-update /etc/apt/apt.conf.d/*packagekit
+rm -f /var/lib/man-db/auto-update /etc/apt/apt.conf.d/*packagekit /etc/apt/apt.conf.d/*appstream
 cp "$(command -v nft)" /lab-nft
 if {is_bare}; then
     dpkg --purge --force-depends docker.io containerd runc tini nftables rsync wireguard-go restic
@@ -98,14 +98,14 @@ _OF_THE_SYSTEM = re.compile(
 class SshHosts:
     """The hosts of a lab that have nothing but sshd, and the laptop."""
 
-    def __init__(self, lab: Lab, *, keeps_engine: bool = False) -> None:
+    def __init__(self, lab: Lab, *, with_engine: Collection[int] = ()) -> None:
         """Take hold of them; they may be up already.
 
-        With `keeps_engine`, new hosts keep this machine's Docker Engine, not started, and its other
+        The hosts in `with_engine` keep this machine's Docker Engine, not started, and its other
         programs. That saves removing and installing them where a test is not about that.
         """
         self.lab = lab
-        self._keeps_engine = keeps_engine
+        self._with_engine = with_engine
         self.laptop = lab.host(_LAPTOP)
         self.home = self.laptop.directory
         """Of the laptop's user: `.ssh/config` and `.ssh/known_hosts` are there."""
@@ -135,7 +135,7 @@ class SshHosts:
         prepare = _PREPARE.format(
             path=_PATH,
             name=host.name,
-            is_bare="false" if self._keeps_engine else "true",
+            is_bare="false" if host.index in self._with_engine else "true",
             name_server=self.lab.switch.name_server,
             repository=REPOSITORY.resolve(),
             password=shlex.quote(PASSWORD),
@@ -216,6 +216,7 @@ class SshHosts:
             "IdentityAgent none",
             f"UserKnownHostsFile {directory / 'known_hosts'}",
             "KexAlgorithms curve25519-sha256",  # the default takes ten times as long
+            "Ciphers aes128-gcm@openssh.com",  # processors have instructions for it
             *names,
         )
         (directory / "config").write_text("\n".join([*lines, ""]))
