@@ -37,6 +37,10 @@ class Shop:
     def __init__(self, cluster: Cluster, directory: Path) -> None:
         self.cluster, self.lab = cluster, cluster.lab
         self._certificate = directory / "site.pem"
+        self._docker_dirs = {  # asked once, as an engine starts programs to answer
+            host: self.lab.path_in(host, self.lab.engine(host, "GET", "/info")["DockerRootDir"])
+            for host in HOSTS
+        }
 
     def set_up(self) -> None:
         cluster = self.cluster
@@ -119,7 +123,7 @@ class Shop:
         """What is written now reaches both other nodes, and the job runs again."""
         earlier = {task.id for task in self.cluster.tasks("shop_job")}
         for host in WORKERS:
-            (self._docker_dir(host) / f"volumes/shop_data{host}/_data/stage").write_text(stage)
+            (self._docker_dirs[host] / f"volumes/shop_data{host}/_data/stage").write_text(stage)
         missing = {(source, target) for source in WORKERS for target in HOSTS if source != target}
 
         def have_arrived() -> bool:
@@ -142,11 +146,8 @@ class Shop:
         return {task.id for task in self.cluster.tasks("shop_job") if task.state == "complete"}
 
     def _backed_up(self, source: int, target: int) -> set[str]:
-        backups = self._docker_dir(target) / f"stackyard-copies/shop_data{source}"
+        backups = self._docker_dirs[target] / f"stackyard-copies/shop_data{source}"
         return {file.read_text() for file in backups.glob("[!.]*/files/stage")}
-
-    def _docker_dir(self, host: int) -> Path:
-        return self.lab.path_in(host, self.lab.engine(host, "GET", "/info")["DockerRootDir"])
 
 
 @pytest.fixture

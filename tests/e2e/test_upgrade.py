@@ -17,6 +17,7 @@ from tools.lab.cluster import HOSTS, WORKERS, Cluster, idle, lean, wait_for
 from tools.lab.host import ROOT
 from tools.lab.lab import Lab
 from tools.lab.programs import tool
+from tools.lab.warm_start import WarmStarts
 
 NAME, SUBNET = "upgrade", "10.79.0.0/24"
 SLOW_START_S = 5.0  # longer than a node may be silent
@@ -27,13 +28,14 @@ def hosts_with(release: str) -> Iterator[Cluster]:
     """Three hosts with stackd and stack-netd of a release, in no cluster."""
     checkout = tool(f"stackyard-{release}")
     with (
+        WarmStarts() as starts,
         Lab(NAME, subnet=SUBNET) as lab,
         tempfile.TemporaryDirectory(prefix="sy-e2e-") as directory,
     ):
         lab.down()  # what a run that was killed has left
         lab.checkout = checkout
         lab.up(3, stackd=True)
-        lab.checkout = ROOT
+        lab.checkout, lab.warm_starts = ROOT, starts
         yield Cluster(lab, Path(directory))
 
 
@@ -84,19 +86,19 @@ def test_old_and_new_nodes_work_together_during_an_upgrade(first_release: Cluste
 
     # an old node joins through the new manager, while the old one leads
     join(3, "worker", 2)
-    cluster.stack("service", "scale", "shop_web=6")
-    assert "h3" in {f"h{one.host}" for one in cluster.wait_running("shop_web", 6)}
+    cluster.stack("service", "scale", "shop_web=3")
+    assert 3 in {one.host for one in cluster.wait_running("shop_web", 3)}
 
     # it goes on with new managers only
     upgrade(cluster, 1)
     wait_for("the managers to show their release", lambda: upgraded() == {"h1", "h2"})
-    cluster.stack("service", "scale", "shop_web=9")
-    assert "h3" in {f"h{one.host}" for one in cluster.wait_running("shop_web", 9)}
+    cluster.deploy("later", {"web": idle(placement={"constraints": ["node.hostname == h3"]})})
     upgrade(cluster, 3)
-    cluster.wait_running("shop_web", 9)
+    cluster.wait_running("shop_web", 3)
+    cluster.wait_running("later_web", 1)
 
 
-def test_an_upgrade_restarts_no_container_and_only_work_on_volumes_waits_for_its_end(
+def test_an_upgrade_restarts_no_container_and_new_features_wait_for_new_nodes(
     last_release: Cluster, tmp_path: Path
 ) -> None:
     cluster = last_release
@@ -111,17 +113,27 @@ def test_an_upgrade_restarts_no_container_and_only_work_on_volumes_waits_for_its
         said = cluster.lab.enter(host, *probe("ask", "tcp", address, 8080, 1))
         return not said.stdout.startswith("error")
 
+    def deploy_with_ipv6(stack: str) -> str:
+        """Two tasks for the manager and the worker that is upgraded last."""
+        web = idle(replicas=2, placement={"constraints": [f"node.hostname != h{source}"]})
+        networks = {"default": {"enable_ipv6": True}}
+        file = cluster.compose_file({"services": {"web": web}, "networks": networks})
+        return cluster.stack("deploy", "-c", file, "--resolve-image", "never", stack).stderr
+
+    def hosts_with_ipv6(service: str) -> list[int]:
+        return [
+            task.host
+            for task in cluster.wait_running(service, 2)
+            if "eth" in cluster.enter(task, "cat", "/proc/net/if_inet6").stdout
+        ]
+
+    def release_of(host: int) -> str:
+        return str(cluster.node(host)["Description"]["StackdVersion"])
+
     def upgrade_and_wait(host: int, away_s: float = 0.0) -> None:
-        before = cluster.rows("node", "ls")
-        old = {row["StackdVersion"] for row in before if row["Hostname"] == f"h{host}"}
+        old = release_of(host)
         upgrade(cluster, host, away_s)
-        wait_for(
-            f"h{host} to report its release",
-            lambda: any(
-                row["Hostname"] == f"h{host}" and row["StackdVersion"] not in old
-                for row in cluster.rows("node", "ls")
-            ),
-        )
+        wait_for(f"h{host} to report its release", lambda: release_of(host) != old)
         for one in HOSTS:
             cluster.wait_for_node(one, "ready")
 
@@ -142,11 +154,12 @@ def test_an_upgrade_restarts_no_container_and_only_work_on_volumes_waits_for_its
     cluster.stack("deploy", "-c", file, "--resolve-image", "never", "shop")
     [database] = cluster.wait_running("shop_db", 1)
     source, target = database.host, next(host for host in WORKERS if host != database.host)
+    deploy_with_ipv6("before")
     save = ("volume", "save", "shop_data", "-o", str(tmp_path / "data.tar"))
     gate = {"web": server(*both(8080, **{"x-allow": "cluster"}), replicas=1)}
     move = ("volume", "move", "shop_data", f"h{target}")
 
-    with cluster.unchanged("shop_web", "shop_api", "shop_db"):
+    with cluster.unchanged("shop_web", "shop_api", "shop_db", "before_web"):
         # a new worker under the old leader is against the order: that one does not wait for it
         cluster.docker("swarm", "update", "--dispatcher-heartbeat", "5s")
         upgrade_and_wait(source)
@@ -161,46 +174,26 @@ def test_an_upgrade_restarts_no_container_and_only_work_on_volumes_waits_for_its
         wait_for("the port on the old node", lambda: is_open(target, "127.0.0.1"))
         wait_for("the port on the new node", lambda: is_open(1, cluster.address(source)))
         assert not is_open(1, cluster.address(target))
+        assert "network before_default stays not for IPv6" in deploy_with_ipv6("before")
+        assert hosts_with_ipv6("before_web") == []
+        deploy_with_ipv6("after")
+        assert hosts_with_ipv6("after_web") == [1, 1]
         enter_all_and_read_logs()
         cluster.stack(*save)
         refusal = cluster.stack(*move, code=1).stderr
         assert f"h{target}: it has an older release of stackd: finish the upgrade" in refusal
         upgrade_and_wait(target, SLOW_START_S)  # it ends without a word
         wait_for("the port after the upgrade", lambda: is_open(1, cluster.address(target)))
-        cluster.stack("rm", "gate")
-        wait_for("the port's task to be gone", lambda: not cluster.container_ids("gate_web"))
+        cluster.stack("rm", "gate", "after")
+        wait_for(
+            "their tasks to be gone",
+            lambda: not cluster.container_ids("gate_web") | cluster.container_ids("after_web"),
+        )
         upgrade(cluster, source, SLOW_START_S)  # as in the next upgrade
     cluster.stack(*move)
     [database] = cluster.wait_running("shop_db", 1)
     expected = f"h{source}\nh{target}\n"
     wait_for("the data", lambda: cluster.enter(database, "cat", "/data/hosts").stdout == expected)
-
-
-def test_only_networks_and_nodes_of_the_new_release_get_ipv6(last_release: Cluster) -> None:
-    cluster = last_release
-
-    def deploy(stack: str, *options: str) -> str:
-        networks = {"default": {"enable_ipv6": True}}
-        file = cluster.compose_file({"services": {"web": idle(replicas=2)}, "networks": networks})
-        return cluster.stack(
-            "deploy", "-c", file, "--resolve-image", "never", *options, stack
-        ).stderr
-
-    def with_ipv6(service: str) -> list[int]:
-        tasks = cluster.wait_running(service, 2)
-        return [
-            t.host for t in tasks if "eth" in cluster.enter(t, "cat", "/proc/net/if_inet6").stdout
-        ]
-
-    cluster.stack("cluster", "init", "--advertise-addr", cluster.address(1))
-    cluster.join(2)
-    deploy("before")
-    with cluster.unchanged("before_web"):
-        upgrade(cluster, 1)
-        assert "network before_default stays not for IPv6" in deploy("before")
-    assert with_ipv6("before_web") == []
-    deploy("after")
-    assert with_ipv6("after_web") == [1, 1]
 
 
 def test_slow_managers_keep_their_containers_under_an_earlier_leader(last_release: Cluster) -> None:
