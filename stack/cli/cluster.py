@@ -1,12 +1,11 @@
 """``stack cluster``: initialize, join, leave and inspect a cluster.
 
-`stack.cli.cluster_encryption`, `cluster_keys`, `cluster_upgrade` and `stack.features.backups` have
-the other commands.
+`stack.cli.cluster_encryption`, `cluster_keys`, `cluster_upgrade`, `stack.features.backups` and
+`stack.features.doctor` have the other commands.
 """
 
 from __future__ import annotations
 
-import contextlib
 import json
 import os
 import shlex
@@ -14,14 +13,14 @@ from pathlib import Path, PurePosixPath
 
 import click
 
-from stack.cli.cluster_encryption import encryption, init_labels, require_encryption, summary
+from stack.cli.cluster_encryption import encryption, init_labels, require_encryption
 from stack.cli.cluster_keys import ca, lock, print_unlock_key, unlock, unlock_key
 from stack.cli.cluster_upgrade import upgrade
 from stack.console.command_context import api_client, context_of, pass_client
 from stack.console.confirmation import confirm, yes_option
 from stack.console.files import read_text
 from stack.console.node_options import node_options, print_address_warnings
-from stack.console.output.tables import Listing, list_options, object_format_option, show_objects
+from stack.console.output.tables import object_format_option, show_objects
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.daemon_start import wait_for_daemon
@@ -30,6 +29,7 @@ from stack.engine.payloads import Json
 from stack.engine_api.well_known import DEFAULT_ENCRYPTION_PORT
 from stack.errors import StackError, UsageError
 from stack.features.backups.cluster import create, restore
+from stack.features.doctor.commands import doctor
 
 _FORCE_QUESTION = (
     "This manager becomes the only one, with the state it has. Other managers become workers if"
@@ -37,21 +37,13 @@ _FORCE_QUESTION = (
     " other one's changes are lost. Continue?"
 )
 
-_FINDING_COLUMNS = {
-    "Severity": "SEVERITY",
-    "Check": "CHECK",
-    "Node": "NODE",
-    "Text": "FINDING",
-    "Remedy": "REMEDY",
-}
-
 
 @click.group()
 def cluster() -> None:
     """Manage the cluster."""
 
 
-for _command in (ca, encryption, lock, unlock, unlock_key, restore, upgrade):
+for _command in (ca, doctor, encryption, lock, unlock, unlock_key, restore, upgrade):
     cluster.add_command(_command)
 cluster.add_command(create, "backup")
 
@@ -260,40 +252,6 @@ def inspect(client: EngineClient, *, form: str) -> None:
         say(json.dumps(found, indent=2))  # not an array, as there is only one
     else:
         show_objects([found], form)
-
-
-@cluster.command("doctor")
-@list_options
-@pass_client
-def doctor(client: EngineClient, *, listing: Listing) -> None:
-    """Diagnose problems on all nodes and between them.
-
-    Takes about five seconds. Finds nodes that are down, engines that do not respond, full disks,
-    services whose tasks fail or find no node, managers that lag behind the leader, different
-    releases of stackd, closed ports (2377, 4788, 4789), MTU problems, firewalls that are open or
-    block published ports, clocks that differ, certificates that were not renewed, leftovers of
-    networks, nodes without stack-netd, and published ports that are in use by other programs. The
-    content of volumes is not checked.
-
-    If networks are encrypted, it says which and with what, and finds nodes that cannot encrypt.
-
-    Without a leader, and on a locked manager, only the managers are checked.
-
-    Exit codes: 0 no errors; 1 errors found, or the cluster cannot be reached.
-    """
-    found = client.diagnose()
-    is_for_people = listing.form == "table" and not listing.quiet
-    if is_for_people and not found:
-        say("No problems found.")
-    else:
-        listing.show(found, _FINDING_COLUMNS, "Node")
-    if is_for_people and not any(one["Check"] == "managers" for one in found):  # or no state
-        with contextlib.suppress(StackError):
-            for line in summary(client):
-                say(line)
-    errors = sum(1 for one in found if one["Severity"] == "error")
-    if errors:
-        raise StackError(f"{errors} {'error' if errors == 1 else 'errors'} found")
 
 
 def _join_command(client: EngineClient, role: str) -> str:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
 
 import click
 
@@ -11,19 +10,16 @@ from stack.console.command_context import pass_client
 from stack.console.terminal import say
 from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient
-from stack.engine.payloads import Json, Node, node_name
+from stack.engine.payloads import Node, node_name
 from stack.engine_api.well_known import (
-    DEFAULT_ENCRYPTION_PORT,
     ENCRYPT_LABEL,
     ENCRYPTION_PORT_LABEL,
     RETIRED_KEY_LABEL,
 )
-from stack.engine_api.wording import name_some
 from stack.errors import OutOfSequence, StackError
+from stack.features.doctor.output import encryption_summary
 
 ROTATION_TIMEOUT_S = 60.0
-
-_MAX_NAMED = 10
 
 
 @click.command("encryption")
@@ -51,7 +47,7 @@ def encryption(client: EngineClient, *, rotate: bool, port: int | None) -> None:
         client.update_cluster(found["Version"]["Index"], {**found["Spec"], "Labels": labels})
     for node in sorted(client.nodes(), key=node_name) if rotate else ():
         say(f"{node_name(node)}: {_rotate(client, Poller(), node)}")
-    for line in list(summary(client)) or ["No network is encrypted with WireGuard."]:
+    for line in list(encryption_summary(client)) or ["No network is encrypted with WireGuard."]:
         say(line)
 
 
@@ -68,28 +64,6 @@ def require_encryption(client: EngineClient) -> None:
             "the cluster was initialized, but this server does not encrypt: run 'stack cluster"
             " leave --force', upgrade stackd, and initialize it again"
         )
-
-
-def summary(client: EngineClient) -> Iterator[str]:
-    """Yield lines that say what is encrypted with what; none if nothing is."""
-    networks = client.networks({"scope": ["swarm"]})
-    encrypted = [one["Name"] for one in networks if one.get("Encryption")]
-    if not encrypted:
-        return
-    labels = (client.info()["Swarm"].get("Cluster") or {}).get("Spec", {}).get("Labels") or {}
-    port = labels.get(ENCRYPTION_PORT_LABEL, DEFAULT_ENCRYPTION_PORT)
-    new = ", and every new network" if labels.get(ENCRYPT_LABEL, "false") != "false" else ""
-    has_token = bool(client.endpoint.token)  # it may not see the port, nor the nodes' keys
-    where = "" if has_token else f" on UDP port {port}"
-    yield f"Encrypted with WireGuard{where}: {_named(encrypted)}{new}"
-    if plain := [one["Name"] for one in networks if not one.get("Encryption")]:
-        yield f"Not encrypted: {_named(plain)}"
-    nodes: dict[str, list[str]] = {}
-    for node in () if has_token else client.nodes():
-        nodes.setdefault(_wireguard(node).get("Implementation", ""), []).append(node_name(node))
-    for kind, names in sorted(nodes.items(), reverse=True):
-        what = {"": "no WireGuard", "kernel": "the kernel's WireGuard"}.get(kind, kind)
-        yield f"Nodes with {what}: {_named(names)}"
 
 
 def _rotate(client: EngineClient, poller: Poller, node: Node) -> str:
@@ -127,13 +101,5 @@ def _retire(client: EngineClient, poller: Poller, node_id: str, key: str) -> Non
     poller.wait_until(is_set, lambda: error, ROTATION_TIMEOUT_S)
 
 
-def _wireguard(node: Node) -> Json:
-    return (node.get("Description") or {}).get("WireGuard") or {}
-
-
 def _key_of(node: Node) -> str:
-    return str(_wireguard(node).get("PublicKey", ""))
-
-
-def _named(names: list[str]) -> str:
-    return name_some(sorted(names), _MAX_NAMED)
+    return str(((node.get("Description") or {}).get("WireGuard") or {}).get("PublicKey", ""))

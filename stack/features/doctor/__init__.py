@@ -1,0 +1,1 @@
+"""``stack cluster doctor``: diagnoses problems on all nodes and between them."""
