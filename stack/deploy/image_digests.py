@@ -4,7 +4,7 @@ With a digest all nodes run the same image, even if the tag moves.  If a registr
 a known digest is kept with a warning.  An image without any known digest is refused, unless the
 manager's engine has it from no registry: images that users load on the nodes only have tags.
 
-An image comes from whoever has pushed it to the cluster, or else from its registry; `new_origins`
+An image comes from the user who pushed it to the cluster, or else from its registry; `new_origins`
 says where that has changed.
 """
 

@@ -127,7 +127,7 @@ def _differences(before: Base, after: Base) -> Iterator[str]:
 def _digest(wanted: StackSpec, salt: str) -> str:
     notes = tuple(note.partition(": ")[2] for note in wanted.notes)  # without file and line
     described = msgspec.to_builtins(msgspec.structs.replace(wanted, notes=notes, tree=None))
-    del described["built_images"]  # the digests count, whoever has built them
+    del described["built_images"]  # the digests count, no matter who built them
     del described["former"], described["tree"]  # they name paths, and plans travel
     text = json.dumps(described, sort_keys=True).encode()
     return hashlib.scrypt(text, salt=salt.encode(), n=16384, r=8, p=1, dklen=16).hex()

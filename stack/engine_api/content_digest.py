@@ -5,8 +5,8 @@ first has the name that the file gives, later ones that name with a part of thei
 digest also stands in a label, where a client that cannot read a secret sees whether its file
 differs.
 
-It is scrypt (RFC 7914), salted with the name and the templating driver: whoever may read labels can
-check a guess no faster than some hundred times a second.  Another digest for the same content
+It is scrypt (RFC 7914), salted with the name and the templating driver: a user who may read labels
+can check a guess no faster than some hundred times a second.  Another digest for the same content
 would replace every secret, and with it restart the tasks that use it.
 """
 

@@ -1,7 +1,7 @@
 """Runs scripts as root on one host, through one connection of the system's ssh.
 
 Scripts, their values and sudo's password travel on standard input, so that no command line has
-them.  Whatever a host prints is bounded here, and made harmless by whoever shows it.
+them.  Whatever a host prints is bounded here, and made harmless by the code that shows it.
 `stack.hosts.fleet` works on many.
 """
 

@@ -23,7 +23,7 @@ from typing import Any
 _SO_ATTACH_FILTER = 26
 _ROUND_S = 0.2
 _LAST_ROUNDS = 3
-"""Whoever was heard listens by then, but may have missed the packets so far."""
+"""A host that was heard listens by then, but may have missed the packets so far."""
 
 
 class Probe:

@@ -13,7 +13,7 @@ from stack.compose.source import open_file
 from tests.unit.stack.cli.command_line import Cli
 
 ROOT = Path(__file__).resolve().parents[4]
-TOO_LARGE = 1 << 40  # more than any memory: whoever reads it whole fails
+TOO_LARGE = 1 << 40  # more than any memory: reading it whole fails
 
 
 @pytest.fixture(autouse=True)

@@ -84,7 +84,7 @@ async def relay(api: Api, tmp_path: Path) -> AsyncIterator[DashboardRelay]:
 
 
 class Browser:
-    """Keeps the cookie, and sends it whoever asks for that."""
+    """Keeps the cookie, and sends it to any server that asks for it."""
 
     def __init__(self, session: aiohttp.ClientSession, relay: DashboardRelay) -> None:
         self.session = session
