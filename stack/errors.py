@@ -96,3 +96,8 @@ class TimedOut(NotConverged):
     """The timeout expired before the deployment ended."""
 
     exit_code = 5
+
+
+def reason_of(error: Exception) -> str:
+    """Return what an error of Python says, without the number and file name of an `OSError`."""
+    return getattr(error, "strerror", None) or str(error) or type(error).__name__

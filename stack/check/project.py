@@ -13,6 +13,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 import msgspec
 
 from stack.compose.tree import Mapping, Mark, Node, Scalar, Sequence, is_null
+from stack.engine_api.wording import counted
 
 _NUMBER = re.compile(r"[0-9]{1,19}")
 _PORTS = re.compile(r"([0-9]{1,5})-([0-9]{1,5})")
@@ -120,7 +121,7 @@ class ServicePart(Part):
         """The number of tasks, for messages."""
         if self.is_global:
             return "one task on every node"
-        return "1 task" if self.replicas == 1 else f"{self.replicas} tasks"
+        return counted(self.replicas, "task")
 
     @property
     def is_pinned(self) -> bool:

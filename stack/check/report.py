@@ -10,6 +10,7 @@ from typing import Any
 import msgspec
 
 from stack.check.rule import Finding, Severity
+from stack.engine_api.wording import counted
 
 
 def text_report(findings: Sequence[Finding]) -> str:
@@ -29,11 +30,7 @@ def summary(findings: Iterable[Finding]) -> str:
     counts = Counter(finding.severity for finding in findings)
     if not counts:
         return "no problems found: the project can run on several nodes"
-    parts = (
-        f"{counts[severity]} {severity.value}{'s' if counts[severity] != 1 else ''}"
-        for severity in Severity
-    )
-    return ", ".join(parts)
+    return ", ".join(counted(counts[severity], severity.value) for severity in Severity)
 
 
 def json_report(findings: Sequence[Finding]) -> str:

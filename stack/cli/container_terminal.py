@@ -16,6 +16,7 @@ from typing import Final
 from click.exceptions import Exit
 
 from stack.console.terminal import size
+from stack.engine.dial import write_all
 from stack.engine.payloads import Json
 from stack.engine.raw_stream import RawStream, wait_for_any
 from stack.engine_api.log_frames import STDERR, split_frames
@@ -153,19 +154,13 @@ def _printer(*, has_frames: bool) -> Callable[[bytes], None]:
     def write(data: bytes) -> None:
         nonlocal rest
         if not has_frames:
-            _write_all(sys.stdout.fileno(), data)
+            write_all(sys.stdout.fileno(), data)
             return
         frames, rest = split_frames(rest + data)
         for number, content in frames:
-            _write_all((sys.stderr if number == STDERR else sys.stdout).fileno(), content)
+            write_all((sys.stderr if number == STDERR else sys.stdout).fileno(), content)
 
     return write
-
-
-def _write_all(descriptor: int, data: bytes) -> None:
-    view = memoryview(data)
-    while view:
-        view = view[os.write(descriptor, view) :]
 
 
 @contextmanager

@@ -16,7 +16,7 @@ import msgspec
 from stack.compose.env_file import read_env_text
 from stack.compose.text_encoding import decode_text
 from stack.compose.tree import Mark, Notice
-from stack.errors import ComposeError
+from stack.errors import ComposeError, reason_of
 
 STDIN = "-"
 DEFAULT_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
@@ -99,8 +99,7 @@ def read_from_disk(path: str) -> bytes | None:
     except (FileNotFoundError, NotADirectoryError):
         return None
     except (OSError, ValueError) as error:
-        reason = getattr(error, "strerror", None) or str(error)
-        raise ComposeError(f"{path}: cannot read the file: {reason}") from None
+        raise ComposeError(f"{path}: cannot read the file: {reason_of(error)}") from None
 
 
 class FormerSource(msgspec.Struct, frozen=True):

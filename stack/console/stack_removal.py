@@ -10,6 +10,7 @@ from stack.deploy.lease import StackLease, author
 from stack.deploy.poller import Poller
 from stack.deploy.removal import remove_stack
 from stack.engine.client import EngineClient
+from stack.engine_api.wording import counted
 from stack.errors import EngineError
 from stack.translate.object_names import stack_label
 
@@ -21,8 +22,7 @@ def remove_stacks(
     poller = Poller()
     services = {stack: len(client.services({"label": stack_label(stack)})) for stack in stacks}
     listed = ", ".join(
-        f"{stack} ({number} service{'' if number == 1 else 's'})"
-        for stack, number in services.items()
+        f"{stack} ({counted(number, 'service')})" for stack, number in services.items()
     )
     confirm(f"Remove {listed} with all secrets, configs and networks?", yes=yes)
     for stack in stacks:

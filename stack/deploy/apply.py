@@ -11,8 +11,9 @@ from stack.deploy.events import ObjectEvent, ScaleEvent
 from stack.deploy.file_versions import rename_credential_spec
 from stack.deploy.plan import ObservedStack, Step, updated_spec
 from stack.engine.client import EngineClient
-from stack.engine.payloads import FileKind, Json, copied
+from stack.engine.payloads import FileKind, Json
 from stack.errors import OutOfSequence
+from stack.translate.json_members import plain
 
 
 class Applied(msgspec.Struct, frozen=True):
@@ -153,7 +154,7 @@ def file_ids(observed: ObservedStack) -> dict[FileKind, dict[str, str]]:
 
 def with_file_ids(spec: Json, ids: Mapping[FileKind, Mapping[str, str]]) -> Json:
     """Return a service's spec with the IDs of its secrets and configs."""
-    spec = copied(spec)
+    spec = plain(spec)
     container = spec["TaskTemplate"]["ContainerSpec"]
     for secret in container.get("Secrets", ()):
         secret["SecretID"] = ids["secret"][secret["SecretName"]]

@@ -19,7 +19,7 @@ from stack.compose.builds import Build
 from stack.deploy.image_digests import Distribution, has_registry, image_of, with_digest
 from stack.deploy.step_images import step_specs, with_step_images
 from stack.engine.endpoint import Endpoint
-from stack.errors import StackError, UsageError
+from stack.errors import StackError, UsageError, reason_of
 from stack.translate.object_names import full_image
 from stack.translate.stack_spec import StackSpec
 
@@ -180,8 +180,7 @@ def _docker(arguments: list[str], build: Build, engine: Endpoint, output: int) -
     except FileNotFoundError:
         raise UsageError(_NO_DOCKER) from None
     except (OSError, ValueError) as error:  # a variable is too long, or has a null byte
-        reason = getattr(error, "strerror", None) or error
         raise UsageError(
             f"services.{build.service}.build: cannot start docker with the project's variables "
-            f"and arguments: {reason}"
+            f"and arguments: {reason_of(error)}"
         ) from None

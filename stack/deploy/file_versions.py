@@ -13,9 +13,10 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 
 import msgspec
 
-from stack.engine.payloads import Json, Named, Service, copied
+from stack.engine.payloads import Json, Named, Service
 from stack.engine_api.content_digest import content_digest, versioned_name
 from stack.engine_api.well_known import CONTENT_LABEL, VERSION_LABEL
+from stack.translate.json_members import plain
 from stack.translate.stack_spec import StackSpec
 
 Files = Mapping[str, Named]
@@ -123,7 +124,7 @@ def _renamed(before: Iterable[Json], after: Iterable[Json]) -> dict[str, str]:
 
 
 def _referring(spec: Json, names: Mapping[str, Mapping[str, str]]) -> Json:
-    spec = copied(spec)
+    spec = plain(spec)
     container = spec["TaskTemplate"]["ContainerSpec"]
     for kind, renamed in names.items():
         references = container.get(f"{kind}s", ())

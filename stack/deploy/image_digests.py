@@ -12,13 +12,15 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from copy import deepcopy
 from typing import Literal
 
 import msgspec
 
 from stack.deploy.plan import ObservedStack
 from stack.engine.client import EngineClient
-from stack.engine.payloads import Json, copied
+from stack.engine.payloads import Json
 from stack.engine_api.login_advice import login_advice
 from stack.engine_api.well_known import IMAGE_LABEL
 from stack.errors import EngineError, StackError
@@ -86,14 +88,15 @@ def resolve_images(
         for spec in services
         if _needs_lookup(spec, observed, resolve)
     }
-    results = _look_up_all(tuple(dict.fromkeys(queries.values())), lookup)
+    with ThreadPoolExecutor(_PARALLEL_LOOKUPS) as pool:
+        results = {one: pool.submit(lookup, *one) for one in dict.fromkeys(queries.values())}
     warnings: list[str] = []
     refused: list[str] = []
     unbuilt: list[str] = []
     pinned = []
     for spec in services:
         query = queries.get(spec["Name"])
-        result = results[query] if query else None
+        result = results[query].result() if query else None
         if isinstance(result, Distribution):
             spec = with_digest(spec, result)  # noqa: PLW2901 - the same service
         elif result is not None:
@@ -114,17 +117,6 @@ def resolve_images(
         pinned.append(spec)
     texts = (tuple(dict.fromkeys(found)) for found in (warnings, refused, unbuilt))
     return Resolved(tuple(pinned), *texts)
-
-
-def _look_up_all(
-    queries: tuple[tuple[str, str], ...], lookup: Lookup
-) -> dict[tuple[str, str], LookupResult]:
-    if not queries:
-        return {}
-    from concurrent.futures import ThreadPoolExecutor  # slow to import
-
-    with ThreadPoolExecutor(_PARALLEL_LOOKUPS) as pool:
-        return dict(zip(queries, pool.map(lambda q: lookup(*q), queries), strict=True))
 
 
 def registry_lookup(open_client: Callable[[], EngineClient], stack: str) -> Lookup:
@@ -227,7 +219,7 @@ def _needs_lookup(spec: Json, observed: ObservedStack, resolve: ResolveImage) ->
 
 def with_digest(spec: Json, known: Distribution) -> Json:
     """Pin the image of a service, and its platforms unless the spec names some."""
-    spec = copied(spec)
+    spec = deepcopy(spec)
     template = spec["TaskTemplate"]
     template["ContainerSpec"]["Image"] = pinned_image(image_of(spec), known.digest)
     if known.platforms:

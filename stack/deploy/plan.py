@@ -15,9 +15,10 @@ import msgspec
 from stack.deploy.events import Action, Kind, ObjectEvent
 from stack.deploy.file_versions import base_of, is_version_of, rename_credential_spec, with_versions
 from stack.deploy.step_images import with_running_images
-from stack.engine.payloads import FileKind, Json, Named, Service, copied
+from stack.engine.payloads import FileKind, Json, Named, Service
 from stack.engine_api.extensions import dependencies_of, routes_of
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
+from stack.translate.json_members import plain
 from stack.translate.object_names import full_image, pinned_image
 from stack.translate.stack_spec import StackSpec
 
@@ -224,7 +225,7 @@ def updated_spec(current: Service, spec: Json) -> Json:
     digest that was pinned when the same image was deployed: without them an unchanged file would
     restart tasks.
     """
-    spec = copied(spec)
+    spec = plain(spec)
     template = current["Spec"].get("TaskTemplate", {})
     spec["TaskTemplate"]["ForceUpdate"] = template.get("ForceUpdate", 0)
     running = template.get("ContainerSpec", {}).get("Image", "")
@@ -265,7 +266,7 @@ def comparable(spec: Json, names: Mapping[str, str]) -> object:
     Secrets and configs are compared by name, as new content gets a new name.  A spec that was
     restored by a rollback may have their former names; `names` has the present ones by ID.
     """
-    spec = copied(spec)
+    spec = plain(spec)
     template = spec.get("TaskTemplate") or {}
     container = template.get("ContainerSpec") or {}
     if container.get("Isolation") == "default":

@@ -9,6 +9,7 @@ from stack.deploy.progress import has_ended
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Node, node_name
 from stack.engine_api.well_known import REBALANCE_LABEL
+from stack.engine_api.wording import counted
 from stack.errors import NotConverged, OutOfSequence, StackError
 
 
@@ -31,7 +32,7 @@ def wait_until_empty(
             count = sum(1 for task in left if task.get("NodeID") == node_id)
             if reported.get(node_id) != count:
                 reported[node_id] = count
-                report(f"{name}: {count} task{'' if count == 1 else 's'} left")
+                report(f"{name}: {counted(count, 'task')} left")
         return not left
 
     def why() -> str:
@@ -77,8 +78,7 @@ def wait_until_balanced(
         progress = client.cluster().get("StackyardRebalancing") or {}
         if progress.get("Request") != request:
             return False
-        moved, message = progress.get("Moved", 0), progress.get("Message", "")
-        count = f"{moved} task{'' if moved == 1 else 's'}"
+        count, message = counted(progress.get("Moved", 0), "task"), progress.get("Message", "")
         if progress["State"] == "stopped":
             raise NotConverged(f"stopped after {count}: {message}")
         is_done = bool(progress["State"] == "done")

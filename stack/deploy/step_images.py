@@ -9,8 +9,9 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Iterator, Mapping
 
-from stack.engine.payloads import Json, Service, copied
+from stack.engine.payloads import Json, Service
 from stack.engine_api.well_known import EXTENSION_LABEL, IMAGE_LABEL
+from stack.translate.json_members import plain
 from stack.translate.object_names import full_image, pinned_image
 
 
@@ -55,7 +56,7 @@ def with_running_images(spec: Json, running: Json) -> Json:
 def _changed(spec: Json, images: Mapping[int, str]) -> Json:
     if not any(images.values()):
         return spec
-    spec = copied(spec)
+    spec = plain(spec)
     document = json.loads(spec["Labels"][EXTENSION_LABEL])
     for number, image in images.items():
         if image:

@@ -18,7 +18,6 @@ from urllib.parse import quote, urlencode
 from stack.engine.endpoint import DOCKER_SOCKET, STACKD_SOCKET, Endpoint, find_endpoint
 from stack.engine.http_connection import HttpError, Response, exchange
 from stack.engine.transport import open_socket
-from stack.engine_api.timestamps import unix_time_of_date
 from stack.errors import (
     Conflict,
     EngineError,
@@ -26,6 +25,7 @@ from stack.errors import (
     NotFound,
     OutOfSequence,
     Unavailable,
+    reason_of,
 )
 
 if TYPE_CHECKING:
@@ -36,7 +36,6 @@ NEWEST_API = (1, 50)
 _BAD_REQUEST = 400
 _SHOWN = 300  # characters of a response that is not an API error
 _BYTES = "application/octet-stream"
-_HEADERS = {"Host": "stack", "User-Agent": "stackyard"}
 
 _COMMANDS = {
     "swarm init": "cluster init",
@@ -58,7 +57,8 @@ class Connection:
         self.endpoint = endpoint
         self._prefix = ""
         self._offered: str | None = None  # the newest version in the server's last response
-        self._ahead_s: float | None = None  # the server's time, less this process's monotonic one
+        self._date = ""  # of the server's last response
+        self._date_at_s = 0.0  # when that arrived, by this process's monotonic clock
         self._socket: socket | None = None
         self.default_headers: Mapping[str, str] = {}
 
@@ -92,11 +92,15 @@ class Connection:
 
         Times of the API are compared with this one: the clock of this machine may differ.
         """
-        if self._ahead_s is None:
+        from email.utils import parsedate_to_datetime  # slow to import
+
+        if not self._date_at_s:
             self._exchange("GET", "/_ping", None, None)
-        if self._ahead_s is None:  # the server sends no time: this machine's has to do
-            self._ahead_s = time.time() - time.monotonic()  # noqa: TID251
-        return time.monotonic() + self._ahead_s
+        try:
+            sent_at_s = parsedate_to_datetime(self._date).timestamp()
+        except ValueError:  # the server sends no time: this machine's has to do
+            return time.time()  # noqa: TID251
+        return sent_at_s + time.monotonic() - self._date_at_s
 
     def request(
         self,
@@ -237,33 +241,21 @@ class Connection:
         try:
             response, data = self._send(method, target, payload, headers)
         except (HttpError, OSError) as error:
-            # The server may have closed an idle connection; a GET is safe to repeat.
-            if not (reused and method == "GET"):
-                raise self._unreachable(error) from None
-            try:
-                response, data = self._send(method, target, payload, headers)
-            except (HttpError, OSError) as again:
-                raise self._unreachable(again) from None
+            # The server may have closed an idle connection; a GET is safe to repeat on a new one.
+            if reused and method == "GET":
+                return self._exchange(method, target, body, more_headers)
+            raise self._unreachable(error) from None
         self._offered = response.headers.get("api-version")
-        self._note_time(response)
+        self._date, self._date_at_s = response.headers.get("date", ""), time.monotonic()
         if response.status >= _BAD_REQUEST:
             raise _error(response.status, data)
         return _decode(response.headers.get("content-type", ""), data)
-
-    def _note_time(self, response: Response) -> None:
-        try:
-            sent_at = unix_time_of_date(response.headers.get("date", ""))
-        except ValueError:
-            return
-        self._ahead_s = sent_at - time.monotonic()
 
     def _encoded(
         self, method: str, body: object, more_headers: Mapping[str, str] | None = None
     ) -> tuple[dict[str, str], bytes | None]:
         """Return the headers and the body of a request as they are sent."""
-        headers = {**_HEADERS, **self.default_headers, **(more_headers or {})}
-        if self.endpoint.token:
-            headers["Authorization"] = f"Bearer {self.endpoint.token}"
+        headers = {**self.endpoint.headers, **self.default_headers, **(more_headers or {})}
         if isinstance(body, bytes):
             headers["Content-Type"] = _BYTES
             return headers, body
@@ -290,8 +282,7 @@ class Connection:
         return response, data
 
     def _unreachable(self, error: Exception) -> EngineUnreachable:
-        endpoint = self.endpoint
-        reason = getattr(error, "strerror", None) or str(error) or type(error).__name__
+        endpoint, reason = self.endpoint, reason_of(error)
         if endpoint.scheme == "ssh":
             return EngineUnreachable(f"cannot connect to {endpoint.url}: {reason}")
         if endpoint.scheme == "unix" and isinstance(error, PermissionError):

@@ -40,6 +40,7 @@ from stack.engine.http_connection import HttpError, Response, exchange
 from stack.engine.transport import open_socket
 from stack.engine_api.cookies import cookie_value
 from stack.engine_api.well_known import CSRF_HEADER, PAGE_HEADER
+from stack.errors import reason_of
 
 _HERE: Final = ("127.0.0.1", "localhost", "::1")
 _TIMEOUT_S: Final = 60.0
@@ -64,9 +65,6 @@ link was on another page, as in a terminal that is a web page itself."""
 
 class DashboardRelay(ThreadingHTTPServer):
     """A server for one browser user on 127.0.0.1; `serve_forever` answers requests."""
-
-    daemon_threads = True
-    allow_reuse_address = True
 
     def __init__(self, endpoint: Endpoint, port: int = 0) -> None:
         """Listen on a port, by default a free one, for requests to the API at `endpoint`.
@@ -131,11 +129,6 @@ def _user_behind(port: int, own_port: int) -> int | None:
     return None
 
 
-def _reason_of(error: Exception) -> str:
-    """Return why a connection failed."""
-    return getattr(error, "strerror", None) or str(error) or type(error).__name__
-
-
 class _Upstream:
     """Connections to the API.
 
@@ -145,6 +138,7 @@ class _Upstream:
 
     def __init__(self, endpoint: Endpoint) -> None:
         self.endpoint = endpoint
+        self._headers = {**endpoint.headers, PAGE_HEADER: "1"}
         self._idle: list[socket.socket] = []
         self._is_opening = False
         self._failure = ""  # of the last attempt to open one
@@ -162,7 +156,7 @@ class _Upstream:
         opened = self._idle_connection() or self._open()
         opened.settimeout(_TIMEOUT_S)  # a stream before may have had none
         payload = None if method == "GET" else body
-        return exchange(opened, method, target, {**self._headers(), **headers}, payload), opened
+        return exchange(opened, method, target, {**self._headers, **headers}, payload), opened
 
     def take_back(self, response: Response, opened: socket.socket) -> None:
         """Keep the connection of a response that was read to its end, or close it."""
@@ -178,12 +172,6 @@ class _Upstream:
         with self._changed:
             while self._idle:
                 self._idle.pop().close()
-
-    def _headers(self) -> dict[str, str]:
-        headers = {"Host": "stack", "User-Agent": "stackyard", PAGE_HEADER: "1"}
-        if self.endpoint.token:
-            headers["Authorization"] = f"Bearer {self.endpoint.token}"
-        return headers
 
     def _idle_connection(self) -> socket.socket | None:
         """Return an idle connection, None if the caller is to open one.
@@ -210,10 +198,10 @@ class _Upstream:
         try:
             opened = open_socket(self.endpoint)
             if self.endpoint.scheme == "ssh":  # it is open when there is an answer
-                exchange(opened, "GET", "/_ping", self._headers()).read()
+                exchange(opened, "GET", "/_ping", self._headers).read()
             return opened
         except (HttpError, OSError) as error:
-            failure = _reason_of(error)
+            failure = reason_of(error)
             raise
         finally:
             with self._changed:
@@ -365,9 +353,7 @@ class _Handler(BaseHTTPRequestHandler):
             response, opened = upstream.request(self.command, self.path, headers, body)
         except (HttpError, OSError) as error:
             where = upstream.endpoint.url
-            return self._refuse(
-                HTTPStatus.BAD_GATEWAY, f"cannot reach {where}: {_reason_of(error)}"
-            )
+            return self._refuse(HTTPStatus.BAD_GATEWAY, f"cannot reach {where}: {reason_of(error)}")
         try:
             if urlsplit(self.path).path == _SESSION:
                 return self._send_session(response)

@@ -27,13 +27,16 @@ def connect_streams(source: int, sink: int, opened: socket.socket) -> None:
     # A daemon thread, as waiting for input must not keep the process alive.
     sending = threading.Thread(target=_send_all, args=(source, opened), daemon=True)
     sending.start()
-    while data := opened.recv(_CHUNK_BYTES):
-        view = memoryview(data)
-        try:
-            while view:
-                view = view[os.write(sink, view) :]
-        except BrokenPipeError:
-            return
+    with suppress(BrokenPipeError):
+        while data := opened.recv(_CHUNK_BYTES):
+            write_all(sink, data)
+
+
+def write_all(descriptor: int, data: bytes) -> None:
+    """Write to a file descriptor, which may take only a part at a time."""
+    view = memoryview(data)
+    while view:
+        view = view[os.write(descriptor, view) :]
 
 
 def _send_all(source: int, opened: socket.socket) -> None:

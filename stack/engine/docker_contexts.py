@@ -11,10 +11,11 @@ import json
 import os
 import pwd
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from stack.errors import UsageError
+from stack.errors import UsageError, reason_of
 
 DEFAULT = "default"
 """The context that stands for DOCKER_HOST or the local API. It is not stored."""
@@ -49,7 +50,7 @@ def current_context(environment: Mapping[str, str]) -> str:
         return ""
     except (OSError, ValueError, TypeError, RecursionError) as error:
         raise UsageError(
-            f"{path}: cannot read the current context: {_reason(error)}: repair the file, or "
+            f"{path}: cannot read the current context: {reason_of(error)}: repair the file, or "
             "choose a target with --context or -H"
         ) from None
     return name or ""
@@ -79,7 +80,7 @@ def read_context(name: str, environment: Mapping[str, str]) -> StoredEndpoint:
             f"context {name!r} not found in {directory}: 'docker context ls' lists the contexts"
         ) from None
     except (OSError, ValueError, TypeError, RecursionError) as error:
-        raise UsageError(f"context {name!r} is invalid: {path}: {_reason(error)}") from None
+        raise UsageError(f"context {name!r} is invalid: {path}: {reason_of(error)}") from None
     certificates = f"{directory}/tls/{identity}/docker"
     has_material = os.path.isdir(certificates)  # noqa: PTH112 - never raises
     return StoredEndpoint(
@@ -89,19 +90,12 @@ def read_context(name: str, environment: Mapping[str, str]) -> StoredEndpoint:
 
 def context_names(environment: Mapping[str, str]) -> list[str]:
     """The names of all contexts in order; unreadable ones are left out."""
-    directory = f"{config_directory(environment)}/contexts/meta"
     names = [DEFAULT]
-    try:
-        for context in Path(directory).iterdir():
-            try:
-                name = _member(json.loads((context / "meta.json").read_bytes()), "Name")
-            except (OSError, ValueError, TypeError, RecursionError):
-                continue
-            if isinstance(name, str):
-                names.append(name)
-    except OSError:
-        pass
-    return sorted(names)
+    with suppress(OSError):
+        for path in Path(config_directory(environment)).glob("contexts/meta/*/meta.json"):
+            with suppress(OSError, ValueError, TypeError, RecursionError):
+                names.append(_member(json.loads(path.read_bytes()), "Name"))
+    return sorted(name for name in names if isinstance(name, str))
 
 
 def _home(environment: Mapping[str, str]) -> str:
@@ -125,7 +119,3 @@ def _member(parent: Any, name: str) -> Any:
         raise TypeError("expected a JSON object")
     found = [value for key, value in parent.items() if key.lower() == name.lower()]
     return found[-1] if found else None
-
-
-def _reason(error: Exception) -> str:
-    return getattr(error, "strerror", None) or str(error)

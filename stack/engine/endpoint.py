@@ -44,6 +44,12 @@ class Endpoint:
         port = f":{self.port}" if self.port else ""
         return f"{self.scheme}://{user}{host}{port}{self.path}"
 
+    @property
+    def headers(self) -> dict[str, str]:
+        """The headers of every request to it."""
+        login = {"Authorization": f"Bearer {self.token}"} if self.token else {}
+        return {"Host": "stack", "User-Agent": "stackyard", **login}
+
     def __repr__(self) -> str:
         """Omit the token."""
         return f"Endpoint({self.scheme}, {self.address}, {self.port})"

@@ -36,15 +36,13 @@ def log_lines(
     contents = _frames(chunks) if framed else _plain(chunks)
     for arrived in contents:
         lines = []
-        known, ids, timestamp = None, ("", "", ""), ""
+        timestamp = ""
         for stream, content in arrived:
             first, _, text = content.partition(b" ")
             if timestamps:
                 timestamp = first.decode(errors="replace")
                 first, _, text = text.partition(b" ")
-            if first != known:
-                known, ids = first, _ids(first)
-            lines.append(LogLine(*ids, timestamp, text, stream == STDERR))
+            lines.append(LogLine(*_ids(first), timestamp, text, stream == STDERR))
         if lines:
             yield lines
 

@@ -2,22 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Any, Literal, NotRequired, TypedDict, TypeVar
+from typing import Any, Literal, NotRequired, TypedDict
 
 Json = dict[str, Any]
 """A JSON object without a type of its own, such as a service's spec."""
-
-
-J = TypeVar("J")
-
-
-def copied(value: J) -> J:
-    """Copy JSON values, several times as fast as `copy.deepcopy`."""
-    if isinstance(value, dict):
-        return {name: copied(member) for name, member in value.items()}  # type: ignore[return-value]
-    if isinstance(value, list):
-        return [copied(member) for member in value]  # type: ignore[return-value]
-    return value
 
 
 FileKind = Literal["secret", "config"]

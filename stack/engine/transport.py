@@ -38,7 +38,11 @@ def open_socket(endpoint: Endpoint) -> socket.socket:
         opened = open_ssh(endpoint)
         opened.settimeout(_TIMEOUT_S)
         return opened
-    return _tcp_socket(endpoint, tls_context(endpoint) if endpoint.tls else None)
+    context = tls_context(endpoint) if endpoint.tls else None
+    opened = socket.create_connection((endpoint.address, endpoint.port), _TIMEOUT_S)
+    opened.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    # `wrap_socket` takes the socket over, and closes it if the handshake fails.
+    return context.wrap_socket(opened, server_hostname=endpoint.address) if context else opened
 
 
 def _unix_socket(path: str) -> socket.socket:
@@ -50,18 +54,6 @@ def _unix_socket(path: str) -> socket.socket:
         opened.close()
         raise
     return opened
-
-
-def _tcp_socket(endpoint: Endpoint, context: ssl.SSLContext | None) -> socket.socket:
-    opened = socket.create_connection((endpoint.address, endpoint.port), _TIMEOUT_S)
-    opened.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    if context is None:
-        return opened
-    try:
-        return context.wrap_socket(opened, server_hostname=endpoint.address)
-    except OSError:
-        opened.close()
-        raise
 
 
 def tls_context(endpoint: Endpoint) -> ssl.SSLContext:

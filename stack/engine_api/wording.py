@@ -1,4 +1,4 @@
-"""Formats byte sizes and long lists of names for the messages of client and daemon."""
+"""Formats byte sizes, numbers of things and long lists of names for client and daemon."""
 
 from __future__ import annotations
 
@@ -19,3 +19,8 @@ def name_some(names: Iterable[str], most: int) -> str:
     listed = list(names)
     shown = ", ".join(listed[:most])
     return f"{shown} and {len(listed) - most} more" if len(listed) > most else shown
+
+
+def counted(number: int, noun: str) -> str:
+    """Return a number with its noun: "1 task", "2 tasks"."""
+    return f"{number} {noun}{'' if number == 1 else 's'}"

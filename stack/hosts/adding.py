@@ -9,22 +9,20 @@ from __future__ import annotations
 import contextlib
 import ipaddress
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient
+from stack.engine.payloads import Json, Node, node_name
 from stack.engine_api.well_known import ENCRYPT_LABEL
 from stack.errors import StackError
 from stack.hosts.destination import SSH_LABEL, Destination, address_of
 from stack.hosts.fleet import Fleet, destinations_of
 from stack.hosts.host import Host, HostError
-from stack.hosts.nodes import change_spec, name_of
+from stack.hosts.nodes import change_spec
 from stack.hosts.package import Packages
 from stack.hosts.ports import CONTROL, VOLUMES, Peer, Ports, Trial
 from stack.hosts.steps import apt_step, checked_address, membership, node_of, step
-
-if TYPE_CHECKING:
-    from stack.engine.payloads import Json, Node
 
 
 class Request(NamedTuple):
@@ -117,7 +115,7 @@ class Addition:
         ready = [node for node in nodes if node["Status"]["State"] == "ready"]
         self._others = [known[n["ID"]] for n in ready if not known[n["ID"]].host]
         self._addresses = [peer.address for peer in known.values()]
-        taken = {known[node["ID"]].address: name_of(node) for node in ready}
+        taken = {known[node["ID"]].address: node_name(node) for node in ready}
         for host in self._newcomers():
             address = self._peers[host].address
             if taken.setdefault(address, host.name) is not host.name:
@@ -249,7 +247,7 @@ class Addition:
 
         late = HostError("it has joined, but is not ready: see 'stack cluster doctor'")
         Poller().wait_until(is_ready, lambda: late, self._request.timeout_s)
-        host.say(f"ready: {role} {name_of(node)} at {self._peers[host].address}")
+        host.say(f"ready: {role} {node_name(node)} at {self._peers[host].address}")
 
     def _client_of(self, host: Host) -> EngineClient:
         self._allow_login(host)
@@ -280,4 +278,4 @@ def _peer_of(node: Node) -> Peer:
     port = (node.get("ManagerStatus") or {}).get("Addr", "").rpartition(":")[2]
     control = f"{port}/tcp" if port.isdecimal() else CONTROL
     address = checked_address(address_of(node))
-    return Peer(name_of(node), address, bool(port), node_id=node["ID"], control=control)
+    return Peer(node_name(node), address, bool(port), node_id=node["ID"], control=control)

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from stack.engine.endpoint import Endpoint
+from stack.engine.payloads import Node
 from stack.errors import UsageError
-
-if TYPE_CHECKING:
-    from stack.engine.payloads import Node
 
 SSH_LABEL: Final = "com.stackyard.ssh"
 """On a node: its destination, as ``stack node add`` was given it."""

@@ -7,16 +7,14 @@ import threading
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, Self, TypeVar
+from typing import Final, Self, TypeVar
 
+from stack.engine.client import EngineClient
 from stack.engine.endpoint import STACKD_SOCKET
+from stack.engine.payloads import Node
 from stack.errors import StackError
 from stack.hosts.destination import THIS_HOST, Destination, remembered_destination
 from stack.hosts.host import Host, LoginRefused
-
-if TYPE_CHECKING:
-    from stack.engine.client import EngineClient
-    from stack.engine.payloads import Node
 
 AT_ONCE: Final = 8
 """Below the ten logins at a time that a jump host's sshd accepts by default."""

@@ -1,22 +1,13 @@
-"""Reads and changes the nodes that hosts are, through the API."""
+"""Changes the nodes that hosts are, through the API."""
 
 from __future__ import annotations
 
 import contextlib
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
 
 from stack.deploy.poller import Poller
+from stack.engine.client import EngineClient
 from stack.errors import OutOfSequence, StackError
-
-if TYPE_CHECKING:
-    from stack.engine.client import EngineClient
-    from stack.engine.payloads import Node
-
-
-def name_of(node: Node) -> str:
-    """Return the name that a node reports, else its ID."""
-    return str((node.get("Description") or {}).get("Hostname") or node["ID"])
 
 
 def change_spec(

@@ -7,18 +7,17 @@ import secrets
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
+from stack.engine.payloads import Json
 from stack.engine_api.well_known import (
     DEFAULT_ENCRYPTION_PORT,
     ENCRYPT_LABEL,
     ENCRYPTION_PORT_LABEL,
 )
+from stack.engine_api.wording import name_some
 from stack.hosts.host import Host, HostError
 from stack.hosts.steps import step
-
-if TYPE_CHECKING:
-    from stack.engine.payloads import Json
 
 CONTROL: Final = "2377/tcp"
 VOLUMES: Final = "2378/tcp"
@@ -120,7 +119,7 @@ class Trial:
                     is_needed = port in (self._ports.needed, to.is_manager and to.control)
                     by = " by its own firewall" * (f"{source.address} {port}" in sources)
                     closed[is_needed].append(f"{port} from {source.address} to {to.address}{by}")
-        error, warning = (_listed(closed[is_needed]) for is_needed in (True, False))
+        error, warning = (name_some(closed[is_needed], 4) for is_needed in (True, False))
         return (
             error and f"closed: {error}: open that, at the provider or on the host",
             warning and f"closed, and needed by later managers, networks or backups: {warning}",
@@ -137,7 +136,3 @@ class Trial:
                     yield port
             elif to in arrivals and f"{source.address} {port}" not in arrivals[to].heard:
                 yield port
-
-
-def _listed(items: list[str], most: int = 4) -> str:
-    return ", ".join(items[:most]) + f" and {len(items) - most} more" * (len(items) > most)

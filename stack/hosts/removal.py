@@ -5,11 +5,12 @@ from __future__ import annotations
 import contextlib
 import re
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Self
+from typing import Self
 
 from stack.deploy.poller import Poller
 from stack.deploy.rebalancing import wait_until_empty
 from stack.engine.client import EngineClient
+from stack.engine.payloads import Json, Node, node_name
 from stack.errors import NotFound, StackError, Unavailable, UsageError
 from stack.hosts.destination import (
     SSH_LABEL,
@@ -20,11 +21,8 @@ from stack.hosts.destination import (
 )
 from stack.hosts.fleet import Fleet, destinations_of
 from stack.hosts.host import Host, HostError
-from stack.hosts.nodes import change_spec, name_of
+from stack.hosts.nodes import change_spec
 from stack.hosts.steps import apt_step, checked_address, membership, node_of, step
-
-if TYPE_CHECKING:
-    from stack.engine.payloads import Json, Node
 
 
 class Removal:
@@ -126,7 +124,7 @@ class Removal:
         fleet.each(self.hosts, uninstall)
 
     def _destination(self, name: str, nodes: Sequence[Node]) -> Destination:
-        named = [node["ID"] for node in nodes if name in (node["ID"], name_of(node))]
+        named = [node["ID"] for node in nodes if name in (node["ID"], node_name(node))]
         if "@" in name:  # whatever a node calls itself
             return parse_destination(name)
         if len(named) > 1:
@@ -140,7 +138,7 @@ class Removal:
             is_there = self._destinations.get(node["ID"]) == host.destination
             if is_there and not swarm and node["Status"]["State"] == "ready":
                 raise HostError(
-                    f"it is in no cluster, while node {name_of(node)} is ready: ssh on this machine"
+                    f"it is in no cluster, while node {node_name(node)} is ready: ssh on this machine"
                     f" may take that name for another host; see the node's label {SSH_LABEL}"
                 )
             if is_there and swarm.get("NodeID", node["ID"]) == node["ID"]:
@@ -155,13 +153,13 @@ class Removal:
         ]
         if not managers:
             raise StackError(
-                f"{', '.join(map(name_of, self._staying))} would have no manager: name them too, or"
+                f"{', '.join(map(node_name, self._staying))} would have no manager: name them too, or"
                 " run 'stack node promote' first"
             )
         reached = (self._destinations.get(node["ID"]) for node in managers)
         self._successor = next((one for one in reached if one and one != THIS_HOST), None)
         if self._successor is None:
-            raise StackError(f"this manager is to go: run the command on {name_of(managers[0])}")
+            raise StackError(f"this manager is to go: run the command on {node_name(managers[0])}")
         self._client = EngineClient(self._successor.endpoint)
 
     def _drain(
@@ -217,7 +215,7 @@ def _require_majority(staying: Sequence[Node]) -> None:
     if away and 2 * len(away) >= len(managers):
         raise StackError(
             f"the other managers would have no majority: first bring back or demote"
-            f" {', '.join(map(name_of, away))}"
+            f" {', '.join(map(node_name, away))}"
         )
 
 

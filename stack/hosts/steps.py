@@ -4,17 +4,14 @@ from __future__ import annotations
 
 import ipaddress
 import json
+from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from stack.deploy.poller import Poller
+from stack.engine.payloads import Json, Node
 from stack.hosts.destination import THIS_HOST, remembered_destination
 from stack.hosts.host import Host, HostError
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from stack.engine.payloads import Json, Node
 
 _STEPS: Final = Path(__file__).with_suffix(".sh").read_text()
 _APT_TIMEOUT_S: Final = 3600.0

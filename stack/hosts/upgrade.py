@@ -9,20 +9,17 @@ from __future__ import annotations
 import contextlib
 import time
 from collections.abc import Callable, Collection, Iterator
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from stack.engine.client import EngineClient
+from stack.engine.payloads import Node
 from stack.errors import EngineError, EngineUnreachable, StackError
 from stack.hosts.destination import SSH_LABEL, address_of, parse_destination
-from stack.hosts.fleet import destinations_of
+from stack.hosts.fleet import Fleet, destinations_of
 from stack.hosts.host import HostError
 from stack.hosts.installed import Installed, installed_on
+from stack.hosts.package import Packages
 from stack.hosts.upgrade_order import Member, member_of, obstacle, steps
-
-if TYPE_CHECKING:
-    from stack.engine.client import EngineClient
-    from stack.engine.payloads import Node
-    from stack.hosts.fleet import Fleet
-    from stack.hosts.package import Packages
 
 HEARTBEAT_LABEL: Final = "com.stackyard.upgrade.heartbeat"
 """On the cluster while heartbeats are rarer: their usual period, for whichever run ends."""

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterable, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
-if TYPE_CHECKING:
-    from stack.engine.payloads import Node
+from stack.engine.payloads import Node, node_name
 
 
 class Member(NamedTuple):
@@ -40,7 +39,7 @@ def member_of(node: Node) -> Member:
         trouble = "has no stack-netd that answers"
     return Member(
         node["ID"],
-        str(description.get("Hostname") or node["ID"]),
+        node_name(node),
         "leader" if manager.get("Leader") else "manager" if manager else "worker",
         str(description.get("StackdVersion", "")),
         trouble,

@@ -11,7 +11,7 @@ from stack.engine.payloads import Json
 
 
 def plain(members: Mapping[str, Any] | msgspec.Struct) -> Json:
-    """Encode parts of the model, and turn tuples into lists, as the API returns them."""
+    """Return a copy as the API would: parts of the model are encoded, and tuples become lists."""
     encoded: Json = msgspec.json.decode(msgspec.json.encode(members))
     return encoded
 

@@ -14,6 +14,7 @@ from stack.console.option_groups import option_group
 from stack.console.output.rows import WORDS, Columns, Row, is_table
 from stack.console.output.terminal_table import terminal_table
 from stack.console.terminal import ellipsis, harmless, one_line, say, text_width, width
+from stack.engine_api.wording import counted
 from stack.errors import UsageError
 
 
@@ -202,5 +203,4 @@ def age(timestamp: str, now_s: float) -> str:
     if seconds < 1:
         return "less than a second ago"
     size, unit = next(one for one in reversed(_AGES) if seconds >= one[0])
-    count = seconds // size
-    return f"{count} {unit}{'' if count == 1 else 's'} ago"
+    return f"{counted(seconds // size, unit)} ago"

@@ -10,6 +10,7 @@ from stack.console.command_context import pass_client
 from stack.console.output.tables import Listing, list_options
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
+from stack.engine_api.wording import counted
 from stack.errors import StackError
 from stack.features.doctor.output import encryption_summary
 
@@ -53,4 +54,4 @@ def doctor(client: EngineClient, *, listing: Listing) -> None:
                 say(line)
     errors = sum(1 for one in found if one["Severity"] == "error")
     if errors:
-        raise StackError(f"{errors} {'error' if errors == 1 else 'errors'} found")
+        raise StackError(f"{counted(errors, 'error')} found")

@@ -59,9 +59,6 @@ class Target(Protocol):
 class PushRegistry(ThreadingHTTPServer):
     """The registry; it answers requests within its context."""
 
-    daemon_threads = True
-    allow_reuse_address = True
-
     def __init__(self, target: Target) -> None:
         self.target = target
         self.error: StackError | None = None  # why a blob could not be sent

@@ -6,7 +6,7 @@ import os
 import select
 import sys
 import time
-from collections.abc import Iterator, Sized
+from collections.abc import Iterator
 from contextlib import contextmanager
 
 import click
@@ -16,6 +16,7 @@ from stack.console.output.tables import Listing, format_options
 from stack.console.terminal import BOLD, DIM, YELLOW, is_capable, one_line, paint, size
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
+from stack.engine_api.wording import counted
 from stack.errors import EngineUnreachable, Unavailable
 from stack.features.usage.output import (
     GROUPS,
@@ -145,19 +146,17 @@ def _summary(usage: Json, view: _View) -> str:
         cpu = sum(task["CpuCores"] for task in tasks)
         memory = memory_text(sum(task["MemoryBytes"] for task in tasks))
         name = f"{view.stack}: " if view.stack else ""
-        return f"{clock}  {name}{_count(tasks, 'task')}  CPU {cpu * 100:.1f} %  memory {memory}"
+        return (
+            f"{clock}  {name}{counted(len(tasks), 'task')}  CPU {cpu * 100:.1f} %  memory {memory}"
+        )
     cpu, cores = (sum(node[key] for node in nodes) for key in ("CpuCores", "Cores"))
     used, total = (
         memory_text(sum(node[key] for node in nodes)) for key in ("MemoryBytes", "MemoryTotalBytes")
     )
     return (
-        f"{clock}  {_count(nodes, 'node')}, {_count(tasks, 'task')}  "
+        f"{clock}  {counted(len(nodes), 'node')}, {counted(len(tasks), 'task')}  "
         f"CPU {cpu:.1f} of {cores} cores  memory {used} of {total}"
     )
-
-
-def _count(found: Sized, word: str) -> str:
-    return f"{len(found)} {word}{'' if len(found) == 1 else 's'}"
 
 
 @contextmanager
