@@ -24,3 +24,12 @@ def name_some(names: Iterable[str], most: int) -> str:
 def counted(number: int, noun: str) -> str:
     """Return a number with its noun: "1 task", "2 tasks"."""
     return f"{number} {noun}{'' if number == 1 else 's'}"
+
+
+def float_text(value: float) -> str:
+    """Return a number as Go prints it: 1.0 is "1", 1e6 is "1e+06"."""
+    text = repr(value).removesuffix(".0")  # the fewest digits that identify the number, as in Go
+    if not 1e6 <= abs(value) < 1e16:  # in this range Go has an exponent, and Python has none
+        return text
+    digits = text.replace(".", "").strip("-0")
+    return f"{value:.{len(digits) - 1}e}"

@@ -237,7 +237,7 @@ def _first_of(name: str, arguments: list[Expression]) -> Expression:
         value: Value = None
         for argument in arguments:
             value = argument(run)
-            if is_true(value) == (name == "or") and not run.tries_all:
+            if is_true(value) == (name == "or"):
                 break
         return value
 

@@ -8,11 +8,10 @@ from dataclasses import dataclass
 from typing import Final
 
 from stack.engine_api.go_template.values import Record, UnfitValue, Value, kind, to_bytes
+from stack.engine_api.wording import float_text
 
 MAX_LENGTH: Final = 4_000_000
 """What one call may make, in characters."""
-
-_EXPONENT_FROM: Final = 6  # from here on a number is shown as 1e+06
 
 _VERB: Final = re.compile(
     r"%(?P<flags>[-+# 0]*)(?P<width>\d{1,6})?(?:\.(?P<precision>\d{0,6}))?"
@@ -200,7 +199,7 @@ def _integer(value: int, form: _Form) -> str | None:
 
 def _float(value: float, form: _Form) -> str | None:
     if form.verb in "vgG" and form.precision is None:
-        return _shortest(value)
+        return float_text(value)
     return _number(value, form, "g") if form.verb in "veEfFgG" else None
 
 
@@ -209,15 +208,3 @@ def _number(value: float, form: _Form, plain: str) -> str:
     verb, flags = (plain, form.flags.strip("+#")) if form.verb == "v" else (form.verb, form.flags)
     precision = "" if form.precision is None else f".{form.precision}"
     return f"%{flags}{form.width}{precision}{verb}" % value
-
-
-def _shortest(value: float) -> str:
-    """A number with as many digits as it needs."""
-    for digits in range(17):
-        text = f"{value:.{digits}e}"
-        if float(text) == value:
-            exponent = int(text.partition("e")[2])
-            if -4 <= exponent < _EXPONENT_FROM:
-                return f"{value:.{max(digits - exponent, 0)}f}"
-            return text
-    return repr(value)
