@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 
 import msgspec
 
-from stack.compose.tree import Mapping, Mark, Node, Scalar, Sequence, is_null
+from stack.compose.tree import Mapping, Mark, Node, Scalar, is_null, items_at, text_at
 from stack.engine_api.wording import counted
 
 _NUMBER = re.compile(r"[0-9]{1,19}")
@@ -44,8 +44,7 @@ class Part:
 
     def text(self, key: str) -> str:
         """A scalar as a string; "" if there is none."""
-        value = self.get(key)
-        return value.text if isinstance(value, Scalar) else ""
+        return text_at(self.node, key)
 
     def number(self, key: str) -> int | None:
         """A non-negative integer, also from a string; None if there is none."""
@@ -74,8 +73,7 @@ class Part:
 
     def items(self, key: str) -> Iterator[Part]:
         """The mappings in a list."""
-        value = self.get(key)
-        for index, item in enumerate(value.items if isinstance(value, Sequence) else ()):
+        for index, item in enumerate(items_at(self.node, key)):
             yield Part(item, Place(f"{self.at(key).path}[{index}]", item.mark))
 
     def texts(self, key: str) -> Iterator[tuple[str, Place]]:
@@ -83,7 +81,7 @@ class Part:
         value = self.get(key)
         if isinstance(value, Scalar):
             yield value.text, self.at(key)
-        for index, item in enumerate(value.items if isinstance(value, Sequence) else ()):
+        for index, item in enumerate(items_at(self.node, key)):
             if isinstance(item, Scalar):
                 yield item.text, Place(f"{self.at(key).path}[{index}]", item.mark)
 

@@ -6,7 +6,8 @@
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
+from graphlib import CycleError, TopologicalSorter
 
 from stack.compose.normalise import NAMESPACES
 from stack.compose.quantities import nano_cpus, size_bytes
@@ -95,13 +96,9 @@ def _entries(root: Mapping, kind: str) -> Iterator[tuple[str, Mapping]]:
             yield name, entry.value
 
 
-def _mark(node: Mapping, key: str) -> Mark:
-    entry = node.entries.get(key)
-    return entry.key_mark if entry else node.mark
-
-
 def _error(node: Mapping, path: str, key: str, problem: str) -> ComposeError:
-    return fail(_mark(node, key), f"{path}.{key}", problem)
+    entry = node.entries.get(key)
+    return fail(entry.key_mark if entry else node.mark, f"{path}.{key}", problem)
 
 
 def _check_origin(service: Mapping, path: str) -> None:
@@ -254,8 +251,7 @@ _LONG_NAMES = {
 }
 
 
-def _parsed(parse: object, text: str) -> object:
-    assert callable(parse)
+def _parsed(parse: Callable[[str], int], text: str) -> int | str:
     try:
         return parse(text)
     except ValueError:
@@ -263,22 +259,14 @@ def _parsed(parse: object, text: str) -> object:
 
 
 def _check_order(services: dict[str, Mapping]) -> None:
-    """Find dependency cycles by a depth-first search without recursion."""
-    done: set[str] = set()
-    for start, service in services.items():
-        chain = {start: iter(entries_at(service, "depends_on"))} if start not in done else {}
-        while chain:
-            following = next(chain[next(reversed(chain))], None)
-            if following is None:
-                done.add(chain.popitem()[0])
-            elif following in chain:
-                _fail_for_cycle(services, list(chain), following)
-            elif following not in done and following in services:
-                chain[following] = iter(entries_at(services[following], "depends_on"))
-
-
-def _fail_for_cycle(services: dict[str, Mapping], chain: list[str], name: str) -> None:
-    names = " -> ".join((*chain[chain.index(name) :], name))
-    last = chain[-1]
-    problem = f"dependency cycle: {names}"
-    raise fail(_mark(services[last], "depends_on"), f"services.{last}.depends_on", problem)
+    """Find dependency cycles."""
+    graph = TopologicalSorter[str](dict.fromkeys(services, ()))
+    for name, service in services.items():
+        for needed in entries_at(service, "depends_on"):
+            graph.add(needed, name)  # so that a cycle is told from the dependent on
+    try:
+        graph.prepare()
+    except CycleError as error:
+        cycle = error.args[1]
+        last, problem = cycle[-2], f"dependency cycle: {' -> '.join(cycle)}"
+        raise _error(services[last], f"services.{last}", "depends_on", problem) from None

@@ -137,22 +137,9 @@ _CONSTRAINT_KEYS = re.compile(
 )
 
 
-_FACTS = (
-    "node.id", "node.hostname", "node.ip", "node.role", "node.platform.os", "node.platform.arch",
-)  # fmt: skip
-
-
-def _is_plain(constraint: str) -> bool:
-    """Whether it is like ``node.role == manager``, so that no pattern has to be compiled."""
-    key, _, value = constraint.replace("!=", "==", 1).partition("==")
-    return key.strip(" ") in _FACTS and value.strip(" ").isalnum()
-
-
 def _placement(reader: Reader) -> Placement:
     constraints = reader.strings("constraints")
     for text in constraints:
-        if _is_plain(text):
-            continue
         match = _CONSTRAINT.fullmatch(text.strip())
         if match and not _CONSTRAINT_KEYS.fullmatch(match["key"]):  # managers check the syntax
             known = "node.id, .hostname, .ip, .role, .platform.os, .platform.arch, .labels.X"

@@ -22,6 +22,7 @@ from stack.compose.interpolation import (
 from stack.compose.tree import Mark, Notice
 from stack.errors import ComposeError
 
+_START = re.compile(r"^[ \t]*([^# \t\n])", re.MULTILINE)  # of a line that is no comment
 _KEY = re.compile(r"[ \t]*(?:export[ \t]+)?(?P<key>[\w.\-\[\]]+)[ \t]*(?P<sign>[=:]?)[ \t]*")
 # "*+" saves memory; Python 3.11.2, that of Debian 12, gets a lookahead inside it wrong
 _QUOTED = re.compile(r""" "(?:[^"\\]|\\.)*+" | '(?:[^'\\]|\\.)*+' """, re.DOTALL | re.VERBOSE)
@@ -84,14 +85,8 @@ def read_env_text(
         return fallback(name) if value is None and fallback else value
 
     position = 0
-    while position < len(text):
-        if text[position] in " \t\n":
-            position += 1
-            continue
-        if text[position] == "#":
-            position = _line_end(text, position)
-            continue
-        position = _assignment(text, position, file, lookup, values, doubts)
+    while start := _START.search(text, position):
+        position = _assignment(text, start.start(1), file, lookup, values, doubts)
     line, counted = 1, 0
     for use, doubt in doubts:
         line += text.count("\n", counted, use)

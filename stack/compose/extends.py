@@ -23,6 +23,7 @@ from stack.compose.tree import (
     entries_at,
     fail,
     is_null,
+    map_at,
     text_at,
     without,
 )
@@ -100,7 +101,7 @@ class Extender:
         chain: tuple[tuple[str, str], ...],
     ) -> Node:
         service = services[name].value
-        extends = _extends(service)
+        extends = map_at(service, "extends")
         if not isinstance(service, Mapping) or extends is None:
             return service
         path = f"services.{name}.extends"
@@ -133,8 +134,3 @@ class Extender:
         merged = merge_values(inherited, without(service, "extends"), _SERVICE, f"services.{name}")
         assert isinstance(merged, Mapping)
         return merged
-
-
-def _extends(service: Node) -> Mapping | None:
-    value = service.get("extends") if isinstance(service, Mapping) else None
-    return value if isinstance(value, Mapping) and not is_null(value) else None

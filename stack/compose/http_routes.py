@@ -8,8 +8,6 @@ from stack.compose.reader import Reader
 from stack.compose.tree import Mapping, Node, Sequence, fail, text_of
 from stack.engine_api.extensions import HttpRoute
 
-_KEYS = ("name", "port", "redirect")
-
 
 def read_http(service: Reader) -> tuple[HttpRoute, ...]:
     """Read one route or a list of them.
@@ -26,10 +24,9 @@ def read_http(service: Reader) -> tuple[HttpRoute, ...]:
 
 
 def _route(node: Node, path: str, service: Reader) -> HttpRoute:
-    reader = Reader(node if isinstance(node, Mapping) else None, path)
-    for key in reader.node.entries if reader.node else ():
-        if key not in _KEYS:
-            raise reader.fail(key, f"unknown; there are {', '.join(_KEYS)}")
+    reader = Reader(node if isinstance(node, Mapping) else None, path).only(
+        "name", "port", "redirect"
+    )
     text = reader.string("name") if reader.node else text_of(node)
     parts = re.fullmatch(r"([^:/]+)(?::([0-9]{1,5}))?(/.*)?", text)
     if parts is None:

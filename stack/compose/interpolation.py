@@ -28,8 +28,9 @@ Lookup = Callable[[str], str | None]
 Unset = Callable[[str, Mark], None]
 """Called for each variable that is not set and has no default, with the place of its use."""
 
-_NAME = re.compile(r"[_a-zA-Z][_a-zA-Z0-9]*")
-_OPERATORS = (":?", ":-", ":+", "?", "-", "+")
+_NAME = "(?P<name>[_a-zA-Z][_a-zA-Z0-9]*)"
+_DOLLAR = re.compile(rf"\$(?:[${{]|{_NAME})")
+_IN_BRACES = re.compile(rf"{_NAME}(?P<operator>:?[-+?]|\Z)")
 
 
 class BadTemplate(Exception):
@@ -52,15 +53,7 @@ class Unfilled(str):
 
 def with_unfilled(node: Node) -> Node:
     """Mark the values that `interpolate_tree` would change, for a project that is not filled in."""
-    if node.tag == RESET:
-        return Scalar(None, node.mark, RESET)
-    if isinstance(node, Mapping):
-        return map_values(node, lambda _, value: with_unfilled(value))
-    if isinstance(node, Sequence):
-        return map_list(node, lambda _, item: with_unfilled(item))
-    if isinstance(node.value, str) and "$" in node.value:
-        return Scalar(Unfilled(node.value), node.mark, node.tag)
-    return node
+    return _map_templates(node, lambda text, _mark: Unfilled(text))
 
 
 def interpolate_tree(root: Node, lookup: Lookup, unset: Unset) -> Node:
@@ -71,26 +64,26 @@ def interpolate_tree(root: Node, lookup: Lookup, unset: Unset) -> Node:
     """
     lookup = limited(lookup)
 
-    def visit(node: Node, path: str) -> Node:
-        if node.tag == RESET:
-            return Scalar(None, node.mark, RESET)
-        if isinstance(node, Mapping):
-            return map_values(node, lambda key, value: visit(value, f"{path}.{key}"))
-        if isinstance(node, Sequence):
-            return map_list(node, lambda index, item: visit(item, f"{path}[{index}]"))
-        text = node.value
-        if not isinstance(text, str) or "$" not in text:
-            return node
-        missing: list[str] = []
-        try:
-            replaced = interpolate(text, lookup, missing.append)
-        except (BadTemplate, RequiredVariable) as error:
-            raise fail(node.mark, path.removeprefix("."), str(error)) from None
-        for name in missing:
-            unset(name, node.mark)
-        return Scalar(replaced, node.mark, node.tag)
+    def fill(text: str, mark: Mark) -> str:
+        return interpolate(text, lookup, lambda name: unset(name, mark))
 
-    return visit(root, "")
+    return _map_templates(root, fill)
+
+
+def _map_templates(node: Node, change: Callable[[str, Mark], str], path: str = "") -> Node:
+    """Replace the values with a dollar sign by those of `change`; its errors get their place."""
+    if node.tag == RESET:
+        return Scalar(None, node.mark, RESET)
+    if isinstance(node, Mapping):
+        return map_values(node, lambda key, value: _map_templates(value, change, f"{path}.{key}"))
+    if isinstance(node, Sequence):
+        return map_list(node, lambda index, item: _map_templates(item, change, f"{path}[{index}]"))
+    if not isinstance(node.value, str) or "$" not in node.value:
+        return node
+    try:
+        return Scalar(change(node.value, node.mark), node.mark, node.tag)
+    except (BadTemplate, RequiredVariable) as error:
+        raise fail(node.mark, path.removeprefix("."), str(error)) from None
 
 
 _SHOWN = 80
@@ -149,44 +142,30 @@ class _Template:
 
     def _parts(self, start: int, end: int, depth: int) -> Iterator[str]:
         text, position = self._text, start
-        while True:
-            dollar = text.find("$", position, end)
-            if dollar < 0 or dollar + 1 == end:
-                yield text[position:end]
-                return
+        while found := _DOLLAR.search(text, position, end):
+            dollar = found.start()
             yield text[position:dollar]
-            following = text[dollar + 1]
-            name = _NAME.match(text, dollar + 1, end)
-            if following == "$":
-                yield "$"
-                position = dollar + 2
-            elif following == "{":
+            position = found.end()
+            if found[0] == "${":
                 close = self._closing.get(dollar + 1)
                 if close is None:
                     raise _malformed(text[start:end])
                 if text.find("\n", dollar, close) >= 0:
                     raise _malformed(text[dollar : close + 1])
-                yield self._braced(dollar + 2, close, depth)
+                yield self._braced(position, close, depth)
                 position = close + 1
-            elif name:
-                yield _value(name[0], self._lookup, self._unset)
-                position = name.end()
             else:
-                yield "$"
-                position = dollar + 1
+                yield self._value(found["name"]) if found["name"] else "$"
+        yield text[position:end]
 
     def _braced(self, start: int, end: int, depth: int) -> str:
-        name = _NAME.match(self._text, start, end)
-        if not name:
+        found = _IN_BRACES.match(self._text, start, end)
+        if not found:
             raise _malformed(self._text[start - 2 : end + 1])
-        if name.end() == end:
-            return _value(name[0], self._lookup, self._unset)
-        rest = self._text[name.end() : min(end, name.end() + 2)]
-        operator = next((known for known in _OPERATORS if rest.startswith(known)), None)
-        if operator is None:
-            raise _malformed(self._text[start - 2 : end + 1])
-        argument = name.end() + len(operator)
-        value = self._lookup(name[0])
+        name, operator, argument = found["name"], found["operator"], found.end()
+        if not operator:
+            return self._value(name)
+        value = self._lookup(name)
         given = value is not None and (value != "" or not operator.startswith(":"))
         if operator[-1] == "+":
             return self.filled(argument, end, depth + 1) if given else ""
@@ -196,7 +175,13 @@ class _Template:
         if operator[-1] == "-":
             return filled
         detail = f": {filled}" if filled else ""
-        raise RequiredVariable(f"required variable {name[0]} is missing a value{detail}")
+        raise RequiredVariable(f"required variable {name} is missing a value{detail}")
+
+    def _value(self, name: str) -> str:
+        value = self._lookup(name)
+        if value is None:
+            self._unset(name)
+        return value or ""
 
 
 def _closing_braces(text: str) -> dict[int, int]:
@@ -209,14 +194,6 @@ def _closing_braces(text: str) -> dict[int, int]:
         elif opened:
             found[opened.pop()] = brace.start()
     return found
-
-
-def _value(name: str, lookup: Lookup, unset: Callable[[str], None]) -> str:
-    value = lookup(name)
-    if value is None:
-        unset(name)
-        return ""
-    return value
 
 
 def _malformed(text: str) -> BadTemplate:

@@ -123,20 +123,6 @@ class Key(msgspec.Struct, frozen=True):
         return self.each or ANY
 
 
-_FLAT: dict[int, bool] = {}  # by the identity of a row; all live as long as the process
-
-
-def is_flat(row: Key) -> bool:
-    """Whether a row is that of a mapping with fixed keys whose values are scalars."""
-    if id(row) not in _FLAT:
-        scalars = ("text", "boolean", "integer", "number", "size")
-        below = (row.children or {}).values()
-        _FLAT[id(row)] = row.children is not None and all(
-            one.value in scalars and one.form == "plain" for one in below
-        )
-    return _FLAT[id(row)]
-
-
 TEXT = Key(value="text")
 BOOLEAN = Key(value="boolean")
 INTEGER = Key(value="integer")

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from stack.compose.keys import ALL_GPUS, MAX_ITEMS, STEP, Key, Unique, is_flat
+from stack.compose.keys import ALL_GPUS, MAX_ITEMS, STEP, Key, Unique
 from stack.compose.tree import (
     OVERRIDE,
     RESET,
@@ -134,17 +134,11 @@ def finish(node: Node, key: Key) -> Node:
         return Scalar(node.value, node.mark) if node.tag == OVERRIDE else node
     if isinstance(node, Sequence):
         return _finish_list(node, key)
-    has_reset = RESET in [entry.value.tag for entry in node.entries.values()]
+    kept = {name: entry for name, entry in node.entries.items() if entry.value.tag != RESET}
+    has_reset = len(kept) < len(node.entries)
     if key.children is None and key.each is None and not has_reset and not node.tag:
         return node
-    if is_flat(key) and not node.tag:
-        values = (entry.value for entry in node.entries.values())
-        if not any(value.tag or isinstance(value, Mapping) for value in values):
-            return node  # as each port of a range
-    if has_reset or node.tag:
-        kept = {name: entry for name, entry in node.entries.items() if entry.value.tag != RESET}
-        node = Mapping(kept, node.mark)
-    return map_values(node, lambda name, value: finish(value, key.child(name)))
+    return map_values(Mapping(kept, node.mark), lambda name, one: finish(one, key.child(name)))
 
 
 def _finish_list(node: Sequence, key: Key) -> Sequence:

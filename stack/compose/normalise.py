@@ -41,8 +41,8 @@ def set_defaults(root: Mapping) -> Mapping:
 def _with_defaults(service: Mapping) -> Mapping:
     for path, default in (
         ("pre_start.*", _with_defaults),
-        ("ports.*", _port),
-        ("secrets.*", _secret),
+        ("ports.*", lambda port: _missing(port, mode="ingress", protocol="tcp")),
+        ("secrets.*", lambda one: _missing(one, target=f"/run/secrets/{text_at(one, 'source')}")),
         ("depends_on.*", required_by_default),
         ("build", lambda build: _missing(build, context=".")),
     ):
@@ -59,15 +59,7 @@ def required_by_default(dependency: Mapping) -> Mapping:
 
 def _missing(node: Mapping, **values: object) -> Mapping:
     missing = {name: value for name, value in values.items() if is_null(node.get(name))}
-    return with_values(node, missing) if missing else node
-
-
-def _port(port: Mapping) -> Mapping:
-    return _missing(port, mode="ingress", protocol="tcp")
-
-
-def _secret(secret: Mapping) -> Mapping:
-    return _missing(secret, target=f"/run/secrets/{text_at(secret, 'source')}")
+    return with_values(node, missing)
 
 
 def _requests(node: Node) -> Node:
@@ -157,8 +149,7 @@ def _service(service: Mapping) -> Mapping:
     if implied and not any("$" in name for name in (*known, *implied)):  # else not filled in yet
         # placed at the service: they are not written under depends_on
         changes["depends_on"] = with_values(Mapping(dict(known), service.mark), implied)
-    service = with_values(service, changes) if changes else service
-    return change_maps(service, "build", _build)
+    return change_maps(with_values(service, changes), "build", _build)
 
 
 def _build(build: Mapping) -> Mapping:

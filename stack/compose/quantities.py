@@ -21,7 +21,7 @@ _NANOSECONDS = {
     "d": 24 * 3600 * 10**9,
     "w": 7 * 24 * 3600 * 10**9,
 }
-_DURATION_PART = re.compile(r"([0-9]+(?:\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w)")
+_DURATION_PART = re.compile(r"(?<![0-9])([0-9]+(?:\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w)")
 _SIZE = re.compile(
     r"([0-9][0-9_]*(?:\.[0-9]*)?(?:e[-+]?[0-9]{1,2})?|\.[0-9]+) ?(?:([kmgtp])(?:i?b)?|b)?"
 )
@@ -38,16 +38,9 @@ def duration_ns(text: str) -> int:
     sign, rest = (-1, text[1:]) if text.startswith("-") else (1, text.removeprefix("+"))
     if rest == "0":
         return 0
-    total = Fraction()
-    position = 0
-    while position < len(rest) <= _MAX_LENGTH:
-        part = _DURATION_PART.match(rest, position)
-        if not part:
-            break
-        total += Fraction(part[1]) * _NANOSECONDS[part[2]]
-        position = part.end()
-    if not rest or position != len(rest) or len(rest) > _MAX_LENGTH:
+    if not 0 < len(rest) <= _MAX_LENGTH or _DURATION_PART.sub("", rest):
         raise ValueError(f"invalid duration {text!r}: write it like 10s or 1m30s")
+    total = sum(Fraction(n) * _NANOSECONDS[unit] for n, unit in _DURATION_PART.findall(rest))
     if total >= _LIMIT:
         raise ValueError(f"invalid duration {text!r}: the maximum is 292 years")
     return sign * int(total)
@@ -104,7 +97,5 @@ def duration_text(nanoseconds: int) -> str:
 
 def _decimal(amount: int, unit: int) -> str:
     whole, rest = divmod(amount, unit)
-    if not rest:
-        return str(whole)
     width = len(str(unit)) - 1
-    return f"{whole}.{rest:0{width}d}".rstrip("0")
+    return f"{whole}.{rest:0{width}d}".rstrip("0").removesuffix(".")

@@ -86,8 +86,7 @@ class Reader:
 
     def mark(self, key: str) -> Mark:
         """The place of a key."""
-        assert self.node is not None
-        return self.node.entries[key].key_mark
+        return self._entries[key].key_mark
 
     def fail(self, key: str, problem: str) -> ComposeError:
         """An error about a key."""
@@ -104,14 +103,12 @@ class Reader:
 
     def children(self) -> Iterator[tuple[str, Reader]]:
         """A reader for each value, all of which must be mappings or null."""
-        if self.node:
-            for name, entry in self.node.entries.items():
-                yield name, Reader(entry.value, f"{self.path}.{name}", self.row.child(name))
+        for name, entry in self._entries.items():
+            yield name, Reader(entry.value, f"{self.path}.{name}", self.row.child(name))
 
     def string(self, key: str) -> str:
         """A string; numbers and booleans are formatted like in Go; "" if missing."""
-        entry = self._entries.get(key)
-        return text_of(entry.value) if entry else ""
+        return text_of(self.get(key))
 
     def choice(self, key: str, allowed: tuple[str, ...]) -> str:
         """One of the allowed strings; "" if missing."""
@@ -200,16 +197,12 @@ class Reader:
         names = reader.node.entries if reader.node else ()
         return {name: reader.string(name) for name in names if keeps_nulls or reader.has(name)}
 
-    def extension(self, *known: str) -> Reader:
-        """Our own part of a service, ``x-stack``, with the keys that it may have.
-
-        Docker's clients know nothing of it.
-        """
-        reader = self.below("x-stack")
-        for name in reader.node.entries if reader.node else ():
+    def only(self, *known: str) -> Reader:
+        """This reader, of a mapping that the key table does not cover, if it has no other keys."""
+        for name in self._entries:
             if name not in known:
-                raise reader.fail(name, f"unknown; there are {', '.join(known)}")
-        return reader
+                raise self.fail(name, f"unknown; there are {', '.join(known)}")
+        return self
 
     def _parsed(
         self, key: str, parse: Callable[[str], T], absent: T | None, problem: str = ""

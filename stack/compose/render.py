@@ -9,6 +9,7 @@ from stack.compose.interpolation import Unfilled
 from stack.compose.keys import ANY, ROOT, Key
 from stack.compose.quantities import duration_ns, duration_text, size_bytes
 from stack.compose.shell_words import split_words
+from stack.compose.short_syntax import STARTED
 from stack.compose.tree import (
     Mapping,
     Node,
@@ -96,13 +97,10 @@ def _written(node: Node, key: Key, path: str) -> Plain:
     if key.form == "key_values":
         pairs = zip(names, shown.values(), strict=True)
         return [name if value is None else f"{name}={go_text(value)}" for name, value in pairs]
-    if any(value not in (None, _STARTED) for value in shown.values()):
+    if any(value not in (None, STARTED) for value in shown.values()):
         problem = "a name with a variable cannot be printed beside settings: interpolate it"
         raise fail(node.mark, path, problem)
     return names
-
-
-_STARTED = {"condition": "service_started", "required": True}
 
 
 def _has_no_name(node: Mapping, key: Key) -> bool:
@@ -175,9 +173,7 @@ def only_used(root: Mapping) -> Mapping:
     }
     for entry in entries_at(root, "services").values():
         service = entry.value
-        if not isinstance(service, Mapping):
-            continue
-        used["configs"].add(text_at(service.get("credential_spec"), "config"))
+        used["configs"].add(text_at(map_at(service, "credential_spec"), "config"))
         for container in (service, *items_at(service, "pre_start")):
             for mount in items_at(container, "volumes"):
                 if text_at(mount, "type") in ("volume", "cluster"):

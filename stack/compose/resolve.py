@@ -98,10 +98,7 @@ class Options(msgspec.Struct, frozen=True):
     reads_env_files: bool = True  # and label_file
 
 
-_DEFAULT = Options()
-
-
-def resolve(source: Source, options: Options = _DEFAULT) -> Resolved:
+def resolve(source: Source, options: Options = Options()) -> Resolved:  # noqa: B008 (frozen)
     """Resolve a project.
 
     Raises:
@@ -136,7 +133,7 @@ def resolve(source: Source, options: Options = _DEFAULT) -> Resolved:
 def project_name(source: Source) -> str:
     """The name that `resolve` gives a project if the user gives none, with the same errors."""
     documents = _top_maps([(file.name, _read(file.name, file.content)) for file in source.files])
-    return _project_name(source, [tree for _, tree in documents], _DEFAULT)
+    return _project_name(source, [tree for _, tree in documents], Options())
 
 
 def _only_enabled(root: Mapping, profiles: Iterable[str]) -> Mapping:
@@ -275,7 +272,6 @@ class _ProjectLoader:
         else:
             tree = with_unfilled(tree)
             for path in _SHAPING:
-                assert isinstance(tree, Mapping)
                 fill = partial(interpolate_tree, lookup=environment.get, unset=self._warn_unset)
                 tree = change_at(tree, path, fill)
         tree = cast(tree, ROOT)

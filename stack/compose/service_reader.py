@@ -71,7 +71,8 @@ def read_service(name: str, reader: Reader, context: LoadContext) -> Service:
     hosts = (text.partition("=") for text in reader.strings("extra_hosts"))
     links = (text.partition(":") for text in reader.strings("links"))
     credentials, logging = reader.below("credential_spec"), reader.below("logging")
-    own = reader.extension("http", "pre_deploy", "schedule")
+    # Our own part of a service; Docker's clients know nothing of it.
+    own = reader.below("x-stack").only("http", "pre_deploy", "schedule")
     return reader.read(
         Service,
         ANY_INTEGER,

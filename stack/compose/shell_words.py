@@ -15,41 +15,25 @@ def split_words(text: str) -> tuple[str, ...]:
     Raises:
         ValueError: an unclosed quote, or a backslash at the end.
     """
-    words: list[str] = []
-    word: list[str] | None = None
+    words: list[list[str]] = [[]]  # the parts of each; a quote adds an empty one
     quote = ""
     characters = iter(text)
     for character in characters:
-        if quote == "'" and character != "'":
-            assert word is not None
-            word.append(character)
-        elif character == "\\":
+        if character == "\\" and quote != "'":
             following = next(characters, None)
             if following is None:
                 raise ValueError("the command ends with a backslash")
-            word = word or []
-            word.append(_ESCAPES.get(following, following))
-        elif quote:
-            assert word is not None
-            if character == quote:
-                quote = ""
-            else:
-                word.append(character)
-        elif character in "'\"":
-            quote = character
-            word = word or []
-        elif character in _BLANKS:
-            if word is not None:
-                words.append("".join(word))
-            word = None
+            words[-1].append(_ESCAPES.get(following, following))
+        elif character in (quote or "'\""):
+            quote = "" if quote else character
+            words[-1].append("")
+        elif character in _BLANKS and not quote:
+            words.append([])
         else:
-            word = word or []
-            word.append(character)
+            words[-1].append(character)
     if quote:
         raise ValueError(f"unclosed quote {quote}")
-    if word is not None:
-        words.append("".join(word))
-    return tuple(words)
+    return tuple("".join(parts) for parts in words if parts)
 
 
 def has_operators(words: tuple[str, ...]) -> bool:

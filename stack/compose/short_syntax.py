@@ -9,12 +9,13 @@ from __future__ import annotations
 import posixpath
 import re
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from ipaddress import ip_address
 
 from msgspec.structs import replace
 
 from stack.compose.interpolation import Unfilled
-from stack.compose.keys import ALL_GPUS, MAX_ITEMS, ROOT, Form, Key, is_flat
+from stack.compose.keys import ALL_GPUS, MAX_ITEMS, ROOT, Form, Key
 from stack.compose.tree import (
     RESET,
     Entry,
@@ -23,6 +24,7 @@ from stack.compose.tree import (
     Scalar,
     ScalarValue,
     Sequence,
+    change_maps,
     fail,
     is_null,
     map_list,
@@ -35,6 +37,9 @@ from stack.compose.tree import (
 
 Fields = dict[str, "ScalarValue | Fields"]
 """The long syntax of one item, as plain values."""
+
+STARTED: Fields = {"condition": "service_started", "required": True}
+"""A dependency that has only a name."""
 
 
 def expand(root: Mapping) -> Mapping:
@@ -59,8 +64,6 @@ def _expand(node: Node, key: Key, path: str) -> Node:
     if key.children is None and key.each is None and key.items is None:
         return node
     if isinstance(node, Mapping):
-        if is_flat(key) and "external" not in node.entries:
-            return node  # as each port of a range
         node = map_values(
             node,
             lambda name, value: _expand(value, key.child(name), f"{path}.{name}" if path else name),
@@ -96,27 +99,8 @@ def _key_values(node: Node, path: str) -> Node:
     return Mapping(entries, node.mark, node.tag)
 
 
-def _names(node: Node, path: str) -> Node:
-    return _names_with(node, path, {})
-
-
-def _dependencies(node: Node, path: str) -> Node:
-    return _names_with(node, path, {"condition": "service_started", "required": True})
-
-
 def _required(item: Mapping) -> Mapping:
     return item if "required" in item.entries else with_values(item, {"required": True})
-
-
-def _change_each(node: Node, change: Callable[[Mapping], Mapping]) -> Node:
-    """Change the mappings in a list or mapping."""
-
-    def changed(_: object, item: Node) -> Node:
-        return change(item) if isinstance(item, Mapping) else item
-
-    if isinstance(node, Mapping):
-        return map_values(node, changed)
-    return map_list(node, changed) if isinstance(node, Sequence) else node
 
 
 def _names_with(node: Node, path: str, value: Fields) -> Node:
@@ -164,7 +148,7 @@ def _each(
 
 
 def _env_files(node: Node, path: str) -> Node:
-    return _change_each(_each(lambda text: ({"path": text},))(node, path), _required)
+    return change_maps(_each(lambda text: ({"path": text},))(node, path), "*", _required)
 
 
 def _mounts(node: Node, path: str) -> Node:
@@ -173,7 +157,7 @@ def _mounts(node: Node, path: str) -> Node:
         is_clean = isinstance(target, Unfilled) or target == _clean(target)
         return mount if is_clean else with_values(mount, {"target": _clean(target)})
 
-    return _change_each(_each(volume_entries, splits=True)(node, path), cleaned)
+    return change_maps(_each(volume_entries, splits=True)(node, path), "*", cleaned)
 
 
 def _gpus(node: Node, path: str) -> Node:  # noqa: ARG001
@@ -373,8 +357,8 @@ _SCALARS: dict[Form, Callable[[Scalar], object]] = {
 _FORMS: dict[Form, Callable[[Node, str], Node]] = {
     "addresses": _addresses,
     "key_values": _key_values,
-    "names": _names,
-    "dependencies": _dependencies,
+    "names": partial(_names_with, value={}),
+    "dependencies": partial(_names_with, value=STARTED),
     "ports": _each(port_entries, splits=True),
     "volumes": _mounts,
     "env_files": _env_files,

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from functools import lru_cache
 
 from stack.compose.interpolation import Unfilled
 from stack.compose.keys import ROOT, Key
@@ -24,6 +23,7 @@ from stack.compose.tree import (
     Sequence,
     fail,
     kind_of,
+    text_of,
     to_plain,
 )
 
@@ -70,22 +70,18 @@ def check_structure(node: Node, key: Key = ROOT, path: str = "") -> None:
     """
     if node.tag == RESET:
         return
-    accepted = _split(key.accepts or _USUAL_TYPES[key.value])
+    accepted = (key.accepts or _USUAL_TYPES[key.value]).replace("|", " ").split()
+    if isinstance(text_of(node), Unfilled) and ("string" in accepted or key.value == "boolean"):
+        return
+    if accepted and not _fits(node, accepted):
+        raise fail(node.mark, path, _misfit(node, key, accepted))
     if isinstance(node, Scalar):
-        if isinstance(node.value, Unfilled) and ("string" in accepted or key.value == "boolean"):
-            return
-        if accepted and not _fits(node, accepted):
-            raise fail(node.mark, path, _misfit(node, key, accepted))
         if accepted and node.tag == DATE:
             raise fail(node.mark, path, f"{node.text} is read as a date: put it in quotes")
         _check_scalar(node, key, path)
     elif isinstance(node, Sequence):
-        if accepted and "array" not in accepted:
-            raise fail(node.mark, path, _misfit(node, key, accepted))
         _check_items(node, key, path)
     else:
-        if accepted and "object" not in accepted:
-            raise fail(node.mark, path, _misfit(node, key, accepted))
         _check_entries(node, key, path)
 
 
@@ -174,15 +170,10 @@ def _near_name(name: str, known: Iterable[str], cutoff: float = _USUAL_CUTOFF) -
     return next(iter(get_close_matches(name, list(known), n=1, cutoff=cutoff)), "")
 
 
-@lru_cache(maxsize=128)
-def _split(names: str) -> tuple[str, ...]:
-    return tuple(names.split("|")) if names else ()
-
-
 _TYPED = ("boolean", "integer", "number")
 
 
-def _misfit(node: Node, key: Key, accepted: tuple[str, ...]) -> str:
+def _misfit(node: Node, key: Key, accepted: list[str]) -> str:
     names = [name for name in accepted if name != "null"]
     if key.value in _TYPED and len(names) > 1:
         names.remove("string")  # accepted for the sake of variables
@@ -196,7 +187,9 @@ def _misfit(node: Node, key: Key, accepted: tuple[str, ...]) -> str:
     return f"{problem}: put it in quotes" if "string" in names else problem
 
 
-def _fits(node: Scalar, accepted: tuple[str, ...]) -> bool:
+def _fits(node: Node, accepted: list[str]) -> bool:
+    if not isinstance(node, Scalar):
+        return ("array" if isinstance(node, Sequence) else "object") in accepted
     value = node.value
     if isinstance(value, str):
         return "string" in accepted

@@ -6,12 +6,13 @@ loader takes a tree and returns a new one, so that even the last step can name t
 
 from __future__ import annotations
 
-import operator
 from collections.abc import Callable
 from collections.abc import Mapping as AbstractMapping
+from typing import TypeVar, cast
 
 import msgspec
 
+from stack.engine_api.wording import float_text
 from stack.errors import ComposeError
 
 ScalarValue = str | int | float | bool | None
@@ -83,6 +84,7 @@ class Mapping(msgspec.Struct, frozen=True, eq=False):
 
 
 Node = Scalar | Sequence | Mapping
+N = TypeVar("N", bound=Node)
 
 
 def is_null(node: Node | None) -> bool:
@@ -107,6 +109,9 @@ def kind_of(node: Node) -> str:
             return "a string"
 
 
+_NOT_FINITE = {"nan": "NaN", "inf": "+Inf", "-inf": "-Inf"}
+
+
 def go_text(value: ScalarValue) -> str:
     """Format a scalar like Go's ``fmt.Sprint``: 1.0 is "1", 1e6 is "1e+06"."""
     match value:
@@ -117,25 +122,7 @@ def go_text(value: ScalarValue) -> str:
         case int() | str():
             return str(value)
         case float():
-            return _go_float(value)
-
-
-_NOT_FINITE = {"nan": "NaN", "inf": "+Inf", "-inf": "-Inf"}
-
-
-def _go_float(value: float) -> str:
-    text = repr(value)  # the fewest digits that identify the number, as in Go
-    if text in _NOT_FINITE:
-        return _NOT_FINITE[text]
-    if value == 0 or 1e-4 <= abs(value) < 1e6:  # Go uses exponents outside this range
-        return text.removesuffix(".0")
-    mantissa, _, exponent = text.partition("e")
-    whole, _, fraction = mantissa.lstrip("-").partition(".")
-    digits = (whole + fraction).rstrip("0")
-    power = len(whole) - 1 + int(exponent or 0)
-    rest = f".{digits[1:]}" if digits[1:] else ""
-    sign = "-" if value < 0 else ""
-    return f"{sign}{digits[0]}{rest}e{'-' if power < 0 else '+'}{abs(power):02d}"
+            return _NOT_FINITE.get(repr(value)) or float_text(value)
 
 
 def fail(mark: Mark, path: str, problem: str) -> ComposeError:
@@ -174,58 +161,41 @@ def with_values(node: Mapping, values: AbstractMapping[str, object]) -> Mapping:
 
 def without(node: Mapping, *keys: str) -> Mapping:
     """Return a mapping without some keys."""
-    left_out = node.entries.keys() & keys
-    if not left_out:
-        return node
+    left_out = set(keys)
     entries = {key: entry for key, entry in node.entries.items() if key not in left_out}
     return Mapping(entries, node.mark, node.tag)
 
 
 def map_values(node: Mapping, change: Callable[[str, Node], Node]) -> Mapping:
     """Return a mapping with every value replaced by that of `change`."""
-    changed: dict[str, Entry] = {}
-    for key, entry in node.entries.items():
-        value = change(key, entry.value)
-        if value is not entry.value:
-            changed[key] = Entry(entry.key_mark, value)
-    return Mapping({**node.entries, **changed}, node.mark, node.tag) if changed else node
+    entries = {key: Entry(e.key_mark, change(key, e.value)) for key, e in node.entries.items()}
+    return Mapping(entries, node.mark, node.tag)
 
 
 def map_list(node: Sequence, change: Callable[[int, Node], Node]) -> Sequence:
     """Return a list with every item replaced by that of `change`."""
     items = tuple([change(index, item) for index, item in enumerate(node.items)])
-    is_same = all(map(operator.is_, items, node.items))
-    return node if is_same else Sequence(items, node.mark, node.tag)
+    return Sequence(items, node.mark, node.tag)
 
 
-def change_at(node: Mapping, path: str, change: Callable[[Node], Node]) -> Mapping:
-    """Return a mapping with the values at a path replaced by those of `change`.
+def change_at(node: N, path: str, change: Callable[[Node], Node]) -> N:
+    """Return a tree with the values at a path replaced by those of `change`.
 
     The path is like "services.*.ports.*"; a star stands for every value of a mapping or list.
     """
-    changed = _change(node, path.split("."), change)
-    assert isinstance(changed, Mapping)
-    return changed
+    first, _, rest = path.partition(".")
+
+    def changed(step: str | int, value: Node) -> Node:
+        if first not in ("*", step):
+            return value
+        return change_at(value, rest, change) if rest else change(value)
+
+    if isinstance(node, Mapping) and (first == "*" or first in node.entries):
+        return cast("N", map_values(node, changed))
+    return cast("N", map_list(node, changed)) if isinstance(node, Sequence) else node
 
 
-def _change(node: Node, path: list[str], change: Callable[[Node], Node]) -> Node:
-    if not path:
-        return change(node)
-    first, *rest = path
-    if isinstance(node, Sequence) and first == "*":
-        return map_list(node, lambda _, item: _change(item, rest, change))
-    if isinstance(node, Mapping) and first == "*":
-        return map_values(node, lambda _, value: _change(value, rest, change))
-    if not isinstance(node, Mapping) or first not in node.entries:
-        return node
-    entry = node.entries[first]
-    value = _change(entry.value, rest, change)
-    if value is entry.value:
-        return node
-    return Mapping({**node.entries, first: Entry(entry.key_mark, value)}, node.mark, node.tag)
-
-
-def change_maps(node: Mapping, path: str, change: Callable[[Mapping], Node]) -> Mapping:
+def change_maps(node: N, path: str, change: Callable[[Mapping], Node]) -> N:
     """The same for values that are mappings; others are left alone."""
     return change_at(node, path, lambda one: change(one) if isinstance(one, Mapping) else one)
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import binascii
 import re
-from functools import lru_cache
 from typing import Any
 
 import yaml
@@ -61,16 +60,16 @@ def read_yaml(text: str | bytes, file: str) -> list[Node]:
     if isinstance(text, bytes):
         text = decode_text(text, file)
     try:
-        return _documents(_Loader, text, file)
-    except ComposerError as error:
-        if not (error.context or error.problem or "").startswith("found duplicate anchor"):
-            raise _syntax_error(error, file, text) from None
-    except YAMLError as error:
-        raise _syntax_error(error, file, text) from None
-    try:
+        try:
+            return _documents(_Loader, text, file)
+        except ComposerError as error:
+            if not (error.context or error.problem or "").startswith("found duplicate anchor"):
+                raise
         return _documents(_RepeatedAnchorLoader, text, file)
     except YAMLError as error:
-        raise _syntax_error(error, file, text) from None
+        from stack.compose.yaml_errors import syntax_error  # its patterns take time to compile
+
+        raise syntax_error(error, file, text) from None
 
 
 def _documents(loader_type: type[_Loader], text: str, file: str) -> list[Node]:
@@ -235,7 +234,7 @@ def _own_tag(source: nodes.Node) -> str:
     """The tag in the file, such as !reset; "" for standard ones."""
     tag: str = source.tag
     if tag == _PLAIN:
-        return DATE if source.value[4:5] == "-" and _is_date(source) else ""
+        return DATE if _is_date(source) else ""
     return "" if tag.startswith("tag:yaml.org,2002:") else tag
 
 
@@ -247,10 +246,8 @@ _DATE = re.compile(
 
 def _is_date(source: Any) -> bool:
     """Whether go-yaml reads a plain scalar as a timestamp, which no compose key accepts."""
-    text: str = source.value
-    if text[4:5] != "-" or source.style in _QUOTES or source.tag != _PLAIN:
-        return False
-    return _DATE.fullmatch(text) is not None
+    is_plain = source.tag == _PLAIN and source.id == "scalar" and source.style not in _QUOTES
+    return is_plain and _DATE.fullmatch(source.value) is not None
 
 
 _QUOTES = ("'", '"', "|", ">")
@@ -259,8 +256,6 @@ _QUOTES = ("'", '"', "|", ">")
 def _scalar(source: nodes.ScalarNode) -> ScalarValue:
     text: str = source.value
     match source.tag:
-        case "plain" if not source.style:
-            return plain_scalar(text)
         case "tag:yaml.org,2002:str":
             return text
         case "tag:yaml.org,2002:binary":
@@ -282,7 +277,6 @@ _WORDS: dict[str, ScalarValue] = {
     **dict.fromkeys((".inf", ".Inf", ".INF", "+.inf", "+.Inf", "+.INF"), float("inf")),
     **dict.fromkeys(("-.inf", "-.Inf", "-.INF"), float("-inf")),
 }
-_OF_NUMBERS = frozenset("0123456789abcdefABCDEFxXoO_.+-")
 _INTEGER = re.compile(
     r"[-+]?(?:(?P<hex>0[xX][0-9a-fA-F]+)|(?P<bin>0[bB][01]+)|0[oO](?P<oct>[0-7]+)"
     r"|0(?P<old>[0-7]+)|(?P<dec>0|[1-9][0-9]*))"
@@ -296,7 +290,7 @@ def plain_scalar(text: str) -> ScalarValue:
     """Resolve a plain scalar by the rules of go-yaml v3; dates stay strings."""
     if text in _WORDS:
         return _WORDS[text]
-    if text[0] not in "+-.0123456789" or not _OF_NUMBERS.issuperset(text):
+    if text[0] not in "+-.0123456789":
         return text
     digits = text.replace("_", "") if text[0] != "." else text
     whole = _INTEGER.fullmatch(digits)
@@ -311,18 +305,11 @@ def plain_scalar(text: str) -> ScalarValue:
     return text
 
 
-@lru_cache(maxsize=1024)  # keys and values such as "protocol" and "tcp" come again and again
 def stays_text(text: str) -> bool:
     """Whether every tool reads a string as a string without quotes, as a key too."""
-    if text[:1] in BLANKS or (text[4:5] == "-" and _DATE.fullmatch(text)):
+    if text[:1] in BLANKS or _DATE.fullmatch(text):
         return False
     if not isinstance(plain_scalar(text), str):
         return False
     # text for us and go-yaml, but infinity for others: 12e4567, as digests may begin
     return not (text[0] in "0123456789+-." and _FLOAT.fullmatch(text))
-
-
-def _syntax_error(error: YAMLError, file: str, text: str) -> ComposeError:
-    from stack.compose.yaml_errors import syntax_error  # its patterns take time to compile
-
-    return syntax_error(error, file, text)

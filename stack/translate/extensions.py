@@ -27,7 +27,6 @@ from stack.translate.object_names import scoped
 from stack.translate.security import privileges
 
 _PULL_POLICIES: Final = ("always", "missing", "never")
-_NO_SETTINGS: Final = Extensions()
 
 
 def extension_label(compose: Compose, service: Service) -> dict[str, str]:
@@ -45,7 +44,7 @@ def extension_label(compose: Compose, service: Service) -> dict[str, str]:
         pull_policy=cast("PullPolicy", policy),
         schedule=service.schedule,
     )
-    text = label_text(document) if document != _NO_SETTINGS else ""  # as most, and faster
+    text = label_text(document)
     return {EXTENSION_LABEL: text} if text else {}
 
 
