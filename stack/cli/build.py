@@ -11,7 +11,7 @@ from stack.check.refusals import misnamed_images
 from stack.cli.deployable import deployable
 from stack.compose.builds import Build
 from stack.console.command_context import api_client
-from stack.console.image_options import ImageOptions
+from stack.console.image_options import ImageOptions, StackPinning
 from stack.console.project import ProjectOptions, load_project, project_options
 from stack.console.terminal import show_progress
 from stack.deploy.build import build_images, images_without_registry, pin_images
@@ -78,7 +78,7 @@ def built_stack(
     if plan is not None:  # before the push, as later deployments take what was pushed last
         foreseen = pin_images(wanted, as_if_pushed(engine, client, names))
         observed = read_stack(client, foreseen)
-        check_plan(plan, images.pinning(client).pinned(foreseen, observed), observed)
+        check_plan(plan, StackPinning(images, client).pinned(foreseen, observed), observed)
     return pin_images(wanted, push_images(engine, client, names, show_progress))
 
 

@@ -16,7 +16,7 @@ import click
 from stack.cli.cluster_encryption import encryption, init_labels, require_encryption
 from stack.cli.cluster_keys import ca, lock, print_unlock_key, unlock, unlock_key
 from stack.cli.cluster_upgrade import upgrade
-from stack.console.command_context import api_client, context_of, pass_client
+from stack.console.command_context import api_client, context_of, given_host, pass_client
 from stack.console.confirmation import confirm, yes_option
 from stack.console.files import read_text
 from stack.console.node_options import node_options, print_address_warnings
@@ -38,13 +38,11 @@ _FORCE_QUESTION = (
 )
 
 
-@click.group()
+@click.group(commands=[ca, doctor, encryption, lock, unlock, unlock_key, restore, upgrade])
 def cluster() -> None:
     """Manage the cluster."""
 
 
-for _command in (ca, doctor, encryption, lock, unlock, unlock_key, restore, upgrade):
-    cluster.add_command(_command)
 cluster.add_command(create, "backup")
 
 
@@ -162,7 +160,7 @@ def _node_of(ctx: click.Context) -> EngineClient:
     context to one, as they would create or leave a Docker Swarm there.
     """
     followed = context_of(ctx)
-    host = "" if followed else ctx.obj or os.environ.get("DOCKER_HOST", "")
+    host = "" if followed else given_host(ctx) or os.environ.get("DOCKER_HOST", "")
     if not followed and (not host or host.startswith("unix://")):
         wait_for_daemon(host.removeprefix("unix://") or STACKD_SOCKET)
     if not (followed or host or Path(STACKD_SOCKET).exists()):
@@ -193,7 +191,7 @@ def leave(ctx: click.Context, *, force: bool, yes: bool) -> None:
     """
     client = _node_of(ctx)
     swarm = client.info().get("Swarm") or {} if force else {}
-    if swarm.get("ControlAvailable") and swarm.get("Managers") == 1:
+    if is_last := swarm.get("ControlAvailable") and swarm.get("Managers") == 1:
         confirm(
             "This is the last manager: the cluster ends, and its services stop on all nodes that "
             "leave. Its state is kept on this host for 7 days. Continue?",
@@ -203,7 +201,7 @@ def leave(ctx: click.Context, *, force: bool, yes: bool) -> None:
     say("This node left the cluster.")
     if kept:
         _print_restore_steps(kept, is_alone=swarm.get("Managers") == 1)
-    elif not (swarm.get("ControlAvailable") and swarm.get("Managers") == 1):
+    elif not is_last:
         say("'stack node ls' still lists it: 'stack node rm NAME' on a manager removes it.")
 
 

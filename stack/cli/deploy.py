@@ -15,7 +15,7 @@ from stack.check.refusals import misnamed_images, translated
 from stack.cli.deployable import apply_rules, deployable
 from stack.compose.source import open_file
 from stack.console.command_context import api_client, print_warnings
-from stack.console.image_options import ImageOptions, image_options
+from stack.console.image_options import ImageOptions, StackPinning, image_options
 from stack.console.output.deploy_output import JsonLines, Output, output_option
 from stack.console.project import ProjectOptions, load_project, project_options, report
 from stack.console.wait_options import lock_options, waiting_options
@@ -121,9 +121,9 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
             return show_differences(
                 client, wanted, images, prune=stack_options.prune, out="", form=changes_form
             )
-        images = msgspec.structs.replace(images, strict=project.strict)
+        pinning = StackPinning(msgspec.structs.replace(images, strict=project.strict), client)
         choices = DeployOptions(
-            images=images, waiting=waiting, plan=plan, stack=stack_options, judge=judge
+            images=pinning, waiting=waiting, plan=plan, stack=stack_options, judge=judge
         )
         Deployment(client, wanted, output.show, choices, output.poller()).run()
         _show_addresses(client, wanted, output)

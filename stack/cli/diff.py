@@ -11,7 +11,7 @@ import msgspec
 from stack.cli.deployable import deployable
 from stack.console.command_context import api_client, print_warnings
 from stack.console.files import write_private
-from stack.console.image_options import ImageOptions, image_options
+from stack.console.image_options import ImageOptions, StackPinning, image_options
 from stack.console.option_groups import format_choice
 from stack.console.project import ProjectOptions, load_project, project_options
 from stack.console.terminal import say
@@ -92,7 +92,7 @@ def show_differences(
     """
     observed = read_stack(client, wanted, is_preview=not out)
     images = msgspec.structs.replace(images, is_preview=not out)
-    pinned = images.pinning(client).pinned(wanted, observed)
+    pinned = StackPinning(images, client).pinned(wanted, observed)
     changes = _changes(client, pinned, observed, prune=prune)
     unchangeable = (*observed.unchangeable, *observed.other_volumes)
     print_warnings(unchangeable)

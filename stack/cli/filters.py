@@ -5,11 +5,11 @@ The server validates the filters; the keys and values here are for help and comp
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 
 import click
 
-from stack.console.option_groups import Decorator, option_group
+from stack.console.option_groups import Decorator
 from stack.engine.client import EngineClient
 from stack.errors import UsageError
 
@@ -41,50 +41,37 @@ def filter_option(*keys: str) -> Decorator:
         keys: the keys for help and completion.
     """
 
-    def pair(value: str | tuple[str, str]) -> tuple[str, str]:
-        """Split a pair like Docker's client."""
-        if isinstance(value, tuple):
-            return value
-        key, sign, text = (part.strip() for part in value.partition("="))
-        if not (key and sign):
-            example = f"{keys[-1]}=web"
-            raise UsageError(f"invalid --filter {value!r}: expected KEY=VALUE, such as {example}")
-        return key.lower(), text
+    def read(_ctx: object, _param: object, values: Sequence[str]) -> Wanted:
+        """Split the pairs like Docker's client."""
+        wanted: dict[str, list[str]] = {}
+        for value in values:
+            key, sign, text = (part.strip() for part in value.partition("="))
+            if not (key and sign):
+                expected = f"KEY=VALUE, such as {keys[-1]}=web"
+                raise UsageError(f"invalid --filter {value!r}: expected {expected}")
+            wanted.setdefault(key.lower(), []).append(text)
+        return wanted
 
     def complete(_ctx: object, _param: object, incomplete: str) -> list[str]:
         """Offer the keys, with their values if these are known."""
         offered = (f"{key}={word}" for key in keys for word in _WORDS.get(key, ("",)))
         return [text for text in offered if text.startswith(incomplete)]
 
-    return option_group(
+    return click.option(
+        "-f",
+        "--filter",
         "wanted",
-        _wanted,
-        click.option(
-            "-f",
-            "--filter",
-            "pairs",
-            type=pair,
-            multiple=True,
-            metavar="KEY=VALUE",
-            shell_complete=complete,
-            help=f"Filter the list. Repeatable. Keys: {', '.join(keys)}.",
-        ),
+        callback=read,
+        multiple=True,
+        metavar="KEY=VALUE",
+        shell_complete=complete,
+        help=f"Filter the list. Repeatable. Keys: {', '.join(keys)}.",
     )
 
 
-def _wanted(pairs: Iterable[tuple[str, str]]) -> Wanted:
-    wanted: dict[str, list[str]] = {}
-    for key, value in pairs:
-        wanted.setdefault(key, []).append(value)
-    return wanted
-
-
-def within(wanted: Wanted, key: str, *values: str) -> dict[str, list[str]]:
+def within(wanted: Wanted, key: str, *values: str) -> Wanted:
     """Add a filter of the command itself to those of the user."""
-    return {
-        **{name: list(one) for name, one in wanted.items()},
-        key: [*wanted.get(key, ()), *values],
-    }
+    return {**wanted, key: [*wanted.get(key, ()), *values]}
 
 
 def of_tasks(client: EngineClient, wanted: Wanted) -> Wanted:

@@ -15,13 +15,13 @@ from stack.console.output.tables import Listing, age, format_options
 from stack.console.terminal import say
 from stack.console.wait_options import wait_lock_option, wait_time_options, waiting_options
 from stack.deploy.converge import converge, list_ended
+from stack.deploy.deployment_status import last_rollout
 from stack.deploy.events import WarningEvent
 from stack.deploy.lease import StackLease, author
 from stack.deploy.options import WaitOptions
 from stack.deploy.poller import Poller
 from stack.deploy.progress import past_rollback
 from stack.deploy.rollout import follow_rollout
-from stack.deploy.rollout_status import last_rollout
 from stack.deploy.way_back import add_way_back, harmless_rollbacks
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json

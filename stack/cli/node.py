@@ -30,13 +30,9 @@ _COLUMNS = {
 }
 
 
-@click.group()
+@click.group(commands=[add, uninstall])
 def node() -> None:
     """Manage nodes."""
-
-
-node.add_command(add)
-node.add_command(uninstall)
 
 
 @node.command("ls")

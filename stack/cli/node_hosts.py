@@ -10,7 +10,13 @@ from typing import TYPE_CHECKING
 import click
 
 from stack.cli.fleet_options import open_fleet, package_option
-from stack.console.command_context import api_client, context_of, given_context, print_warnings
+from stack.console.command_context import (
+    api_client,
+    context_of,
+    given_context,
+    given_host,
+    print_warnings,
+)
 from stack.console.confirmation import confirm, yes_option
 from stack.console.duration_type import seconds_option
 from stack.console.terminal import say
@@ -138,7 +144,9 @@ def _with_address(text: str) -> tuple[Destination, str]:
 def _cluster(ctx: click.Context) -> EngineClient | None:
     """Connect to the cluster that commands go to; None if they go to a Docker Engine by default."""
     client, followed = api_client(ctx), context_of(ctx)
-    is_named = ctx.obj or os.environ.get("DOCKER_HOST") or (followed and not followed.is_current)
+    is_named = (
+        given_host(ctx) or os.environ.get("DOCKER_HOST") or (followed and not followed.is_current)
+    )
     if client.endpoint.address == DOCKER_SOCKET and not is_named:
         return None
     is_local = followed and followed.is_current and client.endpoint.scheme == "unix"

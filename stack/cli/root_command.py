@@ -38,8 +38,6 @@ class RootGroup(click.Group):
         if command and ctx.resilient_parsing:  # for a completion
             from stack.cli.name_completion import complete_names
 
-            given = ctx.params  # the function of the group does not run
-            _set_target(ctx, given.get("host"), given.get("context"), given.get("token_file"))
             complete_names(command)
         return command
 
@@ -128,16 +126,5 @@ def _print_version(ctx: click.Context, param: object, value: bool) -> None:  # n
     callback=_print_version,
     help="Show the version and exit.",
 )
-@click.pass_context
-def cli(ctx: click.Context, host: str | None, context: str, token_file: str | None) -> None:
-    """The options of ``stack`` itself; `HELP` is its description."""
-    _set_target(ctx, host, context, token_file)
-
-
-def _set_target(
-    ctx: click.Context, host: str | None, context: str | None, token_file: str | None
-) -> None:
-    """Store in the context where commands connect."""
-    ctx.obj = host
-    ctx.meta["stack.context"] = context or ""
-    ctx.meta["stack.credential"] = token_file
+def cli(**_options: object) -> None:
+    """The options of ``stack`` itself, which `command_context` reads; `HELP` is its description."""

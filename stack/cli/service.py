@@ -26,13 +26,9 @@ from stack.errors import NotFound, OutOfSequence, StackError, UsageError
 from stack.features.cron.commands import run, runs
 
 
-@click.group()
+@click.group(commands=[create, update, rollback, logs, run, runs])
 def service() -> None:
     """Manage services."""
-
-
-for _command in (create, update, rollback, logs, run, runs):
-    service.add_command(_command)
 
 
 @service.command("ls")

@@ -26,8 +26,8 @@ from stack.console.terminal import say
 from stack.deploy.converge import converge, list_ended
 from stack.deploy.events import AnyEvent, ObjectEvent, ServiceEvent
 from stack.deploy.image_digests import ResolveImage
-from stack.deploy.progress import past_rollback
-from stack.deploy.way_back import add_way_back, service_rollback, update_state
+from stack.deploy.progress import past_rollback, update_state
+from stack.deploy.way_back import add_way_back, service_rollback
 from stack.engine.client import EngineClient
 from stack.engine.payloads import FileKind, Json, Service
 from stack.engine_api.rollout_rules import PAUSED
@@ -41,8 +41,8 @@ from stack.translate.service_options import (
     Many,
     Setting,
     Switch,
-    WrongOption,
     changed_spec,
+    read_option,
 )
 
 _MAX_DIGITS = 20  # of a 64-bit number
@@ -222,7 +222,7 @@ def create(  # noqa: PLR0913 - one for each option
         spec["Name"] = name
     variables = (*_variables_of(env_files), *changes.added.get("env", ()))
     changes = msgspec.structs.replace(changes, added={**changes.added, "env": variables})
-    spec = _resolved(client, _changed(spec, changes))
+    spec = _resolved(client, changed_spec(spec, changes))
     spec["Mode"] = _mode(mode, changes.replicas, changes.max_concurrent)
     service_id, warnings = client.create_service(*images.of_one(client, spec, is_new=True))
     print_warnings(warnings)
@@ -288,11 +288,11 @@ def update(  # noqa: PLR0913 - one for each option
             template["ContainerSpec"]["Image"] = image
             (template.get("Placement") or {}).pop("Platforms", None)  # those of the old image
         if arguments is not None:
-            template["ContainerSpec"]["Args"] = _words(arguments)
+            template["ContainerSpec"]["Args"] = read_option("args", shlex.split, arguments)
         if force:
             template["ForceUpdate"] = template.get("ForceUpdate", 0) + 1
         spec["Mode"] = _counted(service, spec.get("Mode") or {}, changes)
-        spec = _resolved(client, _changed(_by_name(client, spec), changes))
+        spec = _resolved(client, changed_spec(_by_name(client, spec), changes))
         return images.of_one(client, spec, is_new=image is not None)
 
     change = None if is_rollback else new_spec
@@ -399,20 +399,6 @@ def _variables_of(files: Sequence[str]) -> list[str]:
     for file in files:
         found |= read_raw_env_text(read_text(file), file, os.environ.get)
     return [f"{name}={value}" for name, value in found.items()]
-
-
-def _words(text: str) -> list[str]:
-    try:
-        return shlex.split(text)
-    except ValueError as error:
-        raise UsageError(f"--args: {error}") from None
-
-
-def _changed(spec: Json, changes: Changes) -> Json:
-    try:
-        return changed_spec(spec, changes)
-    except WrongOption as error:
-        raise UsageError(str(error)) from None
 
 
 def _resolved(client: EngineClient, spec: Json) -> Json:

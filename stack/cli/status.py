@@ -10,8 +10,12 @@ from stack.console.command_context import pass_client
 from stack.console.output.tables import Listing, format_options
 from stack.console.terminal import say
 from stack.deploy.converge import read_progress
-from stack.deploy.deployment_status import read_status
-from stack.deploy.rollout_status import describe_holder, describe_rollout, stack_state
+from stack.deploy.deployment_status import (
+    describe_holder,
+    describe_rollout,
+    read_status,
+    stack_state,
+)
 from stack.deploy.way_back import way_back
 from stack.engine.client import EngineClient
 from stack.errors import StackError

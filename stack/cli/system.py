@@ -9,7 +9,7 @@ from contextlib import closing
 
 import click
 
-from stack.console.command_context import given_context
+from stack.console.command_context import given_context, given_host
 from stack.engine.dial import connect_streams
 from stack.engine.endpoint import STACKD_SOCKET, find_address
 from stack.engine.transport import open_socket
@@ -29,8 +29,8 @@ def dial_stdio(ctx: click.Context) -> None:
     'stack -H ssh://HOST' runs this command on the other host.
     """
     # The caller chose this host: the current context of its user must not lead elsewhere.
-    context = given_context(ctx) or ("default" if ctx.obj is None else "")
-    endpoint = find_address(ctx.obj, os.environ, context)
+    context = given_context(ctx) or ("default" if given_host(ctx) is None else "")
+    endpoint = find_address(given_host(ctx), os.environ, context)
     if endpoint.scheme == "ssh" or endpoint.tls:
         raise UsageError(
             f"{endpoint.url}: dial-stdio supports only unix://, and tcp:// without TLS"

@@ -47,23 +47,28 @@ def new_client(ctx: click.Context) -> EngineClient:
     """Like `api_client`, but the caller closes the client."""
     from stack.engine.client import EngineClient  # `stack config` needs none
 
-    file = ctx.meta.get("stack.credential")
+    file = ctx.find_root().params.get("token_file")
     token = (read_text(file).strip() or "-") if file else ""
-    return EngineClient.at(ctx.obj, token, given_context(ctx))
+    return EngineClient.at(given_host(ctx), token, given_context(ctx))
+
+
+def given_host(ctx: click.Context) -> str | None:
+    """The value of -H, or None."""
+    return ctx.find_root().params.get("host")
 
 
 def given_context(ctx: click.Context) -> str:
     """The value of --context, or ""."""
-    return str(ctx.meta.get("stack.context", ""))
+    return ctx.find_root().params.get("context") or ""
 
 
 def context_of(ctx: click.Context) -> FollowedContext | None:
     """The context of Docker's client that decides where a command connects, if any does."""
     from stack.engine.endpoint import followed_context, remembered_host
 
-    if remembered_host(ctx.obj, os.environ, given_context(ctx)):
+    if remembered_host(given_host(ctx), os.environ, given_context(ctx)):
         return None
-    return followed_context(ctx.obj, os.environ, given_context(ctx))
+    return followed_context(given_host(ctx), os.environ, given_context(ctx))
 
 
 def add_server_notes(error: StackError, ctx: click.Context) -> None:
@@ -79,7 +84,8 @@ def add_server_notes(error: StackError, ctx: click.Context) -> None:
     from stack.engine.own_cluster import cluster_file
 
     add_context_note(error, context_of(ctx))
-    if not isinstance(error, NotFound) and remembered_host(ctx.obj, os.environ, given_context(ctx)):
+    is_remembered = remembered_host(given_host(ctx), os.environ, given_context(ctx))
+    if is_remembered and not isinstance(error, NotFound):
         error.add_note(
             f"{cluster_file(os.environ)} names this manager: choose another with -H, or remove"
             " the file if the cluster is gone"

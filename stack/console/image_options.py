@@ -52,10 +52,6 @@ class ImageOptions(msgspec.Struct, frozen=True):
         found = {spec["Name"]: known.encoded(image_of(spec)) for spec in services}
         return {name: login for name, login in found.items() if login}
 
-    def pinning(self, client: EngineClient) -> StackPinning:
-        """Return an object that pins the images of a stack."""
-        return StackPinning(self, client)
-
     def of_one(self, client: EngineClient, spec: Json, *, is_new: bool) -> tuple[Json, str]:
         """Pin the image of a service if it `is_new`; also returns the login to send, or ""."""
         named = {**spec, "Name": spec.get("Name", "")}
@@ -89,6 +85,7 @@ class StackPinning:
     """Pins the images of one stack, with one registry request per image and each line once."""
 
     def __init__(self, choice: ImageOptions, client: EngineClient) -> None:
+        self.logins = choice.logins
         self._choice = choice
         self._client = client
         self._lookup: Lookup | None = None

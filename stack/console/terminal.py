@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Mapping
+from typing import TextIO
 from unicodedata import combining, east_asian_width
 
 _MAX_COLUMNS = 10_000
@@ -22,29 +22,21 @@ _ESCAPES = {
 _LINE_ESCAPES = {code: text for code, text in _ESCAPES.items() if chr(code) not in "\n\t"}
 
 
-def width(default: int = 80) -> int:
-    """The columns of the terminal: COLUMNS, else those of standard output, else `default`."""
+def size() -> tuple[int, int]:
+    """The columns and lines of the terminal at standard output, else 80 and 24; COLUMNS wins."""
+    try:
+        columns, lines = os.get_terminal_size(sys.stdout.fileno())
+    except (OSError, ValueError):  # not a terminal, or closed
+        columns = lines = 0
     text = os.environ.get("COLUMNS", "")
     if text.isascii() and text.isdigit() and 0 < int(text) < _MAX_COLUMNS:
-        return int(text)
-    try:
-        return os.get_terminal_size(sys.stdout.fileno()).columns or default
-    except (OSError, ValueError):  # not a terminal, or closed
-        return default
+        columns = int(text)
+    return columns or 80, lines or 24
 
 
-def size() -> tuple[int, int]:
-    """The columns and lines of the terminal."""
-    try:
-        lines = os.get_terminal_size(sys.stdout.fileno()).lines
-    except (OSError, ValueError):
-        lines = 0
-    return width(), lines or 24
-
-
-def is_capable(is_terminal: bool, environment: Mapping[str, str]) -> bool:  # noqa: FBT001
+def is_capable(stream: TextIO) -> bool:
     """Whether a stream shows colours and can be redrawn; NO_COLOR is about colours alone."""
-    return is_terminal and environment.get("TERM", "") != "dumb"
+    return stream.isatty() and os.environ.get("TERM", "") != "dumb"
 
 
 def ellipsis() -> str:
@@ -56,10 +48,10 @@ def ellipsis() -> str:
     return "…"
 
 
-def say(message: object = "", *, nl: bool = True, err: bool = False) -> None:
+def say(message: object = "", *, err: bool = False) -> None:
     """Print a line with its control characters escaped, unbuffered even in a pipe."""
     stream = sys.stderr if err else sys.stdout
-    stream.write(harmless(str(message), err=err) + ("\n" if nl else ""))
+    stream.write(harmless(str(message), err=err) + "\n")
     stream.flush()
 
 
@@ -80,8 +72,7 @@ def one_line(text: str) -> str:
 
 
 def _has_colors(*, err: bool) -> bool:
-    stream = sys.stderr if err else sys.stdout
-    return not os.environ.get("NO_COLOR") and is_capable(stream.isatty(), os.environ)
+    return not os.environ.get("NO_COLOR") and is_capable(sys.stderr if err else sys.stdout)
 
 
 def paint(text: str, style: str, *, err: bool = False) -> str:

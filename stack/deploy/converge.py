@@ -10,9 +10,9 @@ from collections.abc import Callable, Collection, Iterable
 
 from stack.deploy.events import ServiceEvent
 from stack.deploy.poller import Poller
-from stack.deploy.progress import Progress, has_ended, progress_of, update_id
+from stack.deploy.progress import Progress, has_ended, progress_of, update_id, update_state
 from stack.engine.client import EngineClient, Filters
-from stack.engine.payloads import Service, Task
+from stack.engine.payloads import Task
 from stack.engine_api.rollout_rules import (
     STEADY_AFTER_FAILURE_S,
     UPDATING,
@@ -39,12 +39,8 @@ def list_ended(
     """
     services, tasks = _filters(stack, service_ids)
     ended = [task["ID"] for task in client.tasks(tasks) if has_ended(task)]
-    settled = (one for one in client.services(services) if not _is_updating(one))
+    settled = (one for one in client.services(services) if update_state(one) not in UPDATING)
     return frozenset((*ended, *map(update_id, settled)))
-
-
-def _is_updating(service: Service) -> bool:
-    return (service.get("UpdateStatus") or {}).get("State", "") in UPDATING
 
 
 def converge(

@@ -30,6 +30,7 @@ import msgspec
 
 from stack.deploy.apply import Applied, apply, apply_at_once
 from stack.deploy.converge import converge, list_ended
+from stack.deploy.deployment_status import pending_rollout
 from stack.deploy.events import AnyEvent, WarningEvent
 from stack.deploy.failure_details import failure_events
 from stack.deploy.lease import StackLease, author
@@ -43,9 +44,9 @@ from stack.deploy.plan import (
 )
 from stack.deploy.plan_file import PlanFile, check_plan
 from stack.deploy.poller import Poller
+from stack.deploy.progress import update_state
 from stack.deploy.removal import remove_objects
 from stack.deploy.rollout import follow_rollout
-from stack.deploy.rollout_status import pending_rollout
 from stack.deploy.stack_reader import adopt, read_stack, superseded_files
 from stack.deploy.trial import try_steps
 from stack.deploy.way_back import add_way_back
@@ -70,23 +71,15 @@ _PRUNED_AT_ONCE = ("service", "network")
 """Kinds that are pruned at once; secrets and configs stay while a kept revision needs them."""
 
 
-class Pinning(Protocol):
-    """Pins the images of one deployment; registries are queried once."""
+class Images(Protocol):
+    """Pins the images of one deployment, and has the logins with which nodes pull them."""
 
     def pinned(self, wanted: StackSpec, observed: ObservedStack) -> StackSpec:
-        """Return the stack with pinned images."""
+        """Return the stack with pinned images; registries are queried once."""
         ...
 
     def refresh(self) -> None:
         """Forget the responses of registries."""
-        ...
-
-
-class Images(Protocol):
-    """How images are pinned, and the logins with which nodes pull them."""
-
-    def pinning(self, client: EngineClient) -> Pinning:
-        """Return what pins the images of one deployment."""
         ...
 
     def logins(self, services: Iterable[Json]) -> dict[str, str]:
@@ -131,7 +124,6 @@ class Deployment:
         self._wanted = wanted  # with pinned images
         self._notify = notify
         self._options = options
-        self._pinning = options.images.pinning(client)
         self._waiting = None if options.waiting.is_detached else options.waiting
         self._poller = poller
 
@@ -173,7 +165,7 @@ class Deployment:
 
     def _compare(self) -> Comparison:
         observed = read_stack(self._client, self._described)
-        self._wanted = self._pinning.pinned(self._described, observed)
+        self._wanted = self._options.images.pinned(self._described, observed)
         if self._options.plan is not None:
             check_plan(self._options.plan, self._wanted, observed)
         return self._compare_with(observed)
@@ -189,7 +181,7 @@ class Deployment:
     def _compare_again(self, lease: StackLease, before: Comparison) -> Comparison:
         """Compare once more, as another client may have deployed before the lease was granted."""
         if lease.was_waited_for:
-            self._pinning.refresh()  # that client may have pushed newer images
+            self._options.images.refresh()  # that client may have pushed newer images
         return self._compare() if lease.is_kept else before
 
     def _is_unchanged(self, found: Comparison) -> bool:
@@ -228,8 +220,7 @@ class Deployment:
         )
         for warning in found.observed.other_volumes:
             self._notify(WarningEvent(message=warning))
-        updates = (one.get("UpdateStatus") or {} for one in found.observed.services.values())
-        if any(update.get("State") == "rollback_completed" for update in updates):
+        if "rollback_completed" in map(update_state, found.observed.services.values()):
             self._accept_rollback(lease_token)  # the files ask for what it has left
         if self._waiting is None:
             return

@@ -88,15 +88,16 @@ def resolve_images(
         for spec in services
         if _needs_lookup(spec, observed, resolve)
     }
+    distinct = tuple(dict.fromkeys(queries.values()))
     with ThreadPoolExecutor(_PARALLEL_LOOKUPS) as pool:
-        results = {one: pool.submit(lookup, *one) for one in dict.fromkeys(queries.values())}
+        results = dict(zip(distinct, pool.map(lambda one: lookup(*one), distinct), strict=True))
     warnings: list[str] = []
     refused: list[str] = []
     unbuilt: list[str] = []
     pinned = []
     for spec in services:
         query = queries.get(spec["Name"])
-        result = results[query].result() if query else None
+        result = results[query] if query else None
         if isinstance(result, Distribution):
             spec = with_digest(spec, result)  # noqa: PLW2901 - the same service
         elif result is not None:

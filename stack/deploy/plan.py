@@ -254,11 +254,6 @@ _MEANINGFUL_ZEROS = {
 }
 
 
-def _spelled(reference: Json) -> str:
-    """A reference as text, whichever order its members came in."""
-    return json.dumps(reference, sort_keys=True)
-
-
 def comparable(spec: Json, names: Mapping[str, str]) -> object:
     """Normalize a service spec, so that specs with the same meaning are equal.
 
@@ -278,7 +273,7 @@ def comparable(spec: Json, names: Mapping[str, str]) -> object:
         for reference in references:
             name = names.get(reference.pop(f"{kind}ID", ""), reference[f"{kind}Name"])
             reference[f"{kind}Name"] = name
-        container[f"{kind}s"] = sorted(references, key=_spelled)
+        container[f"{kind}s"] = sorted(references, key=lambda one: json.dumps(one, sort_keys=True))
     rename_credential_spec(spec, names)
     container["Hosts"] = sorted(container.get("Hosts") or [])  # the file may give a map
     attachments = template.get("Networks") or spec.pop("Networks", None) or []

@@ -14,6 +14,7 @@ from stack.deploy.schedule_status import is_scheduled, schedule_line
 from stack.engine.payloads import JobStatus, Json, Service, Task
 from stack.engine_api.extensions import dependencies_of
 from stack.engine_api.rollout_rules import (
+    ENDED,
     MOST_CRASHES,
     REQUESTED_ROLLBACK,
     ServiceFacts,
@@ -21,9 +22,6 @@ from stack.engine_api.rollout_rules import (
     ended_places,
 )
 from stack.engine_api.timestamps import unix_time
-
-ENDED = frozenset(("complete", "shutdown", "failed", "rejected", "orphaned", "remove"))
-"""States that a task never leaves."""
 
 _LONGEST_PAUSE_S = 60.0
 """How long the cluster puts off a crashing task, unless its policy has a longer delay."""
@@ -243,6 +241,11 @@ def job_mode(service: Service) -> bool:
     return "ReplicatedJob" in mode or "GlobalJob" in mode
 
 
+def update_state(service: Service) -> str:
+    """Return the state of a service's last update; "" if it has had none."""
+    return str((service.get("UpdateStatus") or {}).get("State", ""))
+
+
 def update_id(service: Service) -> str:
     """Identify a service's update in its present state: the ID changes with the state."""
     update = service.get("UpdateStatus") or {}
@@ -405,7 +408,7 @@ def _seconds(nanoseconds: int | None, default: float) -> float:
 def _is_judged_by_cluster(service: Service) -> bool:
     """Whether the cluster rolls back a failing update by itself, and says how it ended."""
     config = service["Spec"].get("UpdateConfig") or {}
-    state = (service.get("UpdateStatus") or {}).get("State", "")
+    state = update_state(service)
     rolls_back = config.get("FailureAction") == "rollback" and "PreviousSpec" in service
     return (rolls_back and state in ("", "updating")) or state == "rollback_started"
 

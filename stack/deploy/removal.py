@@ -178,9 +178,8 @@ def _remove_network(
 
     def look() -> bool:
         try:
-            client.remove_network(network_id)
-        except NotFound:
-            return True
+            with suppress(NotFound):
+                client.remove_network(network_id)
         except EngineError as error:
             if "in use" not in str(error):
                 raise

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 
 from stack.deploy.converge import notify_changes, read_progress
+from stack.deploy.deployment_status import consequence
 from stack.deploy.events import AnyEvent, ServiceEvent, WarningEvent
 from stack.deploy.failure_details import failure_events
-from stack.deploy.poller import Poller
+from stack.deploy.poller import INTERVAL_S, Poller
 from stack.deploy.progress import FailedTask, failed_task
-from stack.deploy.rollout_status import consequence
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.rollout_rules import UNDECIDED
@@ -23,7 +23,6 @@ from stack.errors import (
     Unschedulable,
 )
 
-_POLL_S = 0.2
 _UNREACHABLE_TIMEOUT_S = 60.0  # how long all managers may be unreachable
 
 
@@ -64,7 +63,7 @@ def follow_rollout(
         except (EngineUnreachable, Unavailable):
             if poller.now() - reached_at > _UNREACHABLE_TIMEOUT_S:
                 raise
-            poller.sleep(_POLL_S)
+            poller.sleep(INTERVAL_S)
             continue
         if rollout.get("Revision") != revision:
             raise NotConverged(f"another client deployed stack {stack} in the meantime")
@@ -76,7 +75,7 @@ def follow_rollout(
             raise _ended(rollout)
         if timeout_s is not None and poller.now() - began > timeout_s:
             raise TimedOut(f"revision {revision} is not decided after {timeout_s:g} s")
-        poller.sleep(_POLL_S)
+        poller.sleep(INTERVAL_S)
 
 
 def _notify_failure(

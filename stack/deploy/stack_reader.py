@@ -32,12 +32,8 @@ _FORBIDDEN = 403
 _Unusable = tuple[str, str, StackError]  # the kind and name of an object, and why
 
 
-class MissingNetwork(StackError):
-    """An external network does not exist, or exists on one node only."""
-
-
-class MissingFile(StackError):
-    """An external secret or config does not exist."""
+class MissingObject(StackError):
+    """An external network, secret or config does not exist, or the network is one node's."""
 
 
 def read_stack(
@@ -48,8 +44,8 @@ def read_stack(
     An error names all objects that cannot be used, at their lines.
 
     Raises:
-        MissingNetwork: an external network that a service joins cannot be used.
-        MissingFile: an external secret or config does not exist.
+        MissingObject: an external network that a service joins cannot be used, or an external
+            secret or config does not exist.
         UsageError: the project exists under the name that earlier releases gave it.
         EngineError: the API refused, for example because the node is not a manager.
     """
@@ -110,7 +106,7 @@ def _noting(unusable: list[_Unusable], kind: str, name: str) -> Iterator[None]:
     """Note that an object is missing, or that the deploy token may not use it, and go on."""
     try:
         yield
-    except (MissingNetwork, MissingFile, EngineError) as error:
+    except (MissingObject, EngineError) as error:
         if isinstance(error, EngineError) and error.status != _FORBIDDEN:
             raise
         unusable.append((kind, name, error))
@@ -207,7 +203,7 @@ def _files(
             try:
                 found[name] = client.file(kind, name)
             except NotFound:
-                raise MissingFile(
+                raise MissingObject(
                     f"{kind} {name} is declared external and does not exist: create it"
                 ) from None
     for request in wanted.secrets if kind == "secret" else wanted.configs:
@@ -223,9 +219,9 @@ def _files(
 def _external_network(client: EngineClient, name: str) -> str:
     found = client.network(name)
     if found is None:
-        raise MissingNetwork(f"network {name} is declared external and does not exist: create it")
+        raise MissingObject(f"network {name} is declared external and does not exist: create it")
     if found.get("Scope") != "swarm":
-        raise MissingNetwork(
+        raise MissingObject(
             f"network {name} has scope {found.get('Scope')!r}: services need scope 'swarm': remove "
             f"it, then run 'stack network create --attachable {name}'"
         )

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from stack.deploy.progress import past_rollback
-from stack.deploy.rollout_status import stack_state
+from stack.deploy.deployment_status import stack_state
+from stack.deploy.progress import past_rollback, update_state
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Service
 from stack.engine_api.rollout_rules import AFTER_FAILURE, AS_ROLLED_BACK, PAUSED, ROLLBACK_TO
@@ -68,11 +68,6 @@ def harmless_rollbacks(
     undone = {name for name, spec in wanted.items() if present.get(name) != spec}
     undone |= {*newest["ChangedVariables"], *newest.get("ChangedHidden", ())}
     return [service for service in back if service["Spec"]["Name"] not in undone]
-
-
-def update_state(service: Service) -> str:
-    """Return the state of a service's last update; "" if it has had none."""
-    return str((service.get("UpdateStatus") or {}).get("State", ""))
 
 
 def service_rollback(name: str) -> str:

@@ -48,6 +48,7 @@ _COMMANDS = {
     "node update": "node update",
 }
 _ADVICE = rf'"docker ({"|".join(_COMMANDS)})(?![\w-])'
+_GRPC_PREFIX = "(?s)^rpc error: code = .*? desc = "  # of some messages of Docker's managers
 
 
 class Connection:
@@ -159,8 +160,7 @@ class Connection:
         version, target = self._version(), path + _query_string(query)
         all_headers, _ = self._encoded(method, None, headers)
         try:
-            opened = open_socket(self.endpoint)
-            try:
+            with open_socket(self.endpoint) as opened:
                 response = exchange(opened, method, version + target, all_headers)
                 self._offered = response.headers.get("api-version")
                 if self._is_outdated(version, response.status):
@@ -170,8 +170,6 @@ class Connection:
                     raise _error(response.status, response.read())
                 opened.settimeout(timeout_s)
                 yield from response.chunks()
-            finally:
-                opened.close()
         except (HttpError, OSError) as error:
             raise self._unreachable(error) from None
 
@@ -329,7 +327,7 @@ def _error(status: int, data: bytes) -> EngineError:
     except (ValueError, KeyError, TypeError):
         text = " ".join(data.decode(errors="replace").split())  # perhaps a page of a web server
         message = text[:_SHOWN] or f"HTTP status {status}"
-    message = _in_our_commands(_without_grpc_prefix(str(message)))
+    message = _in_our_commands(re.sub(_GRPC_PREFIX, "", str(message)))
     if message == "page not found":
         message += ": not supported by Docker Swarm, nor by older releases of stackd"
     if "out of sequence" in message:
@@ -341,10 +339,3 @@ def _error(status: int, data: bytes) -> EngineError:
 def _in_our_commands(message: str) -> str:
     """Replace commands of Docker's client by ours in the hints of an engine."""
     return re.sub(_ADVICE, lambda found: f'"stack {_COMMANDS[found[1]]}', message)
-
-
-def _without_grpc_prefix(message: str) -> str:
-    """Remove the prefix "rpc error: code = X desc = " of some messages of Docker's managers."""
-    if message.startswith("rpc error: code = ") and " desc = " in message:
-        return message.split(" desc = ", 1)[1]
-    return message

@@ -90,7 +90,7 @@ def read_context(name: str, environment: Mapping[str, str]) -> StoredEndpoint:
 
 def context_names(environment: Mapping[str, str]) -> list[str]:
     """The names of all contexts in order; unreadable ones are left out."""
-    names = [DEFAULT]
+    names: list[Any] = [DEFAULT]
     with suppress(OSError):
         for path in Path(config_directory(environment)).glob("contexts/meta/*/meta.json"):
             with suppress(OSError, ValueError, TypeError, RecursionError):

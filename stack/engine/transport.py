@@ -35,7 +35,7 @@ def open_socket(endpoint: Endpoint) -> socket.socket:
     if endpoint.scheme == "ssh":
         from stack.engine.ssh import open_ssh  # imports `subprocess`
 
-        opened = open_ssh(endpoint)
+        opened: socket.socket = open_ssh(endpoint)
         opened.settimeout(_TIMEOUT_S)
         return opened
     context = tls_context(endpoint) if endpoint.tls else None

@@ -66,7 +66,8 @@ AS_ROLLED_BACK: Final = "as rolled back"
 REJECTED_BY_ENFORCER: Final = "task rejected by constraint enforcer"
 """Message of a task that its node no longer fits; another node may run its replacement."""
 
-_ENDED: Final = ("complete", "shutdown", "failed", "rejected", "orphaned", "remove")
+ENDED: Final = ("complete", "shutdown", "failed", "rejected", "orphaned", "remove")
+"""States that a task never leaves."""
 _NO_NODE: Final = "no suitable node"
 _NO_PROGRAM: Final = ("executable file not found", "no such file or directory: unknown")
 _STOPPED: Final = {
@@ -188,7 +189,7 @@ class ServiceFacts(NamedTuple):
         if not self.max_attempts:
             return []
         present = [task for task in self.tasks if task.is_present]
-        alive = {task.place for task in present if task.is_wanted and task.state not in _ENDED}
+        alive = {task.place for task in present if task.is_wanted and task.state not in ENDED}
         ended = [task for task in present if task.state in {"complete", "failed", "rejected"}]
         attempts = Counter(task.place for task in ended)
         return [

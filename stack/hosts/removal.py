@@ -138,8 +138,9 @@ class Removal:
             is_there = self._destinations.get(node["ID"]) == host.destination
             if is_there and not swarm and node["Status"]["State"] == "ready":
                 raise HostError(
-                    f"it is in no cluster, while node {node_name(node)} is ready: ssh on this machine"
-                    f" may take that name for another host; see the node's label {SSH_LABEL}"
+                    f"it is in no cluster, while node {node_name(node)} is ready: ssh on this"
+                    " machine may take that name for another host; see the node's label"
+                    f" {SSH_LABEL}"
                 )
             if is_there and swarm.get("NodeID", node["ID"]) == node["ID"]:
                 return node
@@ -153,8 +154,8 @@ class Removal:
         ]
         if not managers:
             raise StackError(
-                f"{', '.join(map(node_name, self._staying))} would have no manager: name them too, or"
-                " run 'stack node promote' first"
+                f"{', '.join(map(node_name, self._staying))} would have no manager: name them too,"
+                " or run 'stack node promote' first"
             )
         reached = (self._destinations.get(node["ID"]) for node in managers)
         self._successor = next((one for one in reached if one and one != THIS_HOST), None)

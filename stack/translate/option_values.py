@@ -7,8 +7,7 @@ from __future__ import annotations
 
 import csv
 import re
-import shlex
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from stack.compose.quantities import duration_ns, nano_cpus, size_bytes
@@ -53,11 +52,6 @@ def ratio(text: str) -> float:
     return value
 
 
-def words(text: str) -> list[str]:
-    """A command line, split as a shell splits it."""
-    return shlex.split(text)
-
-
 def shell_check(text: str) -> list[str]:
     """A health check that a shell runs."""
     return ["CMD-SHELL", text]
@@ -69,11 +63,6 @@ def pair(text: str) -> tuple[str, str]:
     if not key:
         raise ValueError(f"{text!r} has no name before the '='")
     return key, value
-
-
-def plain(text: str) -> str:
-    """The text itself."""
-    return text
 
 
 def variable(text: str) -> str:
@@ -126,12 +115,9 @@ def port(text: str) -> list[Json]:
     return [_port({**entry, "published": one}) for entry in entries for one in _published(entry)]
 
 
-def _published(entry: Mapping[str, Any]) -> Iterator[int | str]:
-    first, dash, last = str(entry.get("published") or "0").partition("-")
-    if dash:
-        yield from range(whole(first), whole(last) + 1)
-    else:
-        yield first
+def _published(entry: Mapping[str, Any]) -> range:
+    first, _, last = str(entry.get("published") or "0").partition("-")
+    return range(whole(first), whole(last or first) + 1)
 
 
 def _port(entry: Mapping[str, Any]) -> Json:

@@ -7,6 +7,7 @@ Docker's client adds so.
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Mapping, Sequence
 from copy import deepcopy
 from typing import Any, Final
@@ -14,6 +15,7 @@ from typing import Any, Final
 import msgspec
 
 from stack.engine.payloads import Json
+from stack.errors import UsageError
 from stack.translate import option_values as v
 from stack.translate.capabilities import updated
 from stack.translate.json_members import member_at, set_member
@@ -113,11 +115,11 @@ def _policy(which: str) -> tuple[Setting, ...]:
         Setting(f"{name}-delay", f"{path}.Delay", v.duration, "DURATION", "Pause after each."),
         Setting(f"{name}-monitor", f"{path}.Monitor", v.duration, "DURATION",
                 "How long a new task is watched."),
-        Setting(f"{name}-failure-action", f"{path}.FailureAction", v.plain, "ACTION",
+        Setting(f"{name}-failure-action", f"{path}.FailureAction", str, "ACTION",
                 "What follows when too many fail.", actions),
         Setting(f"{name}-max-failure-ratio", f"{path}.MaxFailureRatio", v.ratio, "RATIO",
                 "The part that may fail, 0 to 1."),
-        Setting(f"{name}-order", f"{path}.Order", v.plain, "ORDER",
+        Setting(f"{name}-order", f"{path}.Order", str, "ORDER",
                 "Whether the old task stops first or the new one starts first.",
                 ("stop-first", "start-first")),
     )  # fmt: skip
@@ -125,11 +127,12 @@ def _policy(which: str) -> tuple[Setting, ...]:
 
 SETTINGS: Final[tuple[Setting, ...]] = (
     Setting("replicas", "Mode.Replicated.Replicas", v.whole, "N", "Number of tasks."),
-    Setting("hostname", f"{_CONTAINER}.Hostname", v.plain, "NAME", "Host name in the container."),
-    Setting("user", f"{_CONTAINER}.User", v.plain, "USER", "User, and perhaps group."),
-    Setting("workdir", f"{_CONTAINER}.Dir", v.plain, "PATH", "Working directory."),
-    Setting("entrypoint", f"{_CONTAINER}.Command", v.words, "COMMAND", "In place of the image's."),
-    Setting("stop-signal", f"{_CONTAINER}.StopSignal", v.plain, "SIGNAL", "What asks it to stop."),
+    Setting("hostname", f"{_CONTAINER}.Hostname", str, "NAME", "Host name in the container."),
+    Setting("user", f"{_CONTAINER}.User", str, "USER", "User, and perhaps group."),
+    Setting("workdir", f"{_CONTAINER}.Dir", str, "PATH", "Working directory."),
+    Setting("entrypoint", f"{_CONTAINER}.Command", shlex.split, "COMMAND",
+            "In place of the image's."),
+    Setting("stop-signal", f"{_CONTAINER}.StopSignal", str, "SIGNAL", "What asks it to stop."),
     Setting("stop-grace-period", f"{_CONTAINER}.StopGracePeriod", v.duration, "DURATION",
             "Time between that and a kill."),
     Setting("limit-cpu", f"{_LIMITS}.NanoCPUs", v.cpus, "N", "At most so many processors."),
@@ -140,7 +143,7 @@ SETTINGS: Final[tuple[Setting, ...]] = (
             "Memory that must be free."),
     Setting("replicas-max-per-node", f"{_PLACEMENT}.MaxReplicas", v.whole, "N",
             "At most so many tasks a node; 0 for any number."),
-    Setting("restart-condition", f"{_RESTART}.Condition", v.plain, "CONDITION",
+    Setting("restart-condition", f"{_RESTART}.Condition", str, "CONDITION",
             "When a task is followed by another.", ("none", "on-failure", "any")),
     Setting("restart-delay", f"{_RESTART}.Delay", v.duration, "DURATION", "Pause before that."),
     Setting("restart-max-attempts", f"{_RESTART}.MaxAttempts", v.whole, "N",
@@ -163,8 +166,8 @@ SETTINGS: Final[tuple[Setting, ...]] = (
             "DURATION", "Time between two checks in that time."),
     Setting("oom-score-adj", f"{_CONTAINER}.OomScoreAdj", v.oom_score, "N",
             "How soon it is killed when memory runs out, -1000 to 1000."),
-    Setting("log-driver", "TaskTemplate.LogDriver.Name", v.plain, "DRIVER", "Driver of logs."),
-    Setting("endpoint-mode", "EndpointSpec.Mode", v.plain, "MODE", "How its name is resolved.",
+    Setting("log-driver", "TaskTemplate.LogDriver.Name", str, "DRIVER", "Driver of logs."),
+    Setting("endpoint-mode", "EndpointSpec.Mode", str, "MODE", "How its name is resolved.",
             ("vip", "dnsrr")),
 )  # fmt: skip
 
@@ -193,7 +196,7 @@ LISTS: Final[tuple[Many, ...]] = (
          _names_of_file),
     Many("config", f"{_CONTAINER}.Configs", v.file_reference, "CONFIG",
          "A config, written like a secret.", _of_name, _names_of_file),
-    Many("constraint", f"{_PLACEMENT}.Constraints", v.plain, "EXPRESSION",
+    Many("constraint", f"{_PLACEMENT}.Constraints", str, "EXPRESSION",
          "Where it may run: node.labels.zone==a."),
     Many("placement-pref", f"{_PLACEMENT}.Preferences", v.preference, "PREFERENCE",
          "What to spread over: spread=node.labels.zone.",
@@ -201,9 +204,9 @@ LISTS: Final[tuple[Many, ...]] = (
     Many("generic-resource", f"{_RESERVED}.GenericResources", v.generic_resource, "KIND=N",
          "Generic resources that must be free.",
          lambda item: str(item["DiscreteResourceSpec"]["Kind"])),
-    Many("cap-drop", _DROPPED, v.plain, "NAME", "A capability to drop; ALL, RESET.",
+    Many("cap-drop", _DROPPED, str, "NAME", "A capability to drop; ALL, RESET.",
          is_added_by_name=True),
-    Many("cap-add", _ADDED, v.plain, "NAME", "A capability to add; ALL, RESET.",
+    Many("cap-add", _ADDED, str, "NAME", "A capability to add; ALL, RESET.",
          is_added_by_name=True),
     Many("sysctl", f"{_CONTAINER}.Sysctls", v.pair, "KEY=VALUE", "A kernel setting.",
          is_mapping=True),
@@ -211,10 +214,10 @@ LISTS: Final[tuple[Many, ...]] = (
          lambda item: str(item["Name"])),
     Many("host", f"{_CONTAINER}.Hosts", v.host_line, "NAME:ADDRESS", "A line of /etc/hosts.",
          other_names=_names_of_host),
-    Many("dns", f"{_CONTAINER}.DNSConfig.Nameservers", v.plain, "ADDRESS", "A name server."),
-    Many("dns-search", f"{_CONTAINER}.DNSConfig.Search", v.plain, "DOMAIN", "A search domain."),
-    Many("dns-option", f"{_CONTAINER}.DNSConfig.Options", v.plain, "OPTION", "A resolver option."),
-    Many("group", f"{_CONTAINER}.Groups", v.plain, "GROUP", "A further group of the user."),
+    Many("dns", f"{_CONTAINER}.DNSConfig.Nameservers", str, "ADDRESS", "A name server."),
+    Many("dns-search", f"{_CONTAINER}.DNSConfig.Search", str, "DOMAIN", "A search domain."),
+    Many("dns-option", f"{_CONTAINER}.DNSConfig.Options", str, "OPTION", "A resolver option."),
+    Many("group", f"{_CONTAINER}.Groups", str, "GROUP", "A further group of the user."),
     Many("log-opt", "TaskTemplate.LogDriver.Options", v.pair, "KEY=VALUE", "A log option.",
          is_mapping=True, is_added_by_name=True),
 )  # fmt: skip
@@ -230,23 +233,19 @@ class Changes(msgspec.Struct, frozen=True):
     without_healthcheck: bool = False
 
 
-class WrongOption(ValueError):
-    """An invalid value of an option; the message names both."""
-
-
 def changed_spec(spec: Json, changes: Changes) -> Json:
     """Return a service's spec with the changes made; the given one is left alone.
 
     Secrets, configs and networks are by name still; see `stack.cli.service_spec`.
 
     Raises:
-        WrongOption: a value that means nothing, or something to remove that is not there.
+        UsageError: a value that means nothing, or something to remove that is not there.
     """
     spec = deepcopy(spec)
     _begin_anew(spec, changes)
     for setting in SETTINGS:
         if setting.name in changes.settings:
-            value = _read(setting.name, setting.read, changes.settings[setting.name])
+            value = read_option(setting.name, setting.read, changes.settings[setting.name])
             set_member(spec, setting.path, value)
     for policy in filter(None, map(spec.get, ("UpdateConfig", "RollbackConfig"))):
         policy.setdefault("Parallelism", 1)  # without it the API replaces all at once
@@ -259,7 +258,7 @@ def changed_spec(spec: Json, changes: Changes) -> Json:
             one
             for text in changes.added.get(many.name, ())
             if many.path not in (_ADDED, _DROPPED)
-            for one in _entries(_read(many.name, many.read, text))
+            for one in _entries(read_option(many.name, many.read, text))
         ]
         removed = changes.removed.get(many.name, ())
         if added or removed:
@@ -272,7 +271,7 @@ def _begin_anew(spec: Json, changes: Changes) -> None:
     """Take away what would not go together with the changes."""
     if changes.without_healthcheck:
         if any(name.startswith("health-") for name in changes.settings):
-            raise WrongOption("--no-healthcheck conflicts with --health-* options")
+            raise UsageError("--no-healthcheck conflicts with --health-* options")
         set_member(spec, f"{_CONTAINER}.Healthcheck", {"Test": ["NONE"]})
     elif any(name.startswith("health-") for name in changes.settings):
         check = member_at(spec, f"{_CONTAINER}.Healthcheck") or {}
@@ -301,7 +300,7 @@ def _changed_mapping(
     found = dict(present or {})
     for key in removed:
         if found.pop(key, None) is None:
-            raise WrongOption(f"--{many.name}-rm {key}: there is none")
+            raise UsageError(f"--{many.name}-rm {key}: there is none")
     return found | dict(added)
 
 
@@ -315,12 +314,13 @@ def _changed_list(
             del found[one]
         if not named:
             there = f"; there are: {', '.join(found)}" if found else ""
-            raise WrongOption(f"--{many.name}-rm {key}: there is none{there}")
+            raise UsageError(f"--{many.name}-rm {key}: there is none{there}")
     return [*(found | {many.identity(item): item for item in added}).values()]
 
 
-def _read(name: str, read: v.Reader, text: str) -> Any:
+def read_option(name: str, read: v.Reader, text: str) -> Any:
+    """Read the value of an option; a `UsageError` names the option and what is wrong."""
     try:
         return read(text)
     except ValueError as error:
-        raise WrongOption(f"--{name}: {error}") from None
+        raise UsageError(f"--{name}: {error}") from None

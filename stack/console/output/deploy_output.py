@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import math
-import os
 import sys
 import time
 from collections.abc import Callable, Iterator
@@ -16,7 +15,6 @@ import msgspec
 
 from stack.console import terminal
 from stack.console.command_context import now_s, print_warnings
-from stack.console.option_groups import option_group
 from stack.console.output.terminal_table import shortened
 from stack.console.terminal import GREEN, RED, YELLOW, say
 from stack.deploy.events import (
@@ -209,21 +207,17 @@ def output_of(form: str = "auto") -> Output:
     """Return the output for a value of ``--output``."""
     if form == "json":
         return JsonLines()
-    if form == "auto" and terminal.is_capable(sys.stdout.isatty(), os.environ):
+    if form == "auto" and terminal.is_capable(sys.stdout):
         return LiveView()
     return Lines()
 
 
-output_option = option_group(
-    "output",
-    output_of,
-    click.option(
-        "--output",
-        "form",
-        type=click.Choice(["auto", "plain", "json"]),
-        default="auto",
-        show_default=True,
-        help="Progress output: plain prints a line per state change, json an event per line; auto "
-        "is a live view on a terminal, else plain.",
-    ),
+output_option = click.option(
+    "--output",
+    type=click.Choice(["auto", "plain", "json"]),
+    callback=lambda _ctx, _param, form: output_of(form),
+    default="auto",
+    show_default=True,
+    help="Progress output: plain prints a line per state change, json an event per line; auto is a "
+    "live view on a terminal, else plain.",
 )

@@ -15,7 +15,6 @@ from stack.deploy.schedule_status import is_scheduled, schedule_line
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Service, ServiceStatus, Task, node_name
 from stack.engine_api.extensions import port_settings_of
-from stack.engine_api.well_known import EXTENSION_LABEL
 
 SERVICE_COLUMNS = {
     "ID": "ID",
@@ -86,8 +85,6 @@ def _endpoint_ports(service: Service) -> list[Json]:
 def _allowed(service: Service) -> dict[tuple[int, int, str], tuple[str, ...]]:
     """The allowed sources of ports, by target, published port and protocol."""
     labels = service["Spec"].get("Labels") or {}
-    if '"allow"' not in labels.get(EXTENSION_LABEL, ""):
-        return {}
     said = {(p.target, p.published, str(p.protocol)): p.allow for p in port_settings_of(labels)}
     named = set(map(_numbers, (service["Spec"].get("EndpointSpec") or {}).get("Ports") or ()))
     return {  # the cluster has chosen the number of a port that the spec does not name

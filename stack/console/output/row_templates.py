@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable, Mapping, Sequence
+from itertools import groupby
 from typing import Final
 
 from stack.console.output.rows import Columns, Row, is_table
@@ -173,18 +174,10 @@ def aligned(text: str) -> str:
     A column is as wide as its widest cell in lines that follow each other, as with Go's tabwriter.
     """
     lines = [line.split("\t") for line in text.split("\n")]
-    widths: list[list[int]] = [[0] * (len(cells) - 1) for cells in lines]
-    for column in range(max(map(len, widths))):
-        run: list[int] = []
-        for number, _ in enumerate(lines):
-            if column < len(widths[number]):
-                run.append(number)
-            if run and (column >= len(widths[number]) or number == len(lines) - 1):
-                widest = max(len(lines[one][column]) for one in run)
-                for one in run:
-                    widths[one][column] = max(widest + _PADDING, _MIN_WIDTH)
-                run = []
-    return "\n".join(
-        "".join(cell.ljust(width) for cell, width in zip(cells, wide, strict=False)) + cells[-1]
-        for cells, wide in zip(lines, widths, strict=True)
-    )
+    for column in range(max(map(len, lines))):
+        for has_tab, group in groupby(lines, key=lambda cells: column < len(cells) - 1):
+            run = list(group) if has_tab else []
+            widest = max((len(cells[column]) for cells in run), default=0)
+            for cells in run:
+                cells[column] = cells[column].ljust(max(widest + _PADDING, _MIN_WIDTH))
+    return "\n".join(map("".join, lines))

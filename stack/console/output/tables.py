@@ -13,7 +13,7 @@ import click
 from stack.console.option_groups import option_group
 from stack.console.output.rows import WORDS, Columns, Row, is_table
 from stack.console.output.terminal_table import terminal_table
-from stack.console.terminal import ellipsis, harmless, one_line, say, text_width, width
+from stack.console.terminal import ellipsis, harmless, one_line, say, size, text_width
 from stack.engine_api.wording import counted
 from stack.errors import UsageError
 
@@ -75,7 +75,7 @@ class Listing:
             if self.form == "markdown":
                 say(markdown_table(cells, headings))
             elif sys.stdout.isatty():
-                say(terminal_table(cells, headings, None if self._is_whole else width()))
+                say(terminal_table(cells, headings, None if self._is_whole else size()[0]))
             else:
                 say(table(cells, headings))
 
@@ -202,5 +202,5 @@ def age(timestamp: str, now_s: float) -> str:
     seconds = max(0, int(now_s - moment.timestamp()))
     if seconds < 1:
         return "less than a second ago"
-    size, unit = next(one for one in reversed(_AGES) if seconds >= one[0])
-    return f"{counted(seconds // size, unit)} ago"
+    length_s, unit = next(one for one in reversed(_AGES) if seconds >= one[0])
+    return f"{counted(seconds // length_s, unit)} ago"

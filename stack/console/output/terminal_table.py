@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 
 from stack.console.terminal import BOLD, GREEN, RED, YELLOW, ellipsis, paint, text_width
@@ -20,13 +21,8 @@ _SHORT_HEADINGS = {
     "MANAGER STATUS": "MANAGER",
     "ENGINE VERSION": "ENGINE",
 }
-_SHORT_AGES = {
-    " less than a second ago": " 0 s",
-    **{f" {unit}s ago": f" {unit[:1]}" for unit in ("second", "minute", "hour", "day", "week")},
-    **{f" {unit} ago": f" {unit[:1]}" for unit in ("second", "minute", "hour", "day", "week")},
-    " minutes ago": " min",
-    " minute ago": " min",
-}
+_AGE = re.compile(r" (less than a second|second|minute|hour|day|week)s? ago\Z")
+_SHORT_UNITS = {"less than a second": "0 s", "minute": "min"}  # others keep their first letter
 _ENDS_MATTER = ("IMAGE",)
 """Columns that are shortened at their beginning: the end of an image names what it is."""
 
@@ -84,10 +80,7 @@ def _without_empty_columns(
 
 def _short_age(text: str) -> str:
     """Abbreviate an age at the end of a text: "Running 5 min"."""
-    for long, short in _SHORT_AGES.items():
-        if text.endswith(long):
-            return text.removesuffix(long) + short
-    return text
+    return _AGE.sub(lambda age: f" {_SHORT_UNITS.get(age[1], age[1][0])}", text)
 
 
 def fitted(widths: Sequence[int], headings: Sequence[str], available: int) -> list[int]:

@@ -18,7 +18,7 @@ from stack.compose.loader import load
 from stack.compose.source import Source, SourceFile
 from stack.console.command_context import pass_client, print_warnings
 from stack.console.confirmation import confirm, yes_option
-from stack.console.image_options import ImageOptions, image_options
+from stack.console.image_options import ImageOptions, StackPinning, image_options
 from stack.console.option_groups import option_group
 from stack.console.output.deploy_output import Output, output_option
 from stack.console.output.tables import Listing, list_options
@@ -105,7 +105,7 @@ def up(
         content = json.dumps(proxy_project(options, client.proxy()["ClusterID"])).encode()
         source = Source((SourceFile("stack proxy up", content),), str(Path.cwd()), {})
         wanted = translated(load(source, STACK, ()))
-        choices = DeployOptions(images=images, waiting=waiting)
+        choices = DeployOptions(images=StackPinning(images, client), waiting=waiting)
         Deployment(client, wanted, output.show, choices, output.poller()).run()
     output.end(is_detached=waiting.is_detached)
 

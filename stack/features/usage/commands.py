@@ -5,7 +5,9 @@ from __future__ import annotations
 import os
 import select
 import sys
+import termios
 import time
+import tty
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -61,7 +63,7 @@ def top(
     """
     view = _View(client, stack, by or ("task" if stack else "service"), sort)
     usage = view.read()
-    if once or listing.form != "table" or not is_capable(sys.stdout.isatty(), os.environ):
+    if once or listing.form != "table" or not is_capable(sys.stdout):
         _print(usage, view, listing)
     else:
         _follow(usage, view)
@@ -178,9 +180,6 @@ def _single_keys() -> Iterator[bool]:
     if not sys.stdin.isatty():
         yield False
         return
-    import termios  # not on every system that has `stack`
-    import tty
-
     before = termios.tcgetattr(sys.stdin)
     try:
         tty.setcbreak(sys.stdin)

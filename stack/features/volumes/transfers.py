@@ -214,7 +214,8 @@ def load(
 
     if source is None and sys.stdin.isatty():
         raise UsageError("no archive: name a file with -i, or use a pipe")
-    with open(source, "rb") if source is not None else _standard_input() as file:  # noqa: PTH123
+    standard = contextlib.nullcontext(cast("BufferedReader", sys.stdin.buffer))
+    with open(source, "rb") if source is not None else standard as file:  # noqa: PTH123
         chunks = plain_chunks(file) if plain else saved_chunks(file)
         try:
             first = next(chunks, b"")
@@ -243,7 +244,3 @@ def _send(client: EngineClient, job_id: str, chunks: Iterable[bytes]) -> None:
     except Unavailable:  # the job knows why
         if not client.volume_job(job_id)["Error"]:
             raise
-
-
-def _standard_input() -> contextlib.nullcontext[BufferedReader]:
-    return contextlib.nullcontext(cast("BufferedReader", sys.stdin.buffer))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from stack.console.image_options import ImageOptions
+from stack.console.image_options import ImageOptions, StackPinning
 from stack.deploy.deployment import Deployment, DeployOptions
 from stack.deploy.options import StackOptions, WaitOptions
 from stack.deploy.poller import Poller
@@ -40,13 +40,13 @@ def test_the_lease_is_held_while_surplus_networks_are_removed(tmp_path: Path) ->
     def sleep(seconds: float) -> None:
         moment[0] += seconds
 
-    choices = DeployOptions(
-        images=ImageOptions("never", with_login=False),
-        waiting=WaitOptions(timeout_s=60, stable_s=0),
-        stack=StackOptions(prune=True),
-    )
     wanted = stack_spec(load_texts("services: {web: {image: i}}", stack="shop").compose)
     with serving(server, tmp_path) as host, EngineClient.at(host) as client:
+        choices = DeployOptions(
+            images=StackPinning(ImageOptions("never", with_login=False), client),
+            waiting=WaitOptions(timeout_s=60, stable_s=0),
+            stack=StackOptions(prune=True),
+        )
         poller = Poller(now=lambda: moment[0], sleep=sleep)
         Deployment(client, wanted, lambda _: None, choices, poller).run()
     assert not server.networks

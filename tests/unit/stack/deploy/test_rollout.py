@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
+from stack.deploy.deployment_status import describe_rollout, pending_rollout, stack_state
 from stack.deploy.events import AnyEvent, FailureEvent, WarningEvent
 from stack.deploy.poller import Poller
 from stack.deploy.rollout import follow_rollout
-from stack.deploy.rollout_status import describe_rollout, pending_rollout, stack_state
 from stack.engine.client import EngineClient
 from stack.errors import NotConverged, RolledBack, TimedOut, Unschedulable
 from tests.unit.stack.engine_server import EngineServer, Failure, serving

@@ -4,7 +4,8 @@ from typing import Any
 
 import pytest
 
-from stack.translate.service_options import Changes, WrongOption, changed_spec
+from stack.errors import UsageError
+from stack.translate.service_options import Changes, changed_spec
 
 BASE: dict[str, Any] = {"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": "a"}}}
 
@@ -164,7 +165,7 @@ def test_an_item_can_be_removed_by_its_different_names(
     filled = changed_spec(BASE, Changes(added={name: [item]}))
     for text in removed:
         left = changed_spec(filled, Changes(removed={name: [text]}))
-        with pytest.raises(WrongOption, match="there is none"):
+        with pytest.raises(UsageError, match="there is none"):
             changed_spec(left, Changes(removed={name: [text]}))
 
 
@@ -228,5 +229,5 @@ def test_no_healthcheck_also_disables_that_of_the_image() -> None:
     ],
 )
 def test_invalid_values_are_rejected(changes: Changes, message: str) -> None:
-    with pytest.raises(WrongOption, match=message):
+    with pytest.raises(UsageError, match=message):
         changed_spec(BASE, changes)
