@@ -81,7 +81,8 @@ class DirectLinks:
                 await send(LINKED)
             await self._over(link, step, ask)
             await ask(0, is_last=True)
-            link[1].close()
+            if not link[1].is_closing():  # Python 3.11.2 cannot abort what was closed twice
+                link[1].close()
             with contextlib.suppress(OSError):
                 await link[1].wait_closed()  # the last frame is sent
         finally:
