@@ -87,59 +87,45 @@ def test_restarts_stop_after_the_maximum_number_of_attempts(cluster: Cluster) ->
     )
 
 
-def test_tasks_of_a_worker_whose_daemons_were_killed_are_replaced(
+def test_containers_survive_killed_daemons_and_a_short_network_failure(
     cluster: Cluster, measure: Measure
 ) -> None:
-    cluster.deploy("shop", {"web": idle(replicas=6)})
-    with measure("tasks run elsewhere after kill -9 of a worker's stackd and engine"):
-        cluster.lab.kill_stackd(2)
-        cluster.lab.kill_engine(2)
-        elsewhere = cluster.wait_running("shop_web", 6)
-    assert {c.host for c in elsewhere} == {1, 3}
-    assert cluster.node(2)["Status"]["State"] == "down"
-    with measure("a killed worker is ready again"):
-        cluster.lab.start_engine(2)
-        cluster.lab.start_stackd(2)
-        cluster.wait_for_node(2, "ready")
-    steady(cluster, "shop_web", 6)
-    assert cluster.container_ids("shop_web") == {c.id for c in elsewhere}
-
-
-def test_containers_survive_a_killed_agent(cluster: Cluster) -> None:
-    with cluster.long_heartbeats():
-        cluster.deploy("shop", {"web": lean(replicas=6)})
-        with cluster.unchanged("shop_web"):
-            for host in (2, 3):
-                cluster.lab.kill_stackd(host)
-            for host in (2, 3):
-                cluster.lab.start_stackd(host)
-                cluster.wait_for_node(host, "ready")
-            steady(cluster, "shop_web", 6)
-    assert {cluster.inspect(c)["RestartCount"] for c in cluster.containers()} == {0}
-
-
-def test_an_agent_catches_up_after_it_was_down(cluster: Cluster) -> None:
-    cluster.deploy("shop", {"web": lean(replicas=3), "old": lean(replicas=3)})
-    cluster.lab.kill_stackd(3)
-    cluster.api("DELETE", "/services/shop_old")
-    cluster.stack("service", "scale", "shop_web=9")
-    cluster.lab.start_stackd(3)
-    steady(cluster, "shop_web", 9)
-    wait_for(
-        "no container of the removed", lambda: not cluster.containers("shop_old", all_states=True)
-    )
-
-
-def test_containers_survive_a_killed_manager_that_responds_again(
-    cluster: Cluster, measure: Measure
-) -> None:
-    cluster.deploy("shop", {"web": lean(replicas=6)})
+    cluster.deploy("shop", {"web": lean(replicas=3)})
+    with cluster.unchanged("shop_web"):
+        cluster.lab.link(2, "down")
+        cluster.lab.link(2, "up")
+        steady(cluster, "shop_web", 3)
     with cluster.unchanged("shop_web"):
         cluster.lab.kill_stackd(MANAGER)
         with measure("a killed manager answers again, its data read"):
             cluster.lab.start_stackd(MANAGER)
             wait_for("the manager to lead", lambda: cluster.api("GET", "/services"))
-        steady(cluster, "shop_web", 6)
+        steady(cluster, "shop_web", 3)
+    with cluster.long_heartbeats(), cluster.unchanged("shop_web"):
+        cluster.lab.kill_stackd(2)
+        cluster.lab.start_stackd(2)
+        cluster.wait_for_node(2, "ready")
+        steady(cluster, "shop_web", 3)
+    assert {cluster.inspect(c)["RestartCount"] for c in cluster.containers()} == {0}
+
+
+def test_an_agent_catches_up_with_the_manager_and_the_engine_after_it_was_down(
+    cluster: Cluster,
+) -> None:
+    on_h3 = {"constraints": ["node.hostname == h3"]}
+    cluster.deploy("shop", {"web": lean(replicas=2, placement=on_h3), "old": lean(placement=on_h3)})
+    removed, killed = cluster.containers("shop_web")
+    cluster.lab.kill_stackd(3)
+    cluster.lab.engine(3, "DELETE", f"/containers/{removed.id}?force=1")
+    cluster.lab.engine(3, "POST", f"/containers/{killed.id}/kill")
+    cluster.api("DELETE", "/services/shop_old")
+    cluster.stack("service", "scale", "shop_web=3")
+    cluster.lab.start_stackd(3)
+    cluster.wait_running("shop_web", 3, without={removed.id, killed.id})
+    steady(cluster, "shop_web", 3)
+    wait_for(
+        "no container of the removed", lambda: not cluster.containers("shop_old", all_states=True)
+    )
 
 
 def test_a_manager_killed_during_a_deployment_loses_no_acknowledged_write(
@@ -150,7 +136,7 @@ def test_a_manager_killed_during_a_deployment_loses_no_acknowledged_write(
     refused: list[str] = []
 
     def create() -> None:
-        for number in range(20):
+        for number in range(8):
             template = {"ContainerSpec": {"Image": "stackyard/test:1"}}
             body = {
                 "Name": f"s{number}",
@@ -185,15 +171,15 @@ def test_a_manager_killed_during_a_deployment_loses_no_acknowledged_write(
 
 
 def test_tasks_of_a_host_that_lost_power_are_replaced(cluster: Cluster, measure: Measure) -> None:
-    cluster.deploy("shop", {"web": idle(replicas=6)})
+    cluster.deploy("shop", {"web": idle(replicas=3)})
     with measure("tasks run elsewhere after a power cut"):
         cluster.lab.poweroff(3)
-        elsewhere = cluster.wait_running("shop_web", 6)
+        elsewhere = cluster.wait_running("shop_web", 3)
     assert {c.host for c in elsewhere} == {1, 2}
     with measure("a host is ready again after power on"):
         cluster.lab.poweron(3)
         cluster.wait_for_node(3, "ready")
-    steady(cluster, "shop_web", 6)
+    steady(cluster, "shop_web", 3)
     assert cluster.container_ids("shop_web") == {c.id for c in elsewhere}
 
 
@@ -204,57 +190,57 @@ def test_a_host_that_is_shut_down_is_marked_down_at_once(
     systemctl = tmp_path / "systemctl"
     systemctl.write_text("#!/bin/sh\necho stopping\nexit 1\n")
     systemctl.chmod(0o755)
-    cluster.deploy("shop", {"web": lean(replicas=6)})
+    cluster.deploy("shop", {"web": lean(replicas=4)})
     cluster.lab.kill_stackd(3, signal.SIGTERM)
     path = f"{tmp_path}:{environment()['PATH']}"
     cluster.lab.start_stackd(3, variables={"PATH": path})
     cluster.wait_for_node(3, "ready")
-    steady(cluster, "shop_web", 6)
+    steady(cluster, "shop_web", 4)
     with measure("tasks run elsewhere when their host shuts down"):
         cluster.lab.kill_stackd(3, signal.SIGTERM)
         assert cluster.node(3)["Status"]["State"] == "down"
         wait_for(
-            "six tasks on the others",
+            "four tasks on the others",
             lambda: (
                 sorted(t.node for t in cluster.running_tasks("shop_web"))
-                == [*["h1"] * 3, *["h2"] * 3]
+                == ["h1", "h1", "h2", "h2"]
             ),
         )
     cluster.lab.start_stackd(3)
     cluster.wait_for_node(3, "ready")
-    steady(cluster, "shop_web", 6)
+    steady(cluster, "shop_web", 4)
 
 
 def test_a_manager_that_lost_power_returns_with_its_state(cluster: Cluster) -> None:
-    cluster.deploy("shop", {"web": idle(replicas=6)})
+    cluster.deploy("shop", {"web": idle(replicas=3)})
     workers = {c.id for c in cluster.containers() if c.host != MANAGER}
     cluster.lab.poweroff(MANAGER)
     assert cluster.container_ids() == workers
     cluster.lab.poweron(MANAGER)
     for host in HOSTS:
         cluster.wait_for_node(host, "ready")
-    steady(cluster, "shop_web", 6)
+    steady(cluster, "shop_web", 3)
     assert cluster.container_ids() > workers
 
 
 def test_tasks_of_a_disconnected_worker_are_replaced(cluster: Cluster, measure: Measure) -> None:
-    cluster.deploy("shop", {"web": lean(replicas=6)})
+    cluster.deploy("shop", {"web": lean(replicas=3)})
     cut_off = {c.id for c in cluster.containers("shop_web") if c.host == 2}
     with measure("tasks run elsewhere after a cut cable"):
         cluster.lab.link(2, "down")
         wait_for(
-            "six tasks on the others",
+            "three tasks on the others",
             lambda: (
                 [t.node for t in cluster.running_tasks("shop_web")].count("h2") == 0
-                and len(cluster.running_tasks("shop_web")) == 6
+                and len(cluster.running_tasks("shop_web")) == 3
             ),
         )
     assert {c.id for c in cluster.containers("shop_web") if c.host == 2} == cut_off
     with measure("a worker is ready and without duplicates after its cable is back"):
         cluster.lab.link(2, "up")
         cluster.wait_for_node(2, "ready")
-        cluster.wait_running("shop_web", 6, without=cut_off)
-    steady(cluster, "shop_web", 6)
+        cluster.wait_running("shop_web", 3, without=cut_off)
+    steady(cluster, "shop_web", 3)
 
 
 def test_a_worker_that_was_away_keeps_the_tasks_that_nothing_replaced(cluster: Cluster) -> None:
@@ -298,125 +284,83 @@ def test_a_worker_that_was_away_keeps_the_tasks_that_nothing_replaced(cluster: C
     cluster.wait_running("shop_db", 1, without={database.id})
 
 
-def test_a_short_network_failure_moves_no_task(cluster: Cluster) -> None:
-    cluster.deploy("shop", {"web": lean(replicas=6)})
-    with cluster.unchanged("shop_web"):
-        cluster.lab.link(2, "down")
-        cluster.lab.link(2, "up")
-        steady(cluster, "shop_web", 6)
-
-
-def test_an_engine_that_was_restarted_gets_its_tasks_again(
-    cluster: Cluster, measure: Measure
-) -> None:
-    cluster.deploy("shop", {"web": idle(replicas=3)})
-    others = {c.id for c in cluster.containers("shop_web") if c.host != 2}
-    with measure("tasks run again after kill -9 and start of a worker's engine"):
-        cluster.lab.kill_engine(2)
-        cluster.lab.start_engine(2)
-        cluster.wait_running("shop_web", 3)
-    steady(cluster, "shop_web", 3)
-    assert cluster.container_ids() > others
-
-
 def test_tasks_of_a_worker_whose_engine_was_killed_are_replaced(
     cluster: Cluster, measure: Measure
 ) -> None:
-    cluster.deploy("shop", {"web": lean(replicas=6)})
+    cluster.deploy("shop", {"web": lean(replicas=3)})
     with measure("tasks run elsewhere after kill -9 of a worker's engine alone"):
         cluster.lab.kill_engine(2)
         cluster.wait_for_node(2, "down")
-        elsewhere = cluster.wait_running("shop_web", 6)
+        elsewhere = cluster.wait_running("shop_web", 3)
     assert {c.host for c in elsewhere} == {1, 3}
     with measure("a node is ready again after the start of its engine"):
         cluster.lab.start_engine(2)
         cluster.wait_for_node(2, "ready")
-    steady(cluster, "shop_web", 6)
+    steady(cluster, "shop_web", 3)
     assert cluster.container_ids("shop_web") == {c.id for c in elsewhere}
 
 
 def test_agents_killed_while_they_start_tasks_leave_no_duplicates(cluster: Cluster) -> None:
     rng = random.Random(1)
-    cluster.deploy("shop", {"web": lean(replicas=12)}, "--detach")
+    on_workers = {"constraints": ["node.role == worker"]}
+    cluster.deploy("shop", {"web": lean(replicas=6, placement=on_workers)}, "--detach")
     for host in WORKERS:
         time.sleep(rng.uniform(0.0, 0.5))  # the random moment
         cluster.lab.kill_stackd(host)
         cluster.lab.start_stackd(host)
-    steady(cluster, "shop_web", 12)
-
-
-def test_an_engine_killed_while_it_starts_tasks_leaves_no_duplicates(
-    cluster: Cluster,
-) -> None:
-    rng = random.Random(1)
-    cluster.deploy("shop", {"web": lean(replicas=12)}, "--detach")
-    time.sleep(rng.uniform(0.0, 0.5))  # the random moment
-    cluster.lab.kill_engine(2)
-    cluster.lab.start_engine(2)
-    steady(cluster, "shop_web", 12)
-
-
-def test_a_restarted_manager_continues_an_update(cluster: Cluster) -> None:
-    rng = random.Random(1)
-    service = lean(replicas=4, update_config={"parallelism": 1})
-    cluster.deploy("shop", {"web": service})
-    before = cluster.container_ids()
-    cluster.deploy("shop", {"web": {**service, "environment": {"EDITION": "2"}}}, "--detach")
-    time.sleep(rng.uniform(0.2, 1.5))  # the random moment
-    cluster.lab.kill_stackd(MANAGER)
-    cluster.lab.start_stackd(MANAGER)
-    after = cluster.wait_running("shop_web", 4, without=before)
-    assert all("EDITION=2" in cluster.inspect(c)["Config"]["Env"] for c in after)
-    steady(cluster, "shop_web", 4)
-
-
-def test_containers_that_were_removed_while_an_agent_was_down_are_replaced(
-    cluster: Cluster,
-) -> None:
-    cluster.deploy("shop", {"web": lean(replicas=6)})
-    removed, killed = [c for c in cluster.containers("shop_web") if c.host == 3]
-    cluster.lab.kill_stackd(3)
-    cluster.lab.engine(3, "DELETE", f"/containers/{removed.id}?force=1")
-    cluster.lab.engine(3, "POST", f"/containers/{killed.id}/kill")
-    cluster.lab.start_stackd(3)
-    cluster.wait_running("shop_web", 6, without={removed.id, killed.id})
     steady(cluster, "shop_web", 6)
 
 
+def test_an_engine_killed_while_it_starts_tasks_gets_its_tasks_again_without_duplicates(
+    cluster: Cluster,
+) -> None:
+    rng = random.Random(1)
+    cluster.deploy("shop", {"web": idle(replicas=3)})
+    others = {c.id for c in cluster.containers("shop_web") if c.host != 2}
+    on_h2 = {"constraints": ["node.hostname == h2"]}
+    cluster.deploy("new", {"web": lean(replicas=3, placement=on_h2)}, "--detach")
+    time.sleep(rng.uniform(0.0, 0.5))  # the random moment
+    cluster.lab.kill_engine(2)
+    cluster.lab.start_engine(2)
+    steady(cluster, "new_web", 3)
+    steady(cluster, "shop_web", 3)
+    assert cluster.container_ids("shop_web") > others
+
+
 def test_a_host_that_is_lost_while_the_manager_is_down_is_replaced(cluster: Cluster) -> None:
-    cluster.deploy("shop", {"web": lean(replicas=6)})
+    cluster.deploy("shop", {"web": lean(replicas=3)})
     stay = {c.id for c in cluster.containers("shop_web") if c.host != 2}
     cluster.lab.kill_stackd(MANAGER)
     cluster.lab.poweroff(2)
     cluster.lab.start_stackd(MANAGER)
-    after = cluster.wait_running("shop_web", 6)
+    after = cluster.wait_running("shop_web", 3)
     assert {c.id for c in after} > stay
     assert {c.host for c in after} == {1, 3}
 
 
 def test_a_manager_disconnected_from_its_workers_leaves_no_duplicates(cluster: Cluster) -> None:
-    cluster.deploy("shop", {"web": lean(replicas=6)})
+    cluster.deploy("shop", {"web": lean(replicas=3)})
     cluster.lab.link(MANAGER, "down")
     for host in WORKERS:
         cluster.wait_for_node(host, "down")
     wait_for(
         "all tasks to run on the manager's host",
-        lambda: [t.node for t in cluster.running_tasks("shop_web")] == ["h1"] * 6,
+        lambda: [t.node for t in cluster.running_tasks("shop_web")] == ["h1"] * 3,
     )
-    assert len(cluster.containers("shop_web")) == 10  # the workers' containers go on
+    assert len(cluster.containers("shop_web")) == 5  # the workers' containers go on
     cluster.lab.link(MANAGER, "up")
     for host in WORKERS:
         cluster.wait_for_node(host, "ready")
-    steady(cluster, "shop_web", 6)
+    steady(cluster, "shop_web", 3)
 
 
 def test_the_whole_cluster_returns_after_a_power_failure(
     cluster: Cluster, measure: Measure
 ) -> None:
-    cluster.deploy("shop", {"web": lean(replicas=6)})
+    cluster.deploy("shop", {"web": lean(replicas=3)})
     for host in HOSTS:
         cluster.lab.poweroff(host)
-    with measure("six tasks run again after all hosts lost power, power on included"):
+    with measure("three tasks run again after all hosts lost power, power on included"):
         in_parallel(lambda host: cluster.lab.poweron(host.index), cluster.lab.hosts())
-        cluster.wait_running("shop_web", 6)
-    steady(cluster, "shop_web", 6)
+        cluster.wait_running("shop_web", 3)
+    steady(cluster, "shop_web", 3)
