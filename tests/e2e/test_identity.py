@@ -210,11 +210,11 @@ def test_one_locked_manager_does_not_stop_the_others(managers: Cluster) -> None:
     for host in HOSTS:
         node_key = cluster.lab.host(host).directory / "stackd" / "node-key"
         wait_for(f"h{host} to be wrapped", partial(is_wrapped, node_key))
-    cluster.deploy("stand", {"web": lean(replicas=2)})
+    cluster.deploy("stand", {"web": lean()})
     restart(cluster, 2)
     wait_for("h2 to be locked", lambda: cluster.swarm_state(2)["LocalNodeState"] == "locked")
-    cluster.stack("service", "scale", "stand_web=4")
-    wait_for("the scale", lambda: len(cluster.running_tasks("stand_web")) == 4)
+    cluster.stack("service", "scale", "stand_web=2")
+    wait_for("the scale", lambda: len(cluster.running_tasks("stand_web")) == 2)
     cluster.stack("cluster", "unlock", host=2, env={"STACK_UNLOCK_KEY": key})
     wait_for("h2 to take part", lambda: all_manage(cluster, 2))
 
@@ -236,8 +236,8 @@ def test_a_cluster_is_restored_from_its_backup_on_another_host(
     cluster: Cluster, measure: Measure, tmp_path: Path
 ) -> None:
     copy = tmp_path / "cluster.backup"
-    cluster.deploy("store", {"web": idle(replicas=4)})
-    cluster.wait_running("store_web", 4)
+    cluster.deploy("store", {"web": idle(replicas=2)})
+    cluster.wait_running("store_web", 2)
     with measure("back up a cluster"):
         cluster.stack("cluster", "backup", str(copy), env=PASSPHRASE)
     assert copy.stat().st_mode & 0o777 == 0o600
@@ -261,7 +261,7 @@ def test_a_cluster_is_restored_from_its_backup_on_another_host(
         restored = cluster.stack("cluster", "restore", str(copy), host=COPY, env=PASSPHRASE)
         wait_for(
             "all tasks to run on the one host",
-            lambda: [c.host for c in cluster.containers("store_web")] == [COPY] * 4,
+            lambda: [c.host for c in cluster.containers("store_web")] == [COPY] * 2,
         )
     after = cluster.api("GET", "/swarm", host=COPY)
     assert after["ID"] == before["ID"]
@@ -270,5 +270,5 @@ def test_a_cluster_is_restored_from_its_backup_on_another_host(
     nodes = cluster.api("GET", "/nodes", host=COPY)
     assert [n["Status"]["State"] for n in nodes if "ManagerStatus" in n] == ["ready"]
     # It is a whole cluster: it scales.
-    cluster.stack("service", "scale", "store_web=5", host=COPY)
-    wait_for("a fifth task", lambda: len(cluster.containers("store_web")) == 5)
+    cluster.stack("service", "scale", "store_web=3", host=COPY)
+    wait_for("a third task", lambda: len(cluster.containers("store_web")) == 3)

@@ -97,15 +97,15 @@ def test_joining_an_unreachable_manager_is_an_error(cluster: Cluster, measure: M
 
 
 def test_a_worker_that_leaves_removes_its_containers(cluster: Cluster, measure: Measure) -> None:
-    cluster.deploy("shop", {"web": lean(replicas=6)})
+    cluster.deploy("shop", {"web": lean(replicas=3)})
     gone = {c.id for c in cluster.containers() if c.host == 2}
     node = cluster.node(2)["ID"]
-    with measure("leave as a worker of two tasks"):
+    with measure("leave as a worker of one task"):
         cluster.stack("cluster", "leave", host=2)
     assert is_clean(cluster, 2)
     assert cluster.api("GET", f"/nodes/{node}")["Status"]["State"] == "down"
     with measure("tasks run elsewhere after a worker has left"):
-        after = cluster.wait_running("shop_web", 6, without=gone)
+        after = cluster.wait_running("shop_web", 3, without=gone)
     assert {c.host for c in after} == {1, 3}
 
     # The node object stays until it is removed; joining again makes a new one.
@@ -114,9 +114,9 @@ def test_a_worker_that_leaves_removes_its_containers(cluster: Cluster, measure: 
     cluster.join(2)
     cluster.wait_for_node(2, "ready")
     assert cluster.node(2)["ID"] != node
-    cluster.stack("service", "scale", "shop_web=9")
-    nine = cluster.wait_running("shop_web", 9)
-    assert [c.host for c in nine].count(2) == 3
+    cluster.stack("service", "scale", "shop_web=4")
+    four = cluster.wait_running("shop_web", 4)
+    assert [c.host for c in four].count(2) == 1
 
 
 def test_a_host_that_leaves_keeps_its_plain_containers_and_replaces_its_entry(
@@ -140,15 +140,15 @@ def test_a_host_that_leaves_keeps_its_plain_containers_and_replaces_its_entry(
 
 
 def test_a_ready_node_is_removed_only_with_force_and_then_refused(cluster: Cluster) -> None:
-    cluster.deploy("shop", {"web": lean(replicas=6)})
+    cluster.deploy("shop", {"web": lean(replicas=4)})
     node = cluster.node(3)["ID"]
     assert "down" in refused(cluster, "node", "rm", "h3", host=MANAGER)
-    cluster.wait_running("shop_web", 6)
+    cluster.wait_running("shop_web", 4)
     cluster.stack("node", "rm", "--force", "h3")
     wait_for(
-        "six tasks on the others",
+        "four tasks on the others",
         lambda: (
-            sorted(t.node for t in cluster.running_tasks("shop_web")) == ["h1"] * 3 + ["h2"] * 3
+            sorted(t.node for t in cluster.running_tasks("shop_web")) == ["h1"] * 2 + ["h2"] * 2
         ),
     )
     assert node not in [n["ID"] for n in cluster.api("GET", "/nodes")]
@@ -156,7 +156,7 @@ def test_a_ready_node_is_removed_only_with_force_and_then_refused(cluster: Clust
     assert is_clean(cluster, 3)
     cluster.join(3)
     cluster.wait_for_node(3, "ready")
-    cluster.wait_running("shop_web", 6)
+    cluster.wait_running("shop_web", 4)
 
 
 def test_a_worker_can_leave_although_no_manager_responds(

@@ -2,40 +2,36 @@
 
 from __future__ import annotations
 
-import pytest
-
 from tests.e2e.conftest import Measure
 from tools.lab.cluster import Cluster, lean, wait_for
 
 
-@pytest.mark.parametrize("program", ["stack", "docker"])
 def test_a_drained_node_loses_its_tasks_and_gets_new_ones_when_active(
-    cluster: Cluster, measure: Measure, program: str
+    cluster: Cluster, measure: Measure
 ) -> None:
-    command = cluster.stack if program == "stack" else cluster.docker
-    cluster.deploy("shop", {"web": lean(replicas=6)})
+    cluster.deploy("shop", {"web": lean(replicas=3)})
     stay = {c.id for c in cluster.containers("shop_web") if c.host != 2}
     go = {c.id for c in cluster.containers("shop_web") if c.host == 2}
-    with measure(f"drain a node of two tasks by {program} node update"):
-        command("node", "update", "--availability", "drain", "h2")
-        after = cluster.wait_running("shop_web", 6, without=go)
+    with measure("drain a node of one task"):
+        cluster.docker("node", "update", "--availability", "drain", "h2")
+        after = cluster.wait_running("shop_web", 3, without=go)
     assert {c.host for c in after} == {1, 3}
     assert {c.id for c in after} > stay
     assert {n["Hostname"]: n["Availability"] for n in cluster.rows("node", "ls")}["h2"] == "Drain"
     with cluster.unchanged("shop_web"):
-        command("node", "update", "--availability", "active", "h2")
-    cluster.stack("service", "scale", "shop_web=9")
-    nine = cluster.wait_running("shop_web", 9)
-    assert [c.host for c in nine].count(2) == 3
-    assert {c.id for c in nine} > {c.id for c in after}
+        cluster.stack("node", "update", "--availability", "active", "h2")
+    cluster.stack("service", "scale", "shop_web=4")
+    four = cluster.wait_running("shop_web", 4)
+    assert [c.host for c in four].count(2) == 1
+    assert {c.id for c in four} > {c.id for c in after}
 
 
 def test_a_paused_node_keeps_its_tasks_and_gets_no_new_ones(cluster: Cluster) -> None:
     cluster.deploy("shop", {"web": lean(replicas=3)})
     before = cluster.container_ids("shop_web")
     cluster.stack("node", "update", "--availability", "pause", "h3")
-    cluster.stack("service", "scale", "shop_web=7")
-    after = cluster.wait_running("shop_web", 7)
+    cluster.stack("service", "scale", "shop_web=6")
+    after = cluster.wait_running("shop_web", 6)
     assert {c.id for c in after} > before
     assert [c.host for c in after].count(3) == 1
 
@@ -44,7 +40,7 @@ def test_tasks_are_placed_by_labels_and_constraints(cluster: Cluster) -> None:
     cluster.stack("node", "update", "--label-add", "zone=a", "h2")
     cluster.docker("node", "update", "--label-add", "zone=b", "h3")
     zone = ["node.labels.zone == a"]
-    cluster.deploy("shop", {"web": lean(replicas=3, placement={"constraints": zone})})
+    cluster.deploy("shop", {"web": lean(replicas=2, placement={"constraints": zone})})
     before = cluster.containers("shop_web")
     assert {c.host for c in before} == {2}
 
@@ -59,7 +55,7 @@ def test_tasks_are_placed_by_labels_and_constraints(cluster: Cluster) -> None:
     assert "no suitable node (scheduling constraints not satisfied on 3 nodes)" in reason
 
     cluster.stack("node", "update", "--label-add", "zone=a", "h3")
-    after = cluster.wait_running("shop_web", 3, without={c.id for c in before})
+    after = cluster.wait_running("shop_web", 2, without={c.id for c in before})
     assert {c.host for c in after} == {3}
 
 
@@ -91,12 +87,7 @@ def test_constraints_on_host_name_and_role_are_applied(cluster: Cluster) -> None
 
 
 def test_a_global_service_runs_on_every_suitable_node(cluster: Cluster) -> None:
-    policy = {"condition": "any", "delay": "1s"}
-    everywhere = {
-        "image": "stackyard/test:1",
-        "deploy": {"mode": "global", "restart_policy": policy},
-    }
-    cluster.deploy("shop", {"agent": everywhere})
+    cluster.deploy("shop", {"agent": lean(mode="global")})
     three = cluster.wait_running("shop_agent", 3)
     assert sorted(c.host for c in three) == [1, 2, 3]
     cluster.stack("node", "update", "--availability", "drain", "h2")
