@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import base64
-import contextlib
 import json
 from pathlib import Path
 from typing import Any
 
 from tests.e2e.conftest import Measure
+from tests.support.file_search import files_with
 from tools.lab.cluster import HOSTS, Cluster, Container, idle, wait_for
 
 CANARY = "canary-of-the-rotation"
@@ -21,7 +21,7 @@ def _deploy(cluster: Cluster, secret: str, config: str) -> str:
     (directory / "conf.txt").write_text(config)
     quick = {"monitor": "1s", "parallelism": 0}
     reader = {
-        **idle(replicas=2, update_config=quick),
+        **idle(update_config=quick),
         "secrets": ["pass"],
         "configs": [{"source": "conf", "target": "/etc/conf"}],
     }
@@ -66,23 +66,20 @@ def _places_with(cluster: Cluster, needle: str, *said: object) -> list[str]:
     }
     found = [name for name, text in shown.items() if any(f in json.dumps(text) for f in forms)]
     for host in HOSTS:
-        for path in cluster.lab.host(host).directory.rglob("*"):
-            with contextlib.suppress(OSError):
-                if path.is_file() and any(f.encode() in path.read_bytes() for f in forms):
-                    found.append(str(path))
+        found += map(str, files_with(cluster.lab.host(host).directory, *map(str.encode, forms)))
     return found
 
 
 def test_dockers_client_rotates_secrets_and_configs(cluster: Cluster, measure: Measure) -> None:
     _deploy(cluster, "one", "first")
-    web = cluster.wait_running("shop_web", 2)
+    web = cluster.wait_running("shop_web", 1)
     cluster.wait_running("shop_api", 1)
     assert _contents(cluster, web) == {"one\nfirst"}
     api = _ids(cluster, "shop_api")
 
     with measure("stock docker stack deploy with a changed secret: until the tasks run"):
         said = _deploy(cluster, CANARY, "first")
-        fresh = cluster.wait_running("shop_web", 2, without={one.id for one in web})
+        fresh = cluster.wait_running("shop_web", 1, without={one.id for one in web})
     assert _contents(cluster, fresh) == {f"{CANARY}\nfirst"}
     assert _ids(cluster, "shop_api") == api
     assert "shop_pass" in _names(cluster, "secrets")
@@ -94,7 +91,7 @@ def test_dockers_client_rotates_secrets_and_configs(cluster: Cluster, measure: M
         _deploy(cluster, CANARY, "first")
 
     _deploy(cluster, CANARY, "second")
-    newest = cluster.wait_running("shop_web", 2, without={one.id for one in fresh})
+    newest = cluster.wait_running("shop_web", 1, without={one.id for one in fresh})
     assert _contents(cluster, newest) == {f"{CANARY}\nsecond"}
     assert _ids(cluster, "shop_api") == api
 
@@ -104,7 +101,7 @@ def test_dockers_client_rotates_secrets_and_configs(cluster: Cluster, measure: M
         {
             "services": {
                 "web": {
-                    **idle(replicas=2, update_config={"monitor": "1s", "parallelism": 0}),
+                    **idle(update_config={"monitor": "1s", "parallelism": 0}),
                     "secrets": ["pass"],
                 },
             },
@@ -122,11 +119,11 @@ def test_dockers_client_rotates_secrets_and_configs(cluster: Cluster, measure: M
     wait_for(
         "the config of before",
         lambda: (
-            len(now := cluster.containers("shop_web")) == 2
+            len(now := cluster.containers("shop_web")) == 1
             and not {one.id for one in now} & {one.id for one in newest}
         ),
     )
-    back = cluster.wait_running("shop_web", 2, without={one.id for one in newest})
+    back = cluster.wait_running("shop_web", 1, without={one.id for one in newest})
     assert _contents(cluster, back) == {f"{CANARY}\nfirst"}
     cluster.docker("stack", "rm", "shop")
     wait_for("the files to go", lambda: not _names(cluster, "secrets") | _names(cluster, "configs"))

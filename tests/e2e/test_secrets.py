@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import base64
-import contextlib
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
-from tools.lab.cluster import HOSTS, Cluster, Container, idle, wait_for
+from tests.support.file_search import files_with
+from tools.lab.cluster import HOSTS, Cluster, Container, lean, wait_for
 from tools.lab.host import LabError
 
 CANARY = "canary-in-the-coal-mine"
@@ -49,15 +48,6 @@ def _mounts(cluster: Cluster, host: int) -> list[str]:
     return [line for line in text.splitlines() if "/run/stackyard/tasks/" in line]
 
 
-def _files_with(directory: Path, *needles: bytes) -> list[Path]:
-    found = []
-    for path in directory.rglob("*"):
-        with contextlib.suppress(OSError):
-            if path.is_file() and any(needle in path.read_bytes() for needle in needles):
-                found.append(path)
-    return found
-
-
 def test_files_have_owner_and_mode_and_are_only_on_nodes_that_need_them(
     with_files: Cluster,
 ) -> None:
@@ -80,9 +70,9 @@ def test_no_secret_is_on_any_disk(with_files: Cluster) -> None:
     for host in HOSTS:
         directory = with_files.lab.host(host).directory
         assert (directory / "stackd").is_dir()
-        assert _files_with(directory, CANARY.encode(), encoded) == []
+        assert files_with(directory, CANARY.encode(), encoded) == []
     # what lies there in clear, as the certificate does, is found
-    assert _files_with(with_files.lab.host(2).directory / "stackd", b"BEGIN CERTIFICATE")
+    assert files_with(with_files.lab.host(2).directory / "stackd", b"BEGIN CERTIFICATE")
 
 
 def test_containers_keep_their_files_when_stackd_restarts(
@@ -125,7 +115,7 @@ def test_a_secret_can_be_replaced_by_another_one(with_files: Cluster) -> None:
 
 
 def test_services_without_secrets_have_no_mounts(cluster: Cluster) -> None:
-    cluster.deploy("plain", {"web": idle(replicas=3)})
+    cluster.deploy("plain", {"web": lean(replicas=3)})
     cluster.wait_running("plain_web", 3)
     assert [_mounts(cluster, host) for host in HOSTS] == [[], [], []]
 
@@ -147,7 +137,8 @@ services:
     image: stackyard/test:1
     secrets: [pass, {source: canary, target: outer, mode: 0400}]
     configs: [{source: conf, target: /etc/conf}]
-    deploy: {placement: {constraints: [node.hostname==h3]}}
+    network_mode: host
+    deploy: {placement: {constraints: [node.hostname==h3]}, update_config: {monitor: 1s}}
 secrets:
   pass: {environment: PASS}
   canary: {external: true}
@@ -158,7 +149,7 @@ configs:
 
 def test_secrets_and_configs_of_a_compose_file_are_mounted(with_files: Cluster) -> None:
     file = with_files.compose_file(STACK)
-    deploy = ("deploy", "-c", file, "shop")
+    deploy = ("deploy", "-c", file, "--stable", "0", "shop")
     said = with_files.stack(*deploy, env={"PASS": "from-the-shell"}).stdout
     assert "Creating secret shop_pass" in said
     [container] = with_files.wait_running("shop_web", 1)

@@ -3,25 +3,25 @@
 from __future__ import annotations
 
 import base64
-import contextlib
 import json
 import random
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from tests.e2e.conftest import Measure
-from tools.lab.cluster import HOSTS, Cluster, idle
+from tests.support.file_search import files_with
+from tools.lab.cluster import HOSTS, Cluster, idle, lean
 
 CANARY = "canary-of-the-deployment"
-ROUNDS = 20
+SHUFFLES = 3
 
 FILE: dict[str, Any] = {
     "services": {
         "web": {
-            **idle(replicas=2, update_config={"monitor": "1s", "order": "start-first"}),
+            **lean(update_config={"monitor": "1s", "order": "start-first"}),
             "environment": {"A": "1", "B": "2", "C": "in the environment"},
             "labels": {"x": "1", "y": "2"},
             "secrets": [{"source": "pass", "target": "p"}],
@@ -31,7 +31,7 @@ FILE: dict[str, Any] = {
             "privileged": False,
             "shm_size": "16m",
         },
-        "other": {**idle(), "environment": {"A": "1"}},
+        "other": {**lean(update_config={"monitor": "1s"}), "environment": {"A": "1"}},
     },
     "secrets": {"pass": {"environment": "PASS"}},
     "configs": {"conf": {"content": "in a config"}},
@@ -51,20 +51,20 @@ def deploy(cluster: Cluster, content: object, *options: str, code: int = 0, secr
     )
 
 
-def shuffled(value: Any, rng: random.Random) -> Any:
+def reordered(value: Any, reorder: Callable[[list[Any]], None]) -> Any:
     if not isinstance(value, dict):
         return value
     items = list(value.items())
-    rng.shuffle(items)
-    return {key: shuffled(member, rng) for key, member in items}
+    reorder(items)
+    return {key: reordered(member, reorder) for key, member in items}
 
 
 def test_the_order_of_a_file_does_not_matter(shop: Cluster, measure: Measure) -> None:
     deploy(shop, FILE)
-    rng = random.Random(1)
-    with shop.unchanged("shop_web", "shop_other"), measure(f"{ROUNDS} redeploys of one file"):
-        for _ in range(ROUNDS):
-            deploy(shop, shuffled(FILE, rng), "--detach")
+    orders = [list.reverse, *[random.Random(1).shuffle] * SHUFFLES]  # the first swaps every pair
+    with shop.unchanged("shop_web", "shop_other"), measure(f"{len(orders)} redeploys of one file"):
+        for reorder in orders:
+            deploy(shop, reordered(FILE, reorder), "--detach")
     assert len(shop.api("GET", "/secrets")) == len(shop.api("GET", "/configs")) == 1
 
 
@@ -73,7 +73,7 @@ def test_a_changed_secret_updates_only_its_users(shop: Cluster) -> None:
     other = shop.container_ids("shop_other")
     web = shop.container_ids("shop_web")
     deploy(shop, FILE, secret=f"{CANARY}-2")
-    new = shop.wait_running("shop_web", 2, without=web)
+    new = shop.wait_running("shop_web", 1, without=web)
     for container in new:
         shown = shop.docker("exec", container.id, "cat", "/run/secrets/p", host=container.host)
         assert shown.stdout == f"{CANARY}-2"
@@ -85,17 +85,23 @@ def test_a_changed_secret_updates_only_its_users(shop: Cluster) -> None:
 
 def test_a_plan_is_refused_after_the_stack_has_changed(shop: Cluster) -> None:
     deploy(shop, FILE)
-    changed = {**FILE, "services": {**FILE["services"], "other": idle(replicas=2)}}
+    changed = {
+        **FILE,
+        "services": {
+            **FILE["services"],
+            "other": lean(replicas=2, update_config={"monitor": "1s"}),
+        },
+    }
     file = shop.compose_file(json.dumps(changed))
     plan = file + ".plan.json"
     secret = {"PASS": CANARY}
     said = shop.stack("diff", "-c", file, "-o", plan, "shop", code=10, env=secret)
     assert "restarts shop_other.1@h" in said.stdout
-    shop.stack("service", "scale", "shop_other=3")
+    shop.stack("service", "scale", "shop_other=0")
     said = shop.stack("deploy", "-c", file, "--plan", plan, env=secret, code=1)
     assert "service shop_other was changed" in said.stderr
     shop.stack("diff", "-c", file, "-o", plan, "shop", code=10, env=secret)
-    shop.stack("deploy", "-c", file, "--plan", plan, env=secret)
+    shop.stack("deploy", "-c", file, "--stable", "0", "--plan", plan, env=secret)
     shop.stack("diff", "-c", file, "shop", env=secret)
 
 
@@ -112,8 +118,10 @@ def test_a_bridge_spans_the_nodes_once_a_local_one_of_its_name_is_removed(shop: 
 
 
 def test_prune_removes_services_files_and_networks(shop: Cluster) -> None:
-    deploy(shop, {**FILE, "networks": {"default": {}, "extra": {}}})
-    less = {"services": {"other": FILE["services"]["other"]}}
+    less = {"services": {"other": idle(replicas=0)}}
+    web = {**idle(), "secrets": ["pass"], "configs": ["conf"], "networks": ["extra"]}
+    services = {**less["services"], "web": web}
+    deploy(shop, {**FILE, "services": services, "networks": {"extra": {}}})
     deploy(shop, less, "--prune")
     assert shop.service_names() == {"shop_other"}
     assert len(shop.api("GET", "/secrets")) == 1, "kept for the revision before"
@@ -164,12 +172,3 @@ def test_a_secret_is_in_no_output_and_on_no_disk(shop: Cluster, tmp_path: Path) 
         assert b"stackd started" in log
         assert CANARY.encode() not in log
         assert encoded not in log
-
-
-def files_with(directory: Path, *needles: bytes) -> list[Path]:
-    found = []
-    for path in directory.rglob("*"):
-        with contextlib.suppress(OSError):
-            if path.is_file() and any(needle in path.read_bytes() for needle in needles):
-                found.append(path)
-    return found

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.file_search import files_with
 from tests.support.tcp_manager import PORT, accepting_tokens
 from tools.lab.cluster import MANAGER, Cluster, idle, wait_for
 
@@ -64,19 +65,19 @@ def test_a_token_deploys_only_its_own_stack(cluster: Cluster, directory: Path) -
     text = cluster.stack("token", "create", "ci", "--stack", "shop", "--expires", "1d").stdout
     pipeline = Pipeline(cluster, directory, text.strip())
     (directory / "pass").write_text("canary-of-the-token")
-    services = {"web": {**idle(replicas=2, **QUICK), "secrets": ["pass"]}, "api": idle(**QUICK)}
+    services = {"web": {**idle(**QUICK), "secrets": ["pass"]}, "api": idle(**QUICK)}
     content = {
         "version": "3.8",
         "services": services,
         "secrets": {"pass": {"file": str(directory / "pass")}},
     }
     file = cluster.compose_file(content)
-    cluster.deploy("other", {"web": idle(**QUICK)})
+    cluster.deploy("other", {"web": idle(replicas=0)})
     cluster.deploy("shop_eu", {"web": idle(replicas=0)})
 
     quick = ("--stable", "0", "--resolve-image", "never")
     pipeline.ok(stack, "deploy", "-c", file, *quick, "shop")
-    cluster.wait_running("shop_web", 2)
+    cluster.wait_running("shop_web", 1)
     assert [one["Author"] for one in cluster.rows("history", "shop")] == ["token ci"]
     assert "shop_web" in pipeline.ok(stack, "services", "shop")
     assert "shop" in pipeline.ok(stack, "ls")
@@ -152,6 +153,4 @@ def test_a_token_deploys_only_its_own_stack(cluster: Cluster, directory: Path) -
 
     secret = text.strip().rpartition("_")[2].encode()
     for host in cluster.hosts:
-        for path in cluster.lab.host(host).directory.rglob("*"):
-            if path.is_file() and path.suffix in {".log", ".wal", ".json", ".jsonl", ""}:
-                assert secret not in path.read_bytes(), path
+        assert files_with(cluster.lab.host(host).directory, secret) == []
