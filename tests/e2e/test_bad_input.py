@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tools.lab.cluster import Cluster, idle, wait_for
+from tools.lab.cluster import Cluster, idle, lean, wait_for
 
 WEB = {**idle(replicas=3), "ports": [{"target": 8080, "published": 8080, "mode": "host"}]}
 
@@ -19,7 +19,7 @@ WRONG_FILES = [
 
 
 def test_an_invalid_file_is_rejected_with_its_place(cluster: Cluster) -> None:
-    cluster.deploy("shop", {"web": WEB})
+    cluster.deploy("shop", {"web": lean()})
     with cluster.unchanged("shop_web"):
         for text, number, reason in WRONG_FILES:
             file = cluster.compose_file(text)
@@ -45,7 +45,7 @@ REFUSED_SERVICES = [
 
 
 def test_a_rejected_service_is_not_created(cluster: Cluster) -> None:
-    cluster.deploy("shop", {"web": WEB})
+    cluster.deploy("shop", {"web": lean()})
     with cluster.unchanged("shop_web"):
         for service, reason in REFUSED_SERVICES:
             said = cluster.deploy("other", {"bad": service}, code=None)
@@ -55,8 +55,8 @@ def test_a_rejected_service_is_not_created(cluster: Cluster) -> None:
 
 
 def test_a_rejected_update_leaves_the_service_unchanged(cluster: Cluster) -> None:
-    cluster.deploy("shop", {"web": WEB})
-    bad = {**WEB, "deploy": {**WEB["deploy"], "placement": {"constraints": ["node.role = x"]}}}
+    cluster.deploy("shop", {"web": lean()})
+    bad = lean(placement={"constraints": ["node.role = x"]})
     with cluster.unchanged("shop_web"):
         said = cluster.deploy("shop", {"web": bad}, code=None)
     assert said.returncode != 0

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from tools.lab.cluster import Cluster, idle, wait_for
+from tools.lab.cluster import Cluster, lean, wait_for
 
 READY_AFTER_2_S = "test -e /tmp/ready || { sleep 2; touch /tmp/ready; false; }"
 
@@ -12,7 +12,7 @@ READY_AFTER_2_S = "test -e /tmp/ready || { sleep 2; touch /tmp/ready; false; }"
 def healthy(edition: str) -> dict[str, Any]:
     check = {"test": READY_AFTER_2_S, "interval": "1s", "retries": 20, "timeout": "5s"}
     return {
-        **idle(update_config={"monitor": "1s"}),
+        **lean(update_config={"monitor": "1s"}),
         "environment": {"EDITION": edition},
         "healthcheck": check,
     }
@@ -20,7 +20,7 @@ def healthy(edition: str) -> dict[str, Any]:
 
 def web(edition: str, **more: Any) -> dict[str, Any]:
     return {
-        **idle(replicas=2, update_config={"monitor": "1s", "parallelism": 0}),
+        **lean(replicas=2, update_config={"monitor": "1s", "parallelism": 0}),
         "environment": {"EDITION": edition},
         **more,
     }

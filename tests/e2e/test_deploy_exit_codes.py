@@ -19,8 +19,7 @@ SOON_S = 15.0
 
 
 def one_shot(command: str) -> dict[str, Any]:
-    policy = {"condition": "none"}
-    return {"image": "stackyard/test:1", "command": command, "deploy": {"restart_policy": policy}}
+    return {**lean(restart_policy={"condition": "none"}), "command": command}
 
 
 def error_of(said: subprocess.CompletedProcess[str]) -> str:

@@ -11,7 +11,7 @@ import pytest
 from docker.errors import APIError, NotFound
 from docker.types import ServiceMode
 
-from tools.lab.cluster import MANAGER, WORKERS, Cluster, wait_for
+from tools.lab.cluster import MANAGER, WORKERS, Cluster, idle, wait_for
 
 HELLO = "compose_examples/hello/docker-compose.yml"
 IMAGE = "stackyard/test:1"
@@ -59,21 +59,21 @@ def test_the_docker_cli_deploys_scales_and_removes_a_stack(cluster: Cluster) -> 
 
 
 def test_an_unchanged_stack_needs_no_update_with_either_client(cluster: Cluster) -> None:
-    cluster.stack("deploy", "-c", HELLO, "hello")
+    cluster.stack("deploy", "-c", HELLO, "--stable", "0", "hello")
     with cluster.unchanged():
         cluster.docker("stack", "deploy", "--resolve-image", "never", "-c", HELLO, "hello")
         cluster.wait_running("hello_web", 3)
 
 
 def test_the_docker_cli_scales_and_waits_for_running_tasks(cluster: Cluster) -> None:
-    cluster.docker("service", "create", "--name", "web", "--detach", IMAGE)
-    cluster.docker("service", "scale", "web=5")
-    assert len(cluster.containers("web")) == 5
+    cluster.docker("service", "create", "--name", "web", "--detach", "--network", "host", IMAGE)
+    cluster.docker("service", "scale", "web=3")
+    assert len(cluster.containers("web")) == 3
     before = cluster.container_ids("web")
     cluster.docker(
         *("service", "update", "--detach", "--env-add", "A=b", "--update-parallelism", "0", "web")
     )
-    containers = cluster.wait_running("web", 5, without=before)
+    containers = cluster.wait_running("web", 3, without=before)
     assert all("A=b" in cluster.inspect(c)["Config"]["Env"] for c in containers)
     cluster.docker("service", "rm", "web")
 
@@ -125,13 +125,13 @@ def test_the_python_sdk_creates_scales_and_removes_a_service(cluster: Cluster) -
         ]
         assert client.services.list() == []
         made = client.services.create(  # type: ignore[no-untyped-call]
-            IMAGE, name="web", mode=ServiceMode("replicated", 2)
+            IMAGE, name="web", mode=ServiceMode("replicated", 1), networks=["host"]
         )
         assert [service.id for service in client.services.list()] == [made.id]
-        cluster.wait_running("web", 2)
+        cluster.wait_running("web", 1)
         made.reload()
-        assert made.scale(4)
-        cluster.wait_running("web", 4)
+        assert made.scale(2)
+        cluster.wait_running("web", 2)
         assert {task["DesiredState"] for task in made.tasks({"desired-state": "running"})} == {
             "running"
         }
@@ -161,12 +161,14 @@ def test_a_worker_refuses_cluster_calls_of_the_python_sdk(cluster: Cluster) -> N
 
 
 def test_docker_ps_shows_a_task_on_its_host(cluster: Cluster) -> None:
-    cluster.stack("deploy", "-c", HELLO, "hello")
-    [container] = [c for c in cluster.containers("hello_web") if c.host == 3]
+    web = {**idle(placement={"constraints": ["node.hostname==h3"]}), "image": "stackyard/hello:1"}
+    cluster.deploy("hello", {"web": web})
+    [container] = cluster.containers("hello_web")
     shown = cluster.docker("ps", "--format", "{{json .}}", host=3).stdout.splitlines()
     [row] = [json.loads(line) for line in shown]
     assert row["Names"].startswith("hello_web.")
     assert row["Names"].endswith(container.task)
-    assert "listens on port 8080" in cluster.docker("logs", container.id, host=3).stdout
+    logs = ("logs", container.id)
+    wait_for("its log", lambda: "listens on port 8080" in cluster.docker(*logs, host=3).stdout)
     inside = cluster.docker("exec", container.id, "hostname", host=3).stdout
     assert inside.strip() == container.id[:12]

@@ -30,15 +30,15 @@ def completed(cluster: Cluster) -> list[Any]:
 
 def test_a_replicated_job_completes(cluster: Cluster) -> None:
     # not detached: the client waits for the last completion
-    create(cluster, "replicated-job", "--replicas", "5", "--max-concurrent", "2", command="sleep 1")
-    assert completed(cluster) == [(slot, "complete") for slot in range(5)]
+    create(cluster, "replicated-job", "--replicas", "3", "--max-concurrent", "2", command="sleep 1")
+    assert completed(cluster) == [(slot, "complete") for slot in range(3)]
     listed = cluster.docker("service", "ls", "--format", "{{.Mode}} {{.Replicas}}").stdout
-    assert listed.strip() == "replicated job 0/2 (5/5 completed)"
+    assert listed.strip() == "replicated job 0/2 (3/3 completed)"
     wait_for("its containers to have ended", lambda: not cluster.containers("job"))
     # any change of its spec runs it again
     cluster.docker("service", "update", "--force", "--no-resolve-image", "job")
     assert cluster.service("job")["JobStatus"]["JobIteration"] == {"Index": 1}
-    assert completed(cluster) == [(slot, "complete") for slot in range(5)]
+    assert completed(cluster) == [(slot, "complete") for slot in range(3)]
     cluster.docker("service", "rm", "job")
     wait_for("its tasks to go", lambda: not cluster.api("GET", "/tasks"))
 
@@ -79,7 +79,12 @@ def test_a_failed_task_of_a_job_is_repeated(cluster: Cluster) -> None:
 
 def test_a_deployment_waits_until_its_job_has_completed(cluster: Cluster) -> None:
     policy = {"condition": "on-failure", "delay": "1s", "max_attempts": 1}
-    job = {"image": IMAGE, "command": "sh -c 'sleep 1'", "deploy": {"mode": "global-job"}}
+    job = {
+        "image": IMAGE,
+        "network_mode": "host",
+        "command": "sh -c 'sleep 1'",
+        "deploy": {"mode": "global-job"},
+    }
     said = cluster.deploy("jobs", {"everywhere": job})
     assert f"jobs_everywhere: {len(HOSTS)}/{len(HOSTS)} completed" in said.stdout
     tasks = {task.id for task in cluster.tasks("jobs_everywhere")}
@@ -90,6 +95,6 @@ def test_a_deployment_waits_until_its_job_has_completed(cluster: Cluster) -> Non
     assert f"jobs_everywhere: {len(HOSTS)}/{len(HOSTS)} completed" in said.stdout
     assert {task.id for task in cluster.tasks("jobs_everywhere")} != tasks
     deploy = {"mode": "replicated-job", "replicas": 1, "restart_policy": policy}
-    broken = {"image": IMAGE, "command": "sh -c 'exit 4'", "deploy": deploy}
+    broken = {"image": IMAGE, "network_mode": "host", "command": "sh -c 'exit 4'", "deploy": deploy}
     said = cluster.deploy("jobs", {"everywhere": changed, "broken": broken}, code=1)
     assert "jobs_broken: a task cannot run: " in said.stderr

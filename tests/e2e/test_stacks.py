@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import signal
 import subprocess
-from collections.abc import Callable
 from typing import Any
 
 from tests.e2e.conftest import Measure
@@ -16,11 +15,9 @@ CRASH = "sh -c 'sleep 0.2; exit 3'"
 QUICK = {"update_config": {"monitor": "1s", "parallelism": 0}}
 
 
-def services(
-    edition: str, kind: Callable[..., dict[str, Any]] = lean, **changed: Any
-) -> dict[str, Any]:
-    """Three services of a kind, of which some may be another one."""
-    same = {**kind(**QUICK), "environment": {"EDITION": edition}}
+def services(edition: str, **changed: Any) -> dict[str, Any]:
+    """Three equal services, except for those that are `changed`."""
+    same = {**lean(**QUICK), "environment": {"EDITION": edition}}
     return {**dict.fromkeys(("web", "api", "db"), same), **changed}
 
 
@@ -37,7 +34,7 @@ def test_each_deployment_is_a_revision_that_can_be_restored(
     cluster: Cluster, measure: Measure
 ) -> None:
     file = {
-        "services": {"web": {**idle(replicas=2, **QUICK), "secrets": ["pass"]}},
+        "services": {"web": {**lean(**QUICK), "secrets": ["pass"]}},
         "secrets": {"pass": {"environment": "PASS"}},
     }
     path = cluster.compose_file(file)
@@ -50,14 +47,14 @@ def test_each_deployment_is_a_revision_that_can_be_restored(
     one = specs(cluster)
     deploy("canary-2")
     deploy("canary-2")
-    file["services"]["api"] = idle(**QUICK)
+    file["services"]["api"] = lean(**QUICK)
     path = cluster.compose_file(file)
     deploy("canary-3")
     assert history(cluster) == [(3, ""), (2, ""), (1, "")]
     with measure("stack rollback of one service with another secret"):
         cluster.stack("rollback", "--stable", "0", "shop", "1")
     assert specs(cluster) == one
-    for container in cluster.wait_running("shop_web", 2):
+    for container in cluster.wait_running("shop_web", 1):
         read = cluster.docker("exec", container.id, "cat", "/run/secrets/pass", host=container.host)
         assert read.stdout == "canary-1"
     assert history(cluster)[0] == (4, "rollback to 1")
@@ -80,7 +77,7 @@ def test_one_failed_service_rolls_back_the_whole_deployment(
 ) -> None:
     cluster.deploy("shop", services("1"))
     before = specs(cluster)
-    broken = {**idle(**QUICK), "command": CRASH}
+    broken = {**lean(**QUICK), "command": CRASH}
     with measure("stack deploy --atomic of 3 services, one of which fails"):
         said = cluster.deploy("shop", services("2", db=broken), "--atomic", code=3)
     assert "all services are back at revision 1" in said.stderr
@@ -107,7 +104,7 @@ def test_a_failed_first_deployment_leaves_nothing(cluster: Cluster) -> None:
 
 
 def test_a_removed_stack_is_restored_with_its_secret(cluster: Cluster) -> None:
-    web = {**idle(**QUICK), "secrets": ["pass"]}
+    web = {**lean(**QUICK), "secrets": ["pass"]}
     path = cluster.compose_file(
         {"services": {"web": web}, "secrets": {"pass": {"environment": "PASS"}}}
     )
@@ -125,7 +122,7 @@ def test_a_removed_stack_is_restored_with_its_secret(cluster: Cluster) -> None:
 
 
 def test_the_result_of_a_detached_atomic_deployment_can_be_awaited(cluster: Cluster) -> None:
-    broken = {**idle(**QUICK, restart_policy={"delay": "0s"}), "command": CRASH}
+    broken = {**lean(**QUICK, restart_policy={"delay": "0s"}), "command": CRASH}
     cluster.deploy("shop", services("1"), "--stable", "0")
     before, revision = specs(cluster), history(cluster)[0][0]
     cluster.deploy("shop", services("2", db=broken), "--atomic", "--detach", "--timeout", "240")
@@ -148,7 +145,7 @@ def test_the_result_of_a_detached_atomic_deployment_can_be_awaited(cluster: Clus
 
 
 def test_a_surplus_service_that_fails_does_not_fail_the_deployment(cluster: Cluster) -> None:
-    broken = {**idle(**QUICK, restart_policy={"delay": "0s"}), "command": CRASH}
+    broken = {**lean(**QUICK, restart_policy={"delay": "0s"}), "command": CRASH}
     cluster.deploy("shop", services("1", db=broken), "--detach")
     wait_for("the other to fail", lambda: any(t.error for t in cluster.tasks("shop_db")))
     web = {"web": services("2")["web"]}
@@ -160,7 +157,7 @@ def test_a_surplus_service_that_fails_does_not_fail_the_deployment(cluster: Clus
 
 def test_two_deployments_do_not_interleave(cluster: Cluster) -> None:
     cluster.deploy("shop", services("1"))
-    slow = {**idle(**QUICK), "healthcheck": {"test": "false", "interval": "1s", "retries": 99}}
+    slow = {**lean(**QUICK), "healthcheck": {"test": "false", "interval": "1s", "retries": 99}}
     file = cluster.compose_file({"version": "3.8", "services": services("2", web=slow)})
     socket = f"unix://{cluster.lab.host(MANAGER).stackd_socket}"
     first = subprocess.Popen(
@@ -195,7 +192,7 @@ def test_two_deployments_do_not_interleave(cluster: Cluster) -> None:
 
 
 def test_an_operator_can_break_the_lock_of_a_deployment(cluster: Cluster) -> None:
-    slow = {**idle(**QUICK), "healthcheck": {"test": "false", "interval": "1s", "retries": 99}}
+    slow = {**lean(**QUICK), "healthcheck": {"test": "false", "interval": "1s", "retries": 99}}
     file = cluster.compose_file({"services": services("1", web=slow)})
     socket = f"unix://{cluster.lab.host(MANAGER).stackd_socket}"
     deploying = subprocess.Popen(
@@ -236,12 +233,15 @@ def test_a_deployment_continues_under_a_new_leader(cluster: Cluster) -> None:
 
 
 def test_dockers_client_can_change_the_same_stack(cluster: Cluster) -> None:
-    cluster.deploy("shop", services("1", idle))
-    file = cluster.compose_file({"version": "3.8", "services": services("2", idle)})
+    def web(edition: str) -> dict[str, Any]:
+        return {"web": {**idle(**QUICK), "environment": {"EDITION": edition}}}
+
+    cluster.deploy("shop", web("1"))
+    file = cluster.compose_file({"version": "3.8", "services": web("2")})
     cluster.docker("stack", "deploy", "-c", file, "--resolve-image", "never", "shop")
     by_stock = specs(cluster)
     assert "differs from revision 1:" in cluster.stack("history", "shop").stdout
-    cluster.deploy("shop", services("3", idle))
+    cluster.deploy("shop", web("3"))
     assert history(cluster) == [(3, ""), (2, "as it was found"), (1, "")]
     assert "differs from revision" not in cluster.stack("history", "shop").stdout
     cluster.stack("rollback", "--stable", "0", "shop", "2")
@@ -251,5 +251,5 @@ def test_dockers_client_can_change_the_same_stack(cluster: Cluster) -> None:
     wait_for(
         "the network to go", lambda: "shop_default" not in str(cluster.api("GET", "/networks"))
     )
-    cluster.deploy("shop", services("1", idle))
+    cluster.deploy("shop", web("1"))
     assert [number for number, _ in history(cluster)] == [1]

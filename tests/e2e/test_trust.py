@@ -437,12 +437,15 @@ def _(stage: Stage, trial: Trial) -> None:
 @party("a deploy token with `--allow`")
 def _(stage: Stage, trial: Trial) -> None:
     cluster = stage.cluster
-    plain = Pipeline(cluster, stage.directory, stage.token("plain", "--stack", "try"))
+    plain = stage.token("plain", "--stack", "try")
     volumes = {"theirs": {"external": True, "name": "shop_eu_data"}}
 
-    def deploys(pipeline: Pipeline, service: dict[str, Any]) -> tuple[bool, str]:
+    def deploys(token: str, service: dict[str, Any]) -> tuple[bool, str]:
         file = stage.file({"web": {**idle(replicas=0), **service}}, volumes=volumes)
-        done = pipeline(STACK, "deploy", "-c", file, *QUICK, "try")
+        token_file = stage.directory / "try.token"
+        token_file.write_text(token)
+        command = ("--token-file", str(token_file), "deploy", "-c", file, *QUICK, "try")
+        done = cluster.stack(*command, code=None)
         return not done.returncode, done.stderr
 
     assert {*REACHING, "exec"} == set(GRANTABLE)
@@ -450,9 +453,8 @@ def _(stage: Stage, trial: Trial) -> None:
         token = stage.token(word, "--stack", "try", "--allow", word)
         is_done, said = deploys(plain, setting)
         trial.fails(f"{word} without the word", not is_done and f"--allow {word}" in said)
-        trial.does(word, deploys(Pipeline(cluster, stage.directory, token), setting)[0])
-    kept_off = stage.token("workers", "--stack", "try", "--allow", "workers-only")
-    on_workers = Pipeline(cluster, stage.directory, kept_off)
+        trial.does(word, deploys(token, setting)[0])
+    on_workers = stage.token("workers", "--stack", "try", "--allow", "workers-only")
     trial.fails("run on managers with workers-only", not deploys(on_workers, {})[0])
     constrained = idle(replicas=0, placement={"constraints": ["node.role==worker"]})
     trial.does("run on workers", deploys(on_workers, constrained)[0])
