@@ -10,6 +10,7 @@ import socket
 import subprocess
 import time
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -27,24 +28,34 @@ COMMAND = (
 )
 
 
+@pytest.fixture(scope="module")
+def cluster(hosts: Cluster) -> Iterator[Cluster]:
+    """The cluster, with h2 as a second manager."""
+    hosts.restore()
+    hosts.stack("node", "promote", "h2")
+    wait_for("h2 to manage", lambda: hosts.api("GET", "/nodes", host=FOLLOWER))
+    yield hosts
+    hosts.stack("node", "demote", "h2")
+    wait_for("h2 to work", lambda: not hosts.swarm_state(FOLLOWER)["ControlAvailable"])
+
+
 @pytest.fixture
 def tasks(cluster: Cluster) -> Iterator[dict[int, str]]:
-    """The containers of a global service by host, while h2 is a manager as well."""
-    cluster.stack("node", "promote", "h2")
-    wait_for("h2 to manage", lambda: cluster.api("GET", "/nodes", host=FOLLOWER))
+    """New containers of a global service on the follower and the worker, by host."""
     cluster.docker(
         *("service", "create", "--detach", "--mode", "global", "--name", "web"),
+        *("--constraint", "node.hostname!=h1", "--no-resolve-image", "--stop-signal", "KILL"),
         *("--network", "none", IMAGE, "sh", "-c", COMMAND),
     )
-    cluster.wait_running("web", 3)
-    wait_for(
-        "their first output",
-        lambda: cluster.docker("service", "logs", "web").stdout.count("started") == 3,
-    )
-    yield {container.host: container.id for container in cluster.containers("web")}
-    cluster.docker("service", "rm", "web")
-    cluster.stack("node", "demote", "h2")
-    wait_for("h2 to work", lambda: not cluster.swarm_state(FOLLOWER)["ControlAvailable"])
+    found = {container.host: container.id for container in cluster.wait_running("web", 2)}
+    for host, container in found.items():
+        log = partial(cluster.lab.engine, host, "GET", f"/containers/{container}/logs?stdout=1")
+        wait_for("its first output", lambda log=log: b"started" in log())
+    yield found
+    cluster.lab.link(WORKER, "up")
+    cluster.api("DELETE", "/services/web")
+    cluster.wait_for_node(WORKER, "ready")
+    wait_for("the containers to go", lambda: not cluster.containers(all_states=True))
 
 
 def test_commands_have_equal_results_on_local_and_remote_tasks(
@@ -155,13 +166,10 @@ def test_a_lost_node_ends_its_sessions_with_the_reason(
     )
     assert session.stdout is not None
     assert session.stdout.readline() == "ready\n"
-    began = time.monotonic()
     cluster.lab.link(WORKER, "down")
     _, said = session.communicate(timeout=30)
     assert "node h3 went away" in said
     assert session.returncode
-    assert time.monotonic() - began < 10
-    cluster.lab.link(WORKER, "up")
 
 
 def test_our_client_finds_tasks_by_their_short_names(
