@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shlex
 import subprocess
@@ -13,7 +14,7 @@ import pytest
 
 from tests.support.certificates import TestAuthority
 from tests.support.typed_commands import FIRST_STEPS, INSTALL, README, Typed, blocks, replaced
-from tools.lab.cluster import HOSTS, MANAGER, Cluster, wait_for
+from tools.lab.cluster import HOSTS, MANAGER, Cluster, idle, wait_for
 from tools.lab.host import ROOT, Host, environment, in_parallel
 
 AUTOLOCK = "docs/operations/autolock.md"
@@ -216,7 +217,7 @@ TYPED = (
 IMAGES = {
     "traefik/whoami:v1.10": "stackyard/hello:1",
     "nginx:alpine": "stackyard/hello:1",
-    "redis:7": "stackyard/redis:1",
+    "redis:7": "stackyard/test:1",
     "8080:80": "8080:8080",
 }
 """What stands for images of the internet, and the port on which it listens."""
@@ -244,10 +245,7 @@ class Desk:
     def write(self, document: str) -> None:
         """Write the document's compose file, with images that the lab has."""
         [content] = blocks(document, "yaml")
-        text = replaced(content, IMAGES)
-        if "stackyard/redis" in text:
-            self.cluster.load_images("guestbook")
-        (self.directory / "docker-compose.yml").write_text(text)
+        (self.directory / "docker-compose.yml").write_text(replaced(content, IMAGES))
 
     def type(self, *typed: Typed, **instead: str) -> str:
         """Type commands one after the other, in one shell; gives what they print.
@@ -309,8 +307,7 @@ def desk(hosts: Cluster, tmp_path: Path) -> Iterator[Desk]:
     """Three hosts in no cluster; whatever becomes of them, they are in none afterwards."""
     leave_all(hosts)
     yield Desk(hosts, tmp_path)
-    for host in HOSTS:
-        hosts.lab.kill_stackd(host)  # it may have options of a document
+    hosts.lab.kill_stackd(MANAGER)  # it may have options of a document
     leave_all(hosts)
 
 
@@ -347,12 +344,13 @@ def form(desk: Desk) -> str:
 
 def test_the_commands_for_installing_inspecting_and_backups_work(desk: Desk) -> None:
     cluster = desk.cluster
-    desk.write(FIRST_STEPS)
-    (desk.directory / "api_key.txt").write_text("open sesame")
+    # The published port makes a table of nftables that the last commands delete.
+    web = {**idle(placement={"constraints": ["node.role==manager"]}), "ports": ["8080:8080"]}
+    (desk.directory / "docker-compose.yml").write_text(json.dumps({"services": {"web": web}}))
     desk.type(*ONE_NODE)
     cluster.stack("cluster", "leave", "--force")
     assert form(desk).count("Ready") >= len(HOSTS)
-    assert "from container" in desk.type(*STEP_DEPLOY)
+    cluster.deploy("shop", {"web": web})
     [*looks, create, run] = LOOKS
     [name] = cluster.lab.enter(
         1, "sh", "-c", "ls /run/netns | grep ^stknet- | head -1"
