@@ -13,7 +13,7 @@ HELLO = "compose_examples/hello/docker-compose.yml"
 GUESTBOOK = "compose_examples/guestbook/docker-compose.yml"
 
 
-def test_hello_runs_on_every_host_and_a_repeated_deployment_changes_nothing(
+def test_hello_runs_on_every_host_is_listed_and_a_repeated_deployment_changes_nothing(
     cluster: Cluster, measure: Measure
 ) -> None:
     with measure("stack deploy of hello until it has run for a second"):
@@ -27,10 +27,11 @@ def test_hello_runs_on_every_host_and_a_repeated_deployment_changes_nothing(
         said = cluster.stack("deploy", "-c", HELLO, "hello")
     assert "reating" not in said.stdout
     assert "hello_web: 3/3 running" in said.stdout
+    assert_listed(cluster)
 
 
-def test_a_stack_is_listed_as_tables_and_json(cluster: Cluster) -> None:
-    cluster.stack("deploy", "-c", HELLO, "hello")
+def assert_listed(cluster: Cluster) -> None:
+    """Check what the listings say of the stack `hello`, as tables and as JSON."""
     assert cluster.rows("ls") == [{"Name": "hello", "Services": "1", "Health": "ok"}]
     [service] = cluster.rows("services", "hello")
     assert (
@@ -71,8 +72,8 @@ def test_a_stack_is_listed_as_tables_and_json(cluster: Cluster) -> None:
 def test_a_removed_stack_is_gone_when_the_command_returns(
     cluster: Cluster, measure: Measure
 ) -> None:
-    cluster.stack("deploy", "-c", HELLO, "hello")
-    with measure("stack rm of hello"):
+    cluster.deploy("hello", {"web": idle()})
+    with measure("stack rm of one service"):
         cluster.stack("rm", "hello")
     assert cluster.containers("hello_web") == []
     assert cluster.rows("ls") == []
@@ -83,7 +84,7 @@ def test_a_removed_stack_is_gone_when_the_command_returns(
     )
     missing = cluster.stack("ps", "hello", code=1)
     assert missing.stderr == "error: nothing found in stack: hello\n"
-    cluster.stack("deploy", "-c", HELLO, "hello")
+    cluster.deploy("hello", {"web": idle()})
 
 
 def test_the_guestbook_keeps_its_entries(cluster: Cluster, measure: Measure) -> None:
@@ -131,7 +132,9 @@ def test_scaling_keeps_the_other_tasks(cluster: Cluster, measure: Measure) -> No
 
 
 def test_an_update_replaces_one_task_at_a_time(cluster: Cluster, measure: Measure) -> None:
-    service = idle(replicas=3, update_config={"parallelism": 1, "order": "stop-first"})
+    service = lean(
+        replicas=3, update_config={"parallelism": 1, "order": "stop-first", "monitor": "1s"}
+    )
     cluster.deploy("shop", {"web": {**service, "environment": {"EDITION": "1"}}})
     old = cluster.containers("shop_web")
     with measure("rolling update of 3 replicas, one at a time"):

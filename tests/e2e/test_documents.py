@@ -25,6 +25,7 @@ IMAGE = "stackyard/test:1"
 RUNNER = 2  # the host from which a pipeline reaches the manager
 SWARM = 3  # the host whose engine is a Docker Swarm by itself
 PASSWORD = "canary-of-the-documents"
+WITH_DATA = ("run", "--rm", "--network", "none", "-v", "shop_data:/d", IMAGE)
 
 COMPOSE = """
 services:
@@ -124,7 +125,7 @@ def tls(cluster: Cluster, tmp_path: Path) -> Iterator[Path]:
 def test_the_commands_for_deploying_work(desk: Desk) -> None:
     for block in blocks("docs/deploy.md", "sh"):
         if "rollback" in block:
-            for _ in range(4):
+            for _ in range(2):  # the block names revision 4
                 desk.edit()
                 desk.run("stack deploy -c docker-compose.yml --stable 0 shop")
         desk.edit()
@@ -264,8 +265,7 @@ def test_a_stack_moves_from_a_real_docker_swarm(swarm: Cluster, desk: Desk, tmp_
     saving = moving("docker.sock volume save").strip()
     desk.run_in(SWARM, f"{saving} --live", {}, desk.directory)
     desk.run(moving("-i shop_data.tar").replace("--node", "--yes --node"))
-    look = ("run", "--rm", "-v", "shop_data:/d", IMAGE, "ls", "/d")
-    assert swarm.docker(*look, host=RUNNER).stdout == "file\n"
+    assert swarm.docker(*WITH_DATA, "ls", "/d", host=RUNNER).stdout == "file\n"
     written = (desk.directory / "shop" / "docker-compose.yml").read_text()
     assert PASSWORD not in written
     desk.run(script(creating), {"PASSWORD": PASSWORD})
@@ -378,15 +378,13 @@ def test_a_compose_project_moves_in_with_its_data(desk: Desk) -> None:
         assert cluster.wait_running("shop_db", 1)[0].host == 2
         run("stack rm shop")
         for blocks_of_one_way in (("docker.sock volume save", "-i shop_data.tar"), ("docker cp",)):
-            cluster.docker("run", "--rm", "-v", "shop_data:/d", IMAGE, "rm", "/d/rows", host=2)
+            cluster.docker(*WITH_DATA, "rm", "/d/rows", host=2)
             run(
                 "\n".join(map(moving, blocks_of_one_way)).replace(
                     ".tar --node", ".tar --yes --node"
                 )
             )
-            read = cluster.docker(
-                "run", "--rm", "-v", "shop_data:/d", IMAGE, "cat", "/d/rows", host=2
-            )
+            read = cluster.docker(*WITH_DATA, "cat", "/d/rows", host=2)
             assert read.stdout == "old\nmigrated\n"
         assert "stack-volume-save" not in run(f"{DOCKER} ps -a; {DOCKER} images")
     finally:

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tools.lab.cluster import MANAGER, Cluster, Container, idle, wait_for
+from tools.lab.cluster import MANAGER, Cluster, Container, idle, lean, wait_for
 
 IMAGE = "stackyard/test:1"
 
@@ -22,7 +22,7 @@ def app(host: int, edition: str) -> dict[str, Any]:
     """The specification's example: a migration, then a volume is given to the service's user."""
     migration = "echo migrate $$EDITION >> /data/log; until test -e /data/go; do sleep 0.2; done"
     service = {
-        **idle(
+        **lean(
             placement={"constraints": [f"node.hostname==h{host}"]}, update_config={"monitor": "1s"}
         ),
         "user": "1000:1000",
@@ -81,7 +81,7 @@ def test_a_failed_step_keeps_the_old_version_running(cluster: Cluster) -> None:
 
     def stack(edition: str, step: str, *, code: int = 0) -> str:
         web = {
-            **idle(replicas=2),
+            **idle(update_config={"monitor": "1s"}),
             "environment": {"EDITION": edition},
             "configs": ["motd"],
             "depends_on": ["api"],
@@ -100,4 +100,4 @@ def test_a_failed_step_keeps_the_old_version_running(cluster: Cluster) -> None:
     assert cluster.container_ids("shop_web") == old
     assert "no such table" in cluster.docker("service", "logs", "shop_web").stdout
     stack("2", "true")
-    cluster.wait_running("shop_web", 2, without=old)
+    cluster.wait_running("shop_web", 1, without=old)
