@@ -158,7 +158,7 @@ def shop(five_hosts: ManagerGroup) -> Iterator[Shop]:
                 "configs": ["conf"],
                 "ports": ["8471:80"],
             },
-            "db": {**idle(**QUICK), "image": image, "volumes": ["data:/data"]},
+            "db": {**lean(**QUICK), "image": image, "volumes": ["data:/data"]},
             "once": {"image": "stackyard/test:1", "command": ["echo", "done"], "restart": "no"},
             "broken": {
                 "image": "stackyard/test:1",
@@ -238,7 +238,7 @@ def visit_all(shop: Shop, view: View) -> None:
 def test_a_failed_update_shows_its_reason_and_the_way_back(shop: Shop) -> None:
     def deploy(script: str, check: str) -> None:
         service = {
-            **idle(update_config={"monitor": "60s"}, restart_policy={"delay": "1s"}),
+            **lean(update_config={"monitor": "60s"}, restart_policy={"delay": "1s"}),
             "command": ["sh", "-c", f"{script}; trap exit TERM; sleep infinity & wait"],
             "healthcheck": {"test": check, "interval": "1s", "retries": 1, "start_period": "1s"},
         }
@@ -266,15 +266,16 @@ def test_a_failed_update_shows_its_reason_and_the_way_back(shop: Shop) -> None:
 def test_buttons_change_services_and_nodes(shop: Shop, view: View) -> None:
     group = shop.group
     view.go(shop.service("shop_web"), "2 of 2")
-    view.act("Scale", replicas="3", said="3 of 3")
-    before = {container.id for container in group.wait_running("shop_web", 3)}
+    before = {container.id for container in group.wait_running("shop_web", 2)}
     view.act("Restart", said="restarts")
-    first, *others = group.wait_running("shop_web", 3, without=before)
+    first, *others = group.wait_running("shop_web", 2, without=before)
     [restarted] = [one for one in group.running_tasks("shop_web") if one.id == first.task]
     view.act(f"Restart web.{restarted.slot}", said=f"web.{restarted.slot} restarts")
-    after = group.wait_running("shop_web", 3, without=[first.id])
+    after = group.wait_running("shop_web", 2, without=[first.id])
     assert {one.id for one in others} < {one.id for one in after}
+    view.act("Scale", replicas="1", said="1 of 1")
     view.act("Roll back", said="rolls back")
+    group.wait_running("shop_web", 2)
 
     worker = WORKERS[-1]
     view.go(shop.node(worker), f"h{worker}")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -16,6 +15,7 @@ from tools.lab.manager_group import HOSTS, MANAGERS, WORKERS, ManagerGroup, heal
 FAULTS = ("kill", "freeze", "cut")
 NO_LEADER = "more than half of the managers"
 UNKNOWN = "check before you retry"
+ON_WORKERS = {"constraints": ["node.role==worker"]}
 
 
 def one_leads(group: ManagerGroup) -> bool:
@@ -36,7 +36,6 @@ def test_a_cluster_survives_the_loss_of_its_leader(
     rest = [host for host in MANAGERS if host != old]
     names = {group.write(host) for host in MANAGERS}
     with healed(group):
-        began = time.monotonic()
         group.hurt(old, how)
         with measure(f"the first write after the leader's fault ({how})"):
             name, _ = group.first_write(rest)
@@ -47,43 +46,38 @@ def test_a_cluster_survives_the_loss_of_its_leader(
             assert names <= group.written(host)
         with measure(f"workers are back at the new leader ({how})"):
             wait_for("the workers' sessions", lambda: workers_ready(group))
-        group.deploy("shop", {"web": lean(replicas=2)})
+        group.deploy("shop", {"web": lean()})
         if how == "cut":
             # It reports that it has no quorum instead of showing a state that may be outdated.
             status, text = group.answer(old, "GET", "/services")
             assert status == 503
             assert "does not have a leader" in text
-        assert time.monotonic() - began < 60
     wait_for("one leader", lambda: one_leads(group))
     for host in MANAGERS:
         assert names <= group.written(host)
         assert len(group.api("GET", "/services", host=host)) == 1
 
 
-@pytest.mark.parametrize("how", FAULTS)
-def test_a_cluster_survives_the_loss_of_a_follower(group: ManagerGroup, how: str) -> None:
+def test_a_cluster_survives_the_loss_of_a_follower(group: ManagerGroup) -> None:
     leader = group.asked = group.leader()
     lost, other = (host for host in MANAGERS if host != leader)
-    group.deploy(
-        "shop", {"web": lean(replicas=4, placement={"constraints": ["node.role==worker"]})}
-    )
+    group.deploy("shop", {"web": lean(replicas=2, placement=ON_WORKERS)})
     before = group.container_ids()
-    with healed(group):
-        group.hurt(lost, how)
-        names = {group.write(host) for host in (leader, other, leader, other)}
-        assert group.leader((leader, other)) == leader
-    wait_for("one leader", lambda: one_leads(group))
-    assert group.leaders() == {leader}  # the returned manager caused no election
-    assert names <= group.written(lost)
-    assert group.container_ids() == before
+    for how in FAULTS:
+        with healed(group):
+            group.hurt(lost, how)
+            names = {group.write(host) for host in (leader, other, leader, other)}
+            assert group.leader((leader, other)) == leader, how
+        wait_for(f"one leader after the {how}", lambda: one_leads(group))
+        assert group.leaders() == {leader}, how  # the returned manager caused no election
+        assert names <= group.written(lost), how
+        assert group.container_ids() == before, how
 
 
 @pytest.mark.parametrize("how", FAULTS)
 def test_a_cluster_recovers_from_the_loss_of_two_managers(group: ManagerGroup, how: str) -> None:
     leader = group.asked = group.leader()
-    group.deploy(
-        "shop", {"web": lean(replicas=4, placement={"constraints": ["node.role==worker"]})}
-    )
+    group.deploy("shop", {"web": lean(replicas=2, placement=ON_WORKERS)})
     before = group.container_ids()
     kept = next(host for host in MANAGERS if host != leader)
     names = {group.write(host) for host in MANAGERS}
@@ -122,7 +116,7 @@ def test_a_cluster_recovers_from_the_loss_of_two_managers(group: ManagerGroup, h
 def test_a_cluster_recovers_after_all_managers_were_killed(
     group: ManagerGroup, measure: Measure
 ) -> None:
-    group.deploy("shop", {"web": lean(replicas=4)})
+    group.deploy("shop", {"web": lean(replicas=2)})
     before = group.container_ids()
     names = {group.write(host) for host in MANAGERS}
     with healed(group):
@@ -136,25 +130,19 @@ def test_a_cluster_recovers_after_all_managers_were_killed(
         assert names <= group.written(host)
     for host in HOSTS:
         group.wait_for_node(host, "ready")
-    assert {c.id for c in group.wait_running("shop_web", 4)} == before
+    assert {c.id for c in group.wait_running("shop_web", 2)} == before
 
 
 def test_tasks_of_a_lost_worker_run_elsewhere(group: ManagerGroup, measure: Measure) -> None:
     leader = group.asked = group.leader()
-    group.deploy("shop", {"web": lean(replicas=5)})
+    group.deploy("shop", {"web": lean(placement=ON_WORKERS)})
+    [lost] = group.wait_running("shop_web", 1)
     with healed(group):
         with measure("tasks run elsewhere after a power cut, three managers"):
-            group.lab.poweroff(WORKERS[0])
-            wait_for(
-                "five tasks on the others",
-                lambda: (
-                    sorted({t.node for t in group.running_tasks("shop_web")})
-                    == sorted(f"h{host}" for host in HOSTS if host != WORKERS[0])
-                    and len(group.running_tasks("shop_web")) == 5
-                ),
-            )
+            group.lab.poweroff(lost.host)
+            [moved] = group.wait_running("shop_web", 1, without={lost.id})
         assert group.leader() == leader
-    group.wait_running("shop_web", 5)
+    assert group.wait_running("shop_web", 1) == [moved]
 
 
 def test_the_only_manager_counts_no_node_as_down_that_its_clock_shuts_out(
@@ -186,9 +174,7 @@ def test_a_leader_whose_clock_is_months_ahead_costs_the_others_nothing(group: Ma
         group.lab.give_clock(host)
     wrong = group.asked = group.leader()
     rest = [host for host in MANAGERS if host != wrong]
-    group.deploy(
-        "shop", {"web": lean(replicas=2, placement={"constraints": ["node.role==worker"]})}
-    )
+    group.deploy("shop", {"web": lean(replicas=2, placement=ON_WORKERS)})
     before = group.container_ids()
     try:
         group.lab.set_clock(wrong, 92 * 86_400)

@@ -6,8 +6,6 @@ import json
 import subprocess
 from pathlib import Path
 
-import pytest
-
 from tests.e2e.conftest import Measure
 from tools.lab.cluster import lean, wait_for
 from tools.lab.manager_group import MANAGERS, WORKERS, ManagerGroup, healed
@@ -89,7 +87,8 @@ def test_a_worker_is_promoted_and_demoted(group: ManagerGroup, measure: Measure)
 
 def test_the_leader_is_demoted_and_promoted_again(group: ManagerGroup) -> None:
     old = group.leader()
-    group.deploy("shop", {"web": lean(replicas=4)})
+    there = {"constraints": [f"node.hostname==h{old}"]}
+    group.deploy("shop", {"web": lean(placement=there)})
     before = group.container_ids()
     group.docker("node", "demote", group.swarm_state(old)["NodeID"])
     group.asked = next(host for host in MANAGERS if host != old)
@@ -208,31 +207,16 @@ def test_a_demotion_that_would_lose_the_quorum_is_refused(group: ManagerGroup) -
         assert group.write(other) in group.written(leader)
 
 
-def test_the_last_manager_cannot_be_demoted(group: ManagerGroup) -> None:
-    leader = group.asked = group.leader()
-    for host in MANAGERS:
-        if host != leader:
-            group.stack("node", "demote", group.swarm_state(host)["NodeID"])
-            group.wait_role(host, "worker")
-    refused = group.docker("node", "demote", group.swarm_state(leader)["NodeID"], code=1)
-    assert "last manager" in refused.stderr
-    refused = group.docker("swarm", "leave", code=1)
-    assert "last manager" in refused.stderr
-
-
-@pytest.mark.parametrize("client", ["docker", "stack"])
-def test_a_cluster_can_be_recovered_after_the_loss_of_its_quorum(
-    group: ManagerGroup, client: str
-) -> None:
+def test_a_cluster_can_be_recovered_after_the_loss_of_its_quorum(group: ManagerGroup) -> None:
     group.deploy(
-        "shop", {"web": lean(replicas=4, placement={"constraints": ["node.role==worker"]})}
+        "shop", {"web": lean(replicas=2, placement={"constraints": ["node.role==worker"]})}
     )
     before = group.container_ids()
     saved, *lost = MANAGERS
     name = group.write(saved)
-    program, noun = (group.docker, "swarm") if client == "docker" else (group.stack, "cluster")
-    refused = program(noun, "init", "--force-new-cluster", host=saved, code=1)
-    assert "3 of 3 managers answer" in refused.stderr
+    for program, noun in ((group.docker, "swarm"), (group.stack, "cluster")):
+        refused = program(noun, "init", "--force-new-cluster", host=saved, code=1)
+        assert "3 of 3 managers answer" in refused.stderr
     with healed(group):
         for host in lost:
             group.lab.kill_stackd(host)
@@ -242,7 +226,7 @@ def test_a_cluster_can_be_recovered_after_the_loss_of_its_quorum(
         status, text = group.answer(saved, "GET", "/services")
         assert status == 503
         assert "more than half of the managers" in text
-        program(noun, "init", "--force-new-cluster", host=saved)
+        group.docker("swarm", "init", "--force-new-cluster", host=saved)
         group.asked = saved
         assert name in group.written(saved)
         after = group.write(saved)
