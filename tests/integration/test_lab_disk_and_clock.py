@@ -8,6 +8,7 @@ import pytest
 from tools.lab.disk import FILE_SYSTEMS, FileSystem
 from tools.lab.host import run
 from tools.lab.lab import Lab
+from tools.lab.warm_start import WarmStarts
 
 MIB = 1 << 20
 DAY_S = 86400
@@ -15,8 +16,8 @@ DAY_S = 86400
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
-    with Lab("lab-disk") as lab:
-        lab.give_clock(1)
+    with WarmStarts() as starts, Lab("lab-disk") as lab:
+        lab.warm_starts = starts
         lab.up(1, stackd=True, images=())
         yield lab
     assert str(lab.state) not in run("losetup", "--list").stdout
@@ -46,6 +47,7 @@ def test_a_disk_fills_and_keeps_only_synced_files_in_a_crash(
 
 @pytest.mark.parametrize("days", [90, -2, 0])
 def test_the_clock_of_a_running_stackd_jumps(lab: Lab, days: int) -> None:
+    lab.give_clock(1)
     lab.set_clock(1, days * DAY_S)
     lab.stackd(1, "POST", "/swarm/init", {"ListenAddr": f"{lab.host(1).address}:2377"})
     created = datetime.fromisoformat(lab.stackd(1, "GET", "/swarm")["CreatedAt"])
