@@ -8,12 +8,13 @@ import tempfile
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from tests.support.registry import USER, Registry
 from tests.support.small_image import SMALL, import_small
-from tools.lab.cluster import HOSTS, Cluster, idle, three_hosts, wait_for
+from tools.lab.cluster import HOSTS, Cluster, idle, lean, three_hosts, wait_for
 from tools.lab.docker_release import search_path
 from tools.lab.host import NETNS, LabError
 from tools.lab.programs import missing_tool
@@ -21,6 +22,7 @@ from tools.lab.programs import missing_tool
 NAME, SUBNET = "engines-e2e", "10.78.2.0/24"
 OLD, NEW = 1, 2  # hosts; both are managers
 LISTENER_PORT = 5001
+FORCED_UPDATE = ("service", "update", "--detach", "--force", "--no-resolve-image")
 
 
 @dataclass(frozen=True)
@@ -93,6 +95,11 @@ def image(registry: Registry) -> str:
     return f"{registry.address}/team/web:1"
 
 
+def everywhere(name: str) -> dict[str, Any]:
+    """A service with one task of an image on each host, which are all updated at once."""
+    return {**lean(mode="global", update_config={"parallelism": 0}), "image": name}
+
+
 def commit(cluster: Cluster, host: int, name: str, origin: str) -> None:
     """Make an image on one host, with a label for its origin."""
     container = cluster.docker("create", SMALL, host=host).stdout.strip()
@@ -115,7 +122,7 @@ def test_local_images_without_a_registry_are_neither_pinned_nor_replaced(
     made_here = dict.fromkeys(HOSTS, "here")
     for host in HOSTS:
         commit(cluster, host, image(registry), "here")
-    service = {"image": image(registry), "deploy": {"mode": "global"}}
+    service = everywhere(image(registry))
     file = cluster.compose_file({"services": {"web": service}})
     # Without a login the registry gives no digest; with one its image would be used.
     said = cluster.stack("deploy", "-c", file, "--stable", "0", "shop", host=asked).stderr
@@ -124,8 +131,7 @@ def test_local_images_without_a_registry_are_neither_pinned_nor_replaced(
 
     # The nodes have a login now, and would get the registry's image if they asked.
     before = cluster.container_ids("shop_web")
-    update = ("service", "update", "--quiet", "--force", "--no-resolve-image")
-    cluster.docker(*update, "--with-registry-auth", "shop_web", host=asked)
+    cluster.docker(*FORCED_UPDATE, "--with-registry-auth", "shop_web", host=asked)
     cluster.wait_running("shop_web", len(HOSTS), without=before)
     assert origins(cluster, "shop_web") == made_here
 
@@ -148,9 +154,9 @@ def test_no_registry_is_queried_for_images_that_only_nodes_have(
         cluster.docker("tag", SMALL, made, host=host)
     cluster.asked = asked
     try:
-        cluster.deploy("shop", {"web": {"image": made, "deploy": {"mode": "global"}}})
+        cluster.deploy("shop", {"web": everywhere(made)})
         first = {container.id for container in cluster.wait_running("shop_web", len(HOSTS))}
-        cluster.docker("service", "update", "--quiet", "--force", "--no-resolve-image", "shop_web")
+        cluster.docker(*FORCED_UPDATE, "shop_web")
         cluster.wait_running("shop_web", len(HOSTS), without=first)
     finally:
         cluster.asked = OLD
@@ -163,9 +169,7 @@ def test_an_image_from_a_registry_is_pinned_and_pulled_by_all_nodes(
 ) -> None:
     for host in HOSTS:
         cluster.docker("rmi", "--force", image(registry), host=host, code=None)
-    file = cluster.compose_file(
-        {"services": {"web": {"image": image(registry), "deploy": {"mode": "global"}}}}
-    )
+    file = cluster.compose_file({"services": {"web": everywhere(image(registry))}})
     deploy = ("deploy", "-c", file, "--stable", "0", "--with-registry-auth", "shop")
     env = {"DOCKER_CONFIG": cluster.docker_config}
     cluster.stack(*deploy, host=asked, env=env)
@@ -180,8 +184,9 @@ def test_a_forced_update_pulls_the_current_image_on_every_engine(
     """Also where the engine does not distinguish pulled images, and stackd was restarted."""
     for host in HOSTS:
         cluster.docker("rmi", "--force", image(registry), host=host, code=None)
-    create = ("service", "create", "--quiet", "--no-resolve-image", "--with-registry-auth")
-    cluster.docker(*create, "--name", "web", "--mode", "global", image(registry))
+    create = ("service", "create", "--detach", "--no-resolve-image", "--with-registry-auth")
+    options = ("--mode", "global", "--network", "host", "--update-parallelism", "0")
+    cluster.docker(*create, "--name", "web", *options, image(registry))
     assert origins(cluster, "web") == dict.fromkeys(HOSTS, "registry")
     cluster.lab.kill_stackd(3)
     cluster.lab.start_stackd(3)
@@ -196,17 +201,17 @@ def test_a_forced_update_pulls_the_current_image_on_every_engine(
     cluster.docker("tag", newer, image(registry), host=OLD)
     cluster.docker("push", "--quiet", image(registry), host=OLD)
     before = cluster.container_ids("web")
-    cluster.docker("service", "update", "--quiet", "--force", "--no-resolve-image", "web")
+    cluster.docker(*FORCED_UPDATE, "web")
     cluster.wait_running("web", len(HOSTS), without=before)
     assert origins(cluster, "web") == dict.fromkeys(HOSTS, "newer")
 
 
 def test_tasks_return_after_an_upgrade_and_a_rollback_of_the_engine(cluster: Cluster) -> None:
-    cluster.deploy("shop", {"web": idle(mode="global")})
+    cluster.deploy("shop", {"web": idle(placement={"constraints": [f"node.hostname==h{OLD}"]})})
     for release in ("28", "machine"):
-        before = {c.id for c in cluster.wait_running("shop_web", len(HOSTS)) if c.host == OLD}
+        before = {c.id for c in cluster.wait_running("shop_web", 1)}
         replace_engine(cluster, release)
-        cluster.wait_running("shop_web", len(HOSTS), without=before)
+        cluster.wait_running("shop_web", 1, without=before)
 
 
 def test_containers_survive_an_engine_upgrade_with_live_restore(cluster: Cluster) -> None:
@@ -226,7 +231,7 @@ def replace_engine(cluster: Cluster, release: str) -> None:
     """Give OLD another release of Docker and wait until the managers know it."""
     cluster.lab.start_engine(OLD, release=release)
     # The first command is in the version of the engine that came, not of the one that went.
-    cluster.docker("run", "--rm", "stackyard/test:1", "true", host=OLD)
+    cluster.docker("run", "--rm", "--network", "none", "stackyard/test:1", "true", host=OLD)
     cluster.docker("version", host=OLD)
     cluster.wait_for_node(OLD, "ready")
     version = cluster.lab.engine(OLD, "GET", "/version")["Version"]
