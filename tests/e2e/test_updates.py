@@ -109,12 +109,12 @@ def test_a_failed_update_is_rolled_back_automatically(cluster: Cluster, measure:
 def test_an_update_to_a_missing_image_keeps_the_old_tasks_and_is_rolled_back(
     cluster: Cluster,
 ) -> None:
-    old = create(cluster, "--update-failure-action", "rollback")
+    old = create(cluster, "--update-failure-action", "rollback", replicas=2)
     update(cluster, "--detach", "--no-resolve-image", "--image", "nowhere/missing:1")
     wait_for(
         "the rollback", lambda: status(cluster) == ("rollback_completed", "rollback completed")
     )
-    assert {c.id for c in cluster.wait_running("web", 4)} == old
+    assert {c.id for c in cluster.wait_running("web", 2)} == old
 
 
 def test_failures_within_the_ratio_are_ignored(cluster: Cluster) -> None:
