@@ -6,6 +6,7 @@ an /etc of its own.
 
 from __future__ import annotations
 
+import gzip
 import io
 import json
 import shutil
@@ -41,7 +42,8 @@ def import_caddy(lab: Lab) -> None:
             tar.addfile(link)
     with tempfile.TemporaryDirectory() as directory:
         file = Path(directory) / "caddy.tar"
-        file.write_bytes(archive.getvalue())
+        # An engine with containerd's image store would compress an archive that is not gzip.
+        file.write_bytes(gzip.compress(archive.getvalue(), compresslevel=0))
 
         def give(host: Host) -> None:
             with file.open("rb") as content:
