@@ -38,8 +38,9 @@ class Part:
 
 
 PARTS = (
-    Part("rest", "20.10"),
+    Part("one-engine", "28", ("tests/compat", *ONE_ENGINE)),
     Part("networks", "20.10", ("tests/e2e/network",)),
+    Part("rest", "20.10"),
     Part(
         "both-engines",
         "28,20.10",
@@ -56,18 +57,6 @@ PARTS = (
             "tests/e2e/test_updates.py",
         ),
     ),
-    Part("upgrade", "20.10", ("tests/e2e/test_cluster_upgrade.py",), is_in_order=True),
-    Part("hosts", "20.10", ("tests/e2e/test_node_add.py",), is_in_order=True),
-    Part(
-        "backups",
-        "20.10",
-        (
-            "tests/e2e/test_backups.py",
-            "tests/e2e/test_offsite_backups.py",
-            "tests/e2e/test_restore_tests.py",
-            "tests/e2e/test_recovery.py",
-        ),
-    ),
     Part(
         "recordings",
         "20.10",
@@ -79,8 +68,9 @@ PARTS = (
             "tests/e2e/test_typed_commands.py",
         ),
     ),
-    Part("one-engine", "28", ("tests/compat", *ONE_ENGINE)),
+    Part("upgrade", "20.10", ("tests/e2e/test_cluster_upgrade.py",), is_in_order=True),
     Part("managers", "28", ("tests/e2e/managers",)),
+    Part("hosts", "20.10", ("tests/e2e/test_node_add.py",), is_in_order=True),
     Part(
         "nodes",
         "28",
@@ -93,6 +83,16 @@ PARTS = (
         ),
     ),
     Part(
+        "backups",
+        "20.10",
+        (
+            "tests/e2e/test_backups.py",
+            "tests/e2e/test_offsite_backups.py",
+            "tests/e2e/test_restore_tests.py",
+            "tests/e2e/test_recovery.py",
+        ),
+    ),
+    Part(
         "stacks",
         "20.10",
         (
@@ -102,6 +102,7 @@ PARTS = (
             "tests/e2e/test_stacks.py",
         ),
     ),
+    Part("data-plane", "28", ("tests/integration/network",)),
     Part(
         "releases",
         "20.10",
@@ -111,7 +112,6 @@ PARTS = (
             "tests/e2e/test_upgrade.py",
         ),
     ),
-    Part("data-plane", "28", ("tests/integration/network",)),
     Part(
         "proxy",
         "20.10",
