@@ -2,7 +2,7 @@
 
 Only what is needed for that is parsed: the length of the head, ``Content-Length`` and the sizes of
 chunks (RFC 9112, sections 6 and 7.1). `client_connection` and `engine_relay` pass the bytes on, and
-whoever receives them parses the messages in full.
+the receiver parses the messages in full.
 
 This is not h11, because h11 returns parsed events and not the bytes: each message would have to be
 written anew, chunks included. It is also slower: a ``GET`` of the Docker client takes it 0.09 ms of

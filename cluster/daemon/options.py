@@ -75,7 +75,7 @@ _OPTIONS: Final[tuple[Decorator, ...]] = (
         "--metrics",
         multiple=True,
         metavar="http://ADDRESS:PORT",
-        help="Serve Prometheus, and nothing else, on an address of its own. With http:// whoever"
+        help="Serve Prometheus, and nothing else, on an address of its own. With http:// anyone who"
         " reaches it can read; https:// takes the certificates and tokens of --host. May be"
         " repeated.",
     ),

@@ -24,7 +24,7 @@ from cluster.replication.replicated_store import ReplicatedStore
 from cluster.rpc import methods
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.error_status import NotConnected
-from cluster.rpc.messages import Empty, EntryRecord, LineRequest
+from cluster.rpc.messages import AccessRecord, Empty, LineRequest
 from cluster.rpc.methods import Method
 from cluster.rpc.running_request import RunningRequest
 from cluster.rpc.server import RpcServer
@@ -74,7 +74,7 @@ class RemoteContainers:
     def serve_on(self, server: RpcServer) -> None:
         """Add the handlers to a server that is not started yet."""
         self.requests.serve_on(server)
-        server.handle(methods.RECORD_ENTRY, self._write)
+        server.handle(methods.RECORD_ACCESS, self._write)
 
     def open(
         self, node: Node, request: ContainerRequest
@@ -97,11 +97,11 @@ class RemoteContainers:
 
     async def record(self, author: Author, action: str, stack: str, change: AuditedChange) -> None:
         """Record who enters or changes a container; raises as the port says."""
-        await self._record(EntryRecord(author=author, action=action, stack=stack, change=change))
+        await self._record(AccessRecord(author=author, action=action, stack=stack, change=change))
 
     async def record_refusal(self, author: Author, action: str, reason: str) -> None:
         """Record what a deploy token was refused; raises as the port says."""
-        await self._record(EntryRecord(author=author, action=action, refusal=reason))
+        await self._record(AccessRecord(author=author, action=action, refusal=reason))
 
     # -- what only the leader can do ---------------------------------------------------------
 
@@ -111,13 +111,13 @@ class RemoteContainers:
             methods.ORDER_LINE, request, self._dispatcher.order_line, timeout_s=2 * LINE_TIMEOUT_S
         )
 
-    async def _record(self, entry: EntryRecord) -> None:
+    async def _record(self, entry: AccessRecord) -> None:
         loop = asyncio.get_running_loop()
         is_hasty = loop.time() < self._hasty_until_s
         try:
             async with asyncio.timeout(HASTY_TIMEOUT_S if is_hasty else None):
                 await self._on_leader(
-                    methods.RECORD_ENTRY, entry, self._write, timeout_s=RECORD_TIMEOUT_S
+                    methods.RECORD_ACCESS, entry, self._write, timeout_s=RECORD_TIMEOUT_S
                 )
         except TimeoutError:
             raise Unavailable("the leader does not respond") from None
@@ -166,7 +166,7 @@ class RemoteContainers:
         node = self._store.view().manager(self._store.leader)
         return node if node is not None and node.hostname else None
 
-    async def _write(self, caller: NodeIdentity | None, entry: EntryRecord) -> Empty:  # noqa: ARG002
+    async def _write(self, caller: NodeIdentity | None, entry: AccessRecord) -> Empty:  # noqa: ARG002
         def work(tx: Transaction) -> None:
             if entry.change is not None:
                 record_container(tx, entry.author, entry.action, entry.stack, entry.change)

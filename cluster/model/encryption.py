@@ -2,7 +2,7 @@
 
 A network is encrypted if its VNI has `ENCRYPTED_VNI` set. Managers of every release store and send
 that number, and no kernel makes a vxlan device with it: so a node of a release without encryption
-cannot join such a network in plain text, whoever leads.
+cannot join such a network in plain text, whichever manager leads.
 """
 
 from __future__ import annotations

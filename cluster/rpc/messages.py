@@ -297,7 +297,7 @@ class ResponsePart(ObjectStruct, frozen=True, kw_only=True, gc=False):
     hint: str = ""
 
 
-class EntryRecord(ObjectStruct, frozen=True, kw_only=True, gc=False):
+class AccessRecord(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """Has the leader record who has entered or changed a container, or was refused to."""
 
     author: Author

@@ -187,7 +187,7 @@ NODE_REQUEST = Method(
     is_streaming=True,
     is_duplex=True,
 )
-RECORD_ENTRY = Method("Containers/Record", messages.EntryRecord, messages.Empty)
+RECORD_ACCESS = Method("Containers/Record", messages.AccessRecord, messages.Empty)
 RENEW_CERTIFICATE = Method(
     "Certificates/Renew", messages.RenewCertificateRequest, Issued, roles=ANY_NODE, is_stored=True
 )

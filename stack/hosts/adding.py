@@ -21,7 +21,7 @@ from stack.hosts.fleet import Fleet, destinations_of
 from stack.hosts.host import Host, HostError
 from stack.hosts.nodes import change_spec
 from stack.hosts.package import Packages
-from stack.hosts.ports import CONTROL, VOLUMES, Peer, Ports, Trial
+from stack.hosts.ports import CONTROL, VOLUMES, Peer, PortCheck, Ports
 from stack.hosts.steps import apt_step, checked_address, membership, node_of, step
 
 
@@ -143,9 +143,9 @@ class Addition:
         members += [peer for peer in self._others if not peer.host]
         for peer in members:
             peer.host = None if peer.host in fleet.failures else peer.host
-        trial = Trial([*members, *newcomers], self._ports)
+        check = PortCheck([*members, *newcomers], self._ports)
         hosts = fleet.working(self._peers)
-        found = fleet.each(hosts, lambda host: trial.probe(self._peers[host]), at_once=len(hosts))
+        found = fleet.each(hosts, lambda host: check.probe(self._peers[host]), at_once=len(hosts))
         arrivals = {self._peers[host]: one for host, one in found.items()}
         if untried := [peer.name for peer in members if peer not in arrivals]:
             self._warn(
@@ -153,7 +153,7 @@ class Addition:
                 " there: run 'stack cluster doctor'; 'stack node add USER@HOST' records a login"
             )
         for host in self._newcomers():
-            error, warning = trial.problems(self._peers[host], members, arrivals)
+            error, warning = check.problems(self._peers[host], members, arrivals)
             if error:
                 fleet.fail(host, HostError(error))
                 continue

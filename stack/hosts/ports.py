@@ -64,7 +64,7 @@ class Arrivals(NamedTuple):
     seen: dict[str, str]
 
 
-class Trial:
+class PortCheck:
     """Packets between each newcomer and all other peers."""
 
     def __init__(self, peers: Sequence[Peer], ports: Ports) -> None:
@@ -94,7 +94,7 @@ class Trial:
                 {*found["busy"]}, {*found["connected"]}, {*found["heard"]}, {**found["seen"]}
             )
         except (ValueError, TypeError, KeyError, RecursionError):
-            raise HostError("the trial of its ports gave no valid answer") from None
+            raise HostError("the check of its ports gave no valid answer") from None
         for port in (CONTROL, self._ports.needed):
             if port in arrivals.busy and not peer.node_id:
                 raise HostError(f"port {port} is in use: stop the program that 'ss -ltunp' shows")

@@ -471,7 +471,7 @@ function Question({ title, text, button = "OK", isDangerous, fields = [], run, r
     const first = dialog.current.querySelector(`input, select${isDangerous ? "" : ", [type=submit]"}`);
     first?.focus();
     first?.select?.();
-    // whoever goes back, or is signed out, leaves the question behind
+    // a user who goes back, or is signed out, leaves the question behind
     const leave = () => isBusy.current || close(false);
     addEventListener("hashchange", leave);
     return () => {

@@ -6,7 +6,7 @@ import pytest
 
 from cluster.model.volume import LINK_PORT
 from stack.engine_api.well_known import ENCRYPT_LABEL
-from stack.hosts.ports import CONTROL, VOLUMES, Arrivals, Peer, Ports, Trial
+from stack.hosts.ports import CONTROL, VOLUMES, Arrivals, Peer, PortCheck, Ports
 
 PLAIN = Ports.of({})
 ENCRYPTED = Ports.of({"Spec": {"Labels": {ENCRYPT_LABEL: "true"}}})
@@ -37,6 +37,6 @@ def test_a_port_that_is_not_needed_yet_is_a_warning(
         return Arrivals(set(), connected, heard, {})
 
     found = {old: arrivals(new, lost, ""), new: arrivals(old, "", lost)}
-    error, warning = Trial([old, new], ports).problems(new, [old], found)
+    error, warning = PortCheck([old, new], ports).problems(new, [old], found)
     assert f": {lost} from 10.0.0.1 to 10.0.0.2" in (error if is_error else warning)
     assert not (warning if is_error else error)

@@ -380,7 +380,7 @@ async def test_a_report_brings_no_odd_names_and_not_thousands_of_one_volume(lab:
     assert list(node.backups) == claimed[-MOST_OF_VOLUME:]
 
 
-async def test_the_rate_is_shared_by_all_copies(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_rate_is_shared_by_all_backups(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
     cluster, waits = lab.store.view().cluster, []
     lab.store.put(replace(cluster, spec=replace(cluster.spec, labels={RATE_LABEL: "2"})))
     backup_runs = BackupRuns(lab.store, lab.requests, Mock(monotonic_s=lambda: 100.0), lab.new_id)
@@ -440,7 +440,7 @@ async def test_constraints_keep_backups_off_a_node_unless_they_name_the_one(lab:
     assert lab.a.actions == []
 
 
-async def test_a_node_without_a_backup_cannot_move_the_time_of_copies(lab: Lab) -> None:
+async def test_a_node_without_a_backup_cannot_move_the_time_of_backups(lab: Lab) -> None:
     state, now = lab.store.view(), SystemClock().now()
     claimed = VolumeBackup(volume="data", id="x", taken_at=Timestamp(now + 10**7 * SECOND_NS))
     lab.store.put(with_backups(state, state.node(NodeId("c")), [claimed]))
