@@ -120,7 +120,7 @@ class ContainerMonitor:
             Unavailable: the engine cannot be reached.
             ClusterError: the engine cannot inspect it.
         """
-        change = self._changes.get(task_id)
+        change = self._changes.setdefault(task_id, 0)
         try:
             inspected = inspected_container(await self._engine.inspect(container))
         except NotFound:
@@ -130,6 +130,8 @@ class ContainerMonitor:
         if self._changes.get(task_id) != change:
             known = self._containers.get(task_id)
             if known is None:
+                if task_id in self._changes:  # the event had no state to apply to
+                    await self.refresh(task_id, container)
                 return
             inspected = _merged(inspected, known)
         self._put(task_id, inspected)
@@ -237,7 +239,10 @@ class ContainerMonitor:
         container = self._containers.get(task_id)
         if action == "create" and container is None and task_id:
             self._put(task_id, ObservedContainer(container_id=container_id))
-        elif container is None or container.container_id != container_id:
+        elif container is None:
+            if task_id in self._changes and not action.startswith("exec_"):
+                self._count_change(task_id)  # its first inspection may be under way
+        elif container.container_id != container_id:
             return
         elif action == "oom":
             self._out_of_memory.add(task_id)

@@ -178,6 +178,20 @@ async def test_an_exit_during_an_inspection_is_kept(bench: Bench) -> None:
         assert (bench.view.phase, bench.view.exit_code) == ("ended", 3)
 
 
+@in_virtual_time
+async def test_an_exit_during_the_first_inspection_is_not_missed(bench: Bench) -> None:
+    async with at_work(bench):
+        bench.engine.put()
+        bench.engine.gate = asyncio.Event()
+        async with asyncio.TaskGroup() as group:
+            group.create_task(bench.monitor.refresh(T, "c1"))
+            await asyncio.sleep(0)
+            bench.engine.put("exited", ExitCode=3)
+            await bench.engine.event("die", exitCode="3")
+            bench.engine.gate.set()
+        assert (bench.view.phase, bench.view.exit_code) == ("ended", 3)
+
+
 async def test_a_health_change_during_an_inspection_is_kept(bench: Bench) -> None:
     async with at_work(bench):
         bench.monitor.record_created(T, "c1")
@@ -198,6 +212,7 @@ async def test_an_inspection_does_not_restore_a_container_removed_meanwhile(benc
         async with asyncio.TaskGroup() as group:
             group.create_task(bench.monitor.refresh(T, "c1"))
             await asyncio.sleep(0)
+            del bench.engine.containers["c1"]
             bench.monitor.record_removed(T)
             bench.monitor.forget(T)
             bench.engine.gate.set()
