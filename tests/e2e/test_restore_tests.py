@@ -97,7 +97,12 @@ def test_a_database_is_verified_on_a_clone_and_a_damaged_file_turns_it_red(
     [live] = cluster.wait_running("tested_db", 1)
     cluster.enter(live, "touch", "/cache/live")
     files = f"{backups_dir(cluster, KEEPER)}/tested_data/*/files"
-    wait_for("a backup", lambda: any(one["Kept"] for one in listed(cluster)["Copies"]))
+    wait_for(
+        "a backup",
+        lambda: any(
+            one["Kept"] for one in listed(cluster)["Copies"] if one["Name"] == "tested_data"
+        ),
+    )
     assert on_keeper(f"grep ready {files}/data/*.pid"), "it has waited for the database"
 
     said = verify(cluster, "tested_data")
