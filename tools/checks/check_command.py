@@ -70,7 +70,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
             "docs/architecture.md says who may import whom",
         ),
     ]
-    workers = min(len(os.sched_getaffinity(0)) + 1, MOST_WORKERS)  # some tests wait
+    workers = min(len(os.sched_getaffinity(0)) + 3, MOST_WORKERS)  # some tests wait
     tests = Part(
         "tests",
         [

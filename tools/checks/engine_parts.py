@@ -68,9 +68,10 @@ PARTS = (
             "tests/e2e/test_typed_commands.py",
         ),
     ),
-    Part("upgrade", "20.10", ("tests/e2e/test_cluster_upgrade.py",), is_in_order=True),
     Part("managers", "28", ("tests/e2e/managers",)),
+    Part("upgrade", "20.10", ("tests/e2e/test_cluster_upgrade.py",), is_in_order=True),
     Part("hosts", "20.10", ("tests/e2e/test_node_add.py",), is_in_order=True),
+    Part("data-plane", "28", ("tests/integration/network",)),
     Part(
         "nodes",
         "28",
@@ -83,16 +84,6 @@ PARTS = (
         ),
     ),
     Part(
-        "backups",
-        "20.10",
-        (
-            "tests/e2e/test_backups.py",
-            "tests/e2e/test_offsite_backups.py",
-            "tests/e2e/test_restore_tests.py",
-            "tests/e2e/test_recovery.py",
-        ),
-    ),
-    Part(
         "stacks",
         "20.10",
         (
@@ -102,7 +93,16 @@ PARTS = (
             "tests/e2e/test_stacks.py",
         ),
     ),
-    Part("data-plane", "28", ("tests/integration/network",)),
+    Part(
+        "backups",
+        "20.10",
+        (
+            "tests/e2e/test_backups.py",
+            "tests/e2e/test_offsite_backups.py",
+            "tests/e2e/test_restore_tests.py",
+            "tests/e2e/test_recovery.py",
+        ),
+    ),
     Part(
         "releases",
         "20.10",

@@ -28,8 +28,8 @@ from tools.lab.lab import Lab
 from tools.lab.programs import REQUIRE_TOOLS
 
 RESULTS = ROOT / ".lab/results"
-AT_ONCE = (os.cpu_count() or 1) + 5
-"""A part keeps about a quarter of a core busy, and waits for the rest of the time."""
+AT_ONCE = (os.cpu_count() or 1) + 3
+"""Enough to keep the cores busy. More only cost CPU time, as clusters that wait are not idle."""
 EARLIER_NAMES = {"copies": "backups", "entry": "proxy"}
 SLOWEST = 10
 FAILURE_LINES = 80

@@ -23,6 +23,7 @@ import time
 from collections.abc import Mapping, Sequence
 from typing import NoReturn
 
+from stack.version import package_version
 from tools.lab.host import ROOT, LabError, environment, kill
 
 MOST_REQUEST_BYTES = 100_000
@@ -147,6 +148,7 @@ def _main() -> NoReturn:
     for module in pkgutil.walk_packages(stack.__path__, "stack."):
         if module.name != "stack.__main__":
             importlib.import_module(module.name)
+    package_version()  # it asks git, once
     gc.freeze()  # or each command would copy the pages that the collector looks at
     _serve(socket.socket(fileno=int(sys.argv[1])))
     main()

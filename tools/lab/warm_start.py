@@ -9,8 +9,10 @@ from __future__ import annotations
 import contextlib
 import ctypes
 import gc
+import importlib
 import json
 import os
+import pkgutil
 import subprocess
 import sys
 from collections.abc import Callable, Mapping, Sequence
@@ -19,6 +21,7 @@ from threading import Lock
 from types import TracebackType
 from typing import Literal, NoReturn, Self
 
+from stack.version import package_version
 from tools.lab.host import ROOT, Host, LabError, environment, home_cgroup, running
 
 Daemon = Literal["netd", "stackd"]
@@ -93,7 +96,7 @@ class WarmStarts:
 
 
 def load(what: str) -> Callable[[], object]:
-    """Import what a daemon imports at its start, in its way; returns its `main`."""
+    """Import what a daemon needs, beginning as it does; returns its `main`."""
     from cluster.daemon.missing_calls import add_missing_calls
 
     add_missing_calls()
@@ -101,9 +104,12 @@ def load(what: str) -> Callable[[], object]:
         import cluster.daemon.process
         from cluster.daemon.stackd_command import stackd as start
 
+        for module in pkgutil.walk_packages(cluster.__path__, "cluster."):  # those of managers too
+            importlib.import_module(module.name)
     else:
         import cluster.network.netd_process  # noqa: F401
         from cluster.daemon.netd_command import netd as start
+    package_version()  # it asks git, once
     gc.freeze()
     return start
 
