@@ -107,7 +107,7 @@ def load(what: str) -> Callable[[], object]:
         for module in pkgutil.walk_packages(cluster.__path__, "cluster."):  # those of managers too
             importlib.import_module(module.name)
     else:
-        import cluster.network.netd_process  # noqa: F401
+        import cluster.network.netd_process
         from cluster.daemon.netd_command import netd as start
     package_version()  # it asks git, once
     gc.freeze()
