@@ -57,6 +57,7 @@ PARTS = (
             "tests/e2e/test_updates.py",
         ),
     ),
+    Part("managers", "28", ("tests/e2e/managers",)),
     Part(
         "recordings",
         "20.10",
@@ -68,10 +69,18 @@ PARTS = (
             "tests/e2e/test_typed_commands.py",
         ),
     ),
-    Part("managers", "28", ("tests/e2e/managers",)),
-    Part("upgrade", "20.10", ("tests/e2e/test_cluster_upgrade.py",), is_in_order=True),
-    Part("hosts", "20.10", ("tests/e2e/test_node_add.py",), is_in_order=True),
     Part("data-plane", "28", ("tests/integration/network",)),
+    Part(
+        "stacks",
+        "20.10",
+        (
+            "tests/e2e/test_interrupted_deployments.py",
+            "tests/e2e/test_deploy_exit_codes.py",
+            "tests/e2e/test_stack_changes.py",
+            "tests/e2e/test_stacks.py",
+        ),
+    ),
+    Part("hosts", "20.10", ("tests/e2e/test_node_add.py",), is_in_order=True),
     Part(
         "nodes",
         "28",
@@ -83,16 +92,7 @@ PARTS = (
             "tests/e2e/test_rotation.py",
         ),
     ),
-    Part(
-        "stacks",
-        "20.10",
-        (
-            "tests/e2e/test_interrupted_deployments.py",
-            "tests/e2e/test_deploy_exit_codes.py",
-            "tests/e2e/test_stack_changes.py",
-            "tests/e2e/test_stacks.py",
-        ),
-    ),
+    Part("upgrade", "20.10", ("tests/e2e/test_cluster_upgrade.py",), is_in_order=True),
     Part(
         "backups",
         "20.10",

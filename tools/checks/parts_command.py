@@ -28,7 +28,7 @@ from tools.lab.lab import Lab
 from tools.lab.programs import REQUIRE_TOOLS
 
 RESULTS = ROOT / ".lab/results"
-AT_ONCE = (os.cpu_count() or 1) + 3
+AT_ONCE = (os.cpu_count() or 1) + 4
 """Enough to keep the cores busy. More only cost CPU time, as clusters that wait are not idle."""
 EARLIER_NAMES = {"copies": "backups", "entry": "proxy"}
 SLOWEST = 10
@@ -55,6 +55,7 @@ class Pytest:
             "STACKYARD_LAB": str(ROOT / ".lab" / f"of-{result.part.name}"),
             "STACKYARD_LAB_ENGINE": result.part.engine,
             REQUIRE_TOOLS: "1",
+            "GOMAXPROCS": "1",  # on busy cores, more threads only cost Docker's programs CPU time
         }
         environment.pop("PYTHONDONTWRITEBYTECODE", None)  # parts would compile the same modules
         began = time.monotonic()
