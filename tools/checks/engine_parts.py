@@ -1,8 +1,8 @@
 """The parts in which the tests on real engines run side by side, and the engine of each.
 
 Each part is a pytest process with hosts of its own. A file that is new runs in the part that has no
-list, until it is named here. They start in this order, the longest first, so that no long part is
-left to run alone at the end. `scripts/test` prints how long each took.
+list, until it is named here. They start in this order, long ones first, so that all end at about
+the same time. `scripts/test` prints how long each took.
 """
 
 from __future__ import annotations
@@ -70,6 +70,8 @@ PARTS = (
         ),
     ),
     Part("data-plane", "28", ("tests/integration/network",)),
+    Part("upgrade", "20.10", ("tests/e2e/test_cluster_upgrade.py",), is_in_order=True),
+    Part("hosts", "20.10", ("tests/e2e/test_node_add.py",), is_in_order=True),
     Part(
         "stacks",
         "20.10",
@@ -80,7 +82,6 @@ PARTS = (
             "tests/e2e/test_stacks.py",
         ),
     ),
-    Part("hosts", "20.10", ("tests/e2e/test_node_add.py",), is_in_order=True),
     Part(
         "nodes",
         "28",
@@ -92,7 +93,6 @@ PARTS = (
             "tests/e2e/test_rotation.py",
         ),
     ),
-    Part("upgrade", "20.10", ("tests/e2e/test_cluster_upgrade.py",), is_in_order=True),
     Part(
         "backups",
         "20.10",
