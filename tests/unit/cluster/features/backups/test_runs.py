@@ -156,6 +156,7 @@ class Lab:
         running = asyncio.ensure_future(self.runs.run_now(name, self.said.append))
         while not (await asyncio.wait([running], timeout=0.05))[0]:
             await self.report()
+        await self.report()  # of what the run has removed at its end
         running.result()
 
     def backups(self, name: str = "data") -> list[tuple[str, VolumeBackup]]:
