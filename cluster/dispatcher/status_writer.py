@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from cluster.dispatcher.size_limits import truncated_status
 from cluster.errors import ClusterError, NotLeader, Unavailable
+from cluster.locality.claims import observe
 from cluster.model.task import Task, TaskStatus
 from cluster.model.task_state import Writer, may_move
 from cluster.model.units import SECOND_NS, Timestamp
@@ -123,7 +124,7 @@ def _apply(batch: Sequence[_Report], tx: Transaction) -> None:
         for update in updates:
             task = tx.state.task(update.task_id)
             if task is not None and _is_allowed(task, update):
-                tx.update(task.observed(_fit(update.status, task, tx.now)))
+                observe(tx, task, _fit(update.status, task, tx.now))
 
 
 def _fit(status: TaskStatus, task: Task, now: Timestamp) -> TaskStatus:

@@ -1,9 +1,9 @@
 """Records on which node the data of each volume is, and which volumes are being transferred.
 
-That node is the volume's home. It is recorded once it reports the volume of a task that needs the
-data (`cluster.model.volume_mounts`). From then on the task waits for that node rather than begin
-with an empty volume. The home changes when the data was moved to another node, or when a user says
-so, and is forgotten with the volume.
+That node is the volume's home. It is recorded when a task that needs the data gets its node
+(`claims`). From then on the task waits for that node rather than begin with an empty volume. The
+home changes when the data was moved to another node, or when a user says so. It is forgotten with
+the volume, and not when the service is scaled or removed.
 
 Managers of releases before homes would drop them when they lead, so none is recorded until every
 manager reports its volumes.
@@ -23,7 +23,6 @@ from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.model.volume import NodeVolume, VolumeHold, VolumeHome
-from cluster.model.volume_mounts import is_bound, volumes_of, volumes_of_service
 from cluster.model.volume_recovery import LeftVolume
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
@@ -74,24 +73,16 @@ def report_volumes(
 def _follow_tasks(
     tx: Transaction, homes: dict[str, VolumeHome], node: Node, reported: Set[str]
 ) -> None:
-    """Record homes where bound tasks run on a node; forget those of volumes without such tasks."""
+    """Record the homes of volumes that have none, and to which tasks on a node are bound.
+
+    These were placed by an earlier release, or when their service had several replicas. Services
+    that use one name on several nodes, each with data of its own, get no home.
+    """
     places = VolumePlaces(tx.state, tx.now)
     for task in tx.state.tasks_of_node(node.id):
-        if not (task.is_wanted and _is_placed(task)):
-            continue
-        bound = places.bound_volumes(task)
-        for name in {volume.name for volume in volumes_of(task)} & reported:
-            home = homes.get(name)
-            if home is not None and home.hold is not None:
-                continue
-            if name in bound and places.nodes_in_use(name) - {node.id}:
-                homes.pop(name, None)  # of services of earlier releases, each with data of its own
-            elif name in bound:  # a service that had more tasks before may have kept another one
-                former_nodes = home.former_nodes if home is not None else ()
-                if home is None or home.node_id != node.id:
-                    homes[name] = replace(_home(node), former_nodes=_without(former_nodes, node.id))
-            elif home is not None and not _has_bound_service(tx.state, name):
-                del homes[name]  # it has more tasks now, each with the data of its node
+        for name in places.bound_volumes(task) if task.is_wanted and _is_placed(task) else ():
+            if name in reported and name not in homes and places.nodes_in_use(name) == {node.id}:
+                homes[name] = _home(node)
 
 
 def use_volume(tx: Transaction, name: str, node: Node) -> None:
@@ -168,6 +159,12 @@ def inherit_homes(tx: Transaction, former: Node, node: Node, node_name: str) -> 
         for name, home in homes_of(tx.state).items()
     }
     _write(tx, homes)
+    if (cluster := tx.state.cluster) is not None:
+        paths = (
+            replace(one, node_id=node.id) if one.node_id == former.id else one
+            for one in cluster.path_homes
+        )
+        tx.update(replace(cluster, path_homes=tuple(paths)))
 
 
 def hold_volume(tx: Transaction, name: str, node: Node, hold: VolumeHold) -> None:
@@ -294,10 +291,6 @@ def _forget(state: ClusterState, homes: dict[str, VolumeHome], name: str) -> Non
 
 def _is_placed(task: Task) -> bool:
     return TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
-
-
-def _has_bound_service(state: ClusterState, name: str) -> bool:
-    return any(is_bound(one) and name in volumes_of_service(one) for one in state.services)
 
 
 def _has_come_back(state: ClusterState, home: VolumeHome, node: Node) -> bool:

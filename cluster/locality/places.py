@@ -17,36 +17,25 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from functools import cached_property
-from typing import Final
 
+from cluster.locality.place import Place, common_place, condition_of
+from cluster.locality.storage import uses_of
 from cluster.model.hooks import extensions_of, step_task
 from cluster.model.ids import NodeId, ServiceId
 from cluster.model.node import Node
 from cluster.model.service import Service
-from cluster.model.spec_struct import ObjectStruct
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
-from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.units import Timestamp
 from cluster.model.volume import VolumeHome
-from cluster.model.volume_mounts import bound_volumes, is_bound, volumes_of, volumes_of_service
+from cluster.model.volume_mounts import (
+    bound_volumes,
+    is_bound,
+    is_shared,
+    volumes_of,
+    volumes_of_service,
+)
 from cluster.store.state import ClusterState, carried_key
-
-DAY_NS: Final = 24 * 3600 * SECOND_NS
-ANYWHERE: Final[frozenset[NodeId]] = frozenset()
-
-
-class Place(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """Where a bound task may run: on any node if `nodes` is empty, on none with a `refusal`.
-
-    `reason` explains the restriction. A refusal that `is_brief` ends by itself within moments.
-    `lost` is the volume whose data is out of reach.
-    """
-
-    nodes: frozenset[NodeId] = ANYWHERE
-    reason: str = ""
-    refusal: str = ""
-    is_brief: bool = False
-    lost: str = ""
 
 
 class VolumePlaces:
@@ -72,6 +61,14 @@ class VolumePlaces:
         """Whether volumes bind the tasks of a service, as far as their names are known."""
         return is_bound(service) and any(map(self._is_own, volumes_of_service(service)))
 
+    def has_one_writer(self, service: Service) -> bool:
+        """Whether a service has a volume that its old and new tasks must not use at one time."""
+        return any(
+            use.is_binding and not is_shared(use.mount) and self._is_own(use.storage.name)
+            for use in uses_of(service)
+            if use.storage.kind == "volume"
+        )
+
     def note(self, task: Task) -> None:
         """Bind the volumes of a task that was just placed to its node."""
         for name in self.bound_volumes(task):
@@ -79,19 +76,8 @@ class VolumePlaces:
 
     def place_of(self, task: Task) -> Place:
         """Return where a bound task may run, unless `hold_on` says that it must wait."""
-        allowed, reasons = ANYWHERE, []
-        for name in self.bound_volumes(task):
-            place = self._place_of_volume(name, task)
-            if place.refusal:
-                return place
-            if not place.nodes:
-                continue
-            reasons.append(place.reason)
-            if allowed and not allowed & place.nodes:
-                both = " and ".join(reasons)
-                return Place(refusal=f"{both}: bring them together with `stack volume move`")
-            allowed = allowed & place.nodes if allowed else place.nodes
-        return Place(nodes=allowed, reason="; ".join(reasons))
+        places = (self._place_of_volume(name, task) for name in self.bound_volumes(task))
+        return common_place(places, "bring them together with `stack volume move`")
 
     def hold_on(self, task: Task) -> str:
         """Return why a task must wait for a transfer of one of its volumes, "" if it need not."""
@@ -125,6 +111,17 @@ class VolumePlaces:
         home = self._homes.get(name)
         return home.node_id if home is not None else self._node_in_use(name)
 
+    def recorded_home(self, name: str) -> VolumeHome | None:
+        """Return the home of a volume, if it has one."""
+        return self._homes.get(name)
+
+    def nodes_with_data(self, name: str) -> frozenset[NodeId]:
+        """Return the nodes where a new task would find a volume's data; none if it has none yet."""
+        if not self._is_own(name):
+            return frozenset()
+        home = self.home_of(name)
+        return frozenset([home] if home else (node.id for node in self._nodes_with(name)))
+
     def nodes_in_use(self, name: str) -> frozenset[NodeId]:
         """Return the nodes of all live tasks that are bound to a volume."""
         return frozenset(self._live_nodes(name))
@@ -134,30 +131,36 @@ class VolumePlaces:
     def _place_of_volume(self, name: str, task: Task) -> Place:
         home = self._homes.get(name)
         if home is not None:
-            return self._on_home(name, home)
+            return self._on_home(name, home, task)
         for left in self._state.cluster.left_volumes if self._state.cluster else ():
-            having = (n for n in self._nodes_with(name) if n.shown_name == left.node_name)
-            if left.name == name and any(having):
+            there = (n for n in self._nodes_with(name) if n.shown_name == left.node_name)
+            if left.name == name and any(there):
                 return Place(
                     refusal=f"{left.node_name} has volume {name} as it was before a recovery: wait"
                     f" until that is set aside, or choose: `stack volume use {name} NODE`"
                 )
+        if _shares(task, name) and len(having := self._nodes_with(name)) > 1:
+            names = ", ".join(sorted(node.shown_name for node in having))
+            return Place(
+                refusal=f"volume {name} is on several nodes ({names}), each with its own data:"
+                f" choose one with `stack volume use {name} NODE`"
+            )
         last = self._last_run(task, name)
-        if last is not None and (place := self._on_last(name, last)) is not None:
+        if last is not None and (place := self._on_last(name, last, task)) is not None:
             return place
         node_id = self._placed.get(name) or self._node_in_use(name)
         if node_id:
-            return self._on_node(name, node_id)
+            return self._on_node(name, node_id, task)
         nodes = self._nodes_with(name)
         if len(nodes) == 1:
-            return self._on_node(name, nodes[0].id)
+            return self._on_node(name, nodes[0].id, task)
         names = ", ".join(sorted(node.shown_name for node in nodes))
         return Place(
             nodes=frozenset(node.id for node in nodes),
             reason=f"volume {name} is on {names}" if nodes else "",
         )
 
-    def _on_home(self, name: str, home: VolumeHome) -> Place:
+    def _on_home(self, name: str, home: VolumeHome, task: Task) -> Place:
         if home.is_awaited:
             return Place(refusal=f"volume {name} is not back yet: see `stack backup offsite ls`")
         node = self._state.node(home.node_id)
@@ -174,9 +177,9 @@ class VolumePlaces:
                 f"or begin with an empty one: `stack volume use {name} NODE`",
                 lost=name,
             )
-        return self._on_node(name, node.id)
+        return self._on_node(name, node.id, task)
 
-    def _on_last(self, name: str, last: Task) -> Place | None:
+    def _on_last(self, name: str, last: Task, task: Task) -> Place | None:
         """Return the node where the slot ran before volumes had homes; None if it is unknown."""
         node = self._state.node(last.node_id)
         if node is None:
@@ -186,36 +189,21 @@ class VolumePlaces:
         is_gone = node.volumes is not None and all(v.name != name for v in node.volumes)
         if is_gone and last.status.state.is_terminal:
             return None
-        return self._on_node(name, node.id)
+        return self._on_node(name, node.id, task)
 
-    def _on_node(self, name: str, node_id: NodeId) -> Place:
+    def _on_node(self, name: str, node_id: NodeId, task: Task) -> Place:
         node = self._state.node(node_id)
         if node is None:
             return Place(refusal=_removed(name, node_id))
         where = f"volume {name} is on {node.shown_name}"
         if not node.accepts_tasks:
-            lost = name if node.status.state == "down" else ""
-            return Place(refusal=f"{where}, which {self._condition(node, name)}", lost=lost)
-        if self._is_still_used(name, node_id):
+            refusal = f"{where}, which {condition_of(node, self._now)}"
+            if node.status.state == "ready" and node.spec.availability == "drain":
+                refusal += f": `stack volume move {name} NODE` takes it to another node"
+            return Place(refusal=refusal, lost=name if node.status.state == "down" else "")
+        if self._is_still_used(name, node_id, task):
             return Place(refusal=f"{where}, where another task still uses it", is_brief=True)
         return Place(nodes=frozenset({node_id}), reason=where)
-
-    def _condition(self, node: Node, name: str) -> str:
-        if node.status.state == "down":
-            return f"is down {self._time(node.status.since)}"
-        if node.status.state != "ready":
-            return "has not registered yet"
-        if node.spec.availability == "drain":
-            return f"is drained: `stack volume move {name} NODE` takes it to another node"
-        return "is paused"
-
-    def _time(self, since: Timestamp) -> str:
-        """Return "since" with the time of today, or for how many days."""
-        days = self._now // DAY_NS - since // DAY_NS
-        if days > 0:
-            return f"for {days} day{'' if days == 1 else 's'}"
-        minutes = since % DAY_NS // (60 * SECOND_NS)
-        return f"since {minutes // 60:02}:{minutes % 60:02} UTC"
 
     # -- evidence ----------------------------------------------------------------------------
 
@@ -254,13 +242,17 @@ class VolumePlaces:
                 if is_placed and task.is_wanted and name in self.bound_volumes(task):
                     yield task.node_id
 
-    def _is_still_used(self, name: str, node_id: NodeId) -> bool:
-        """Whether a task that is to end still has the volume: two must not write at once."""
-        tasks = self._state.tasks
+    def _is_still_used(self, name: str, node_id: NodeId, task: Task) -> bool:
+        """Whether a task that is to end still has the volume: two must not write at once.
+
+        A shared volume may have several writers, but none of a service that was removed.
+        """
+        may_overlap = _shares(task, name)
         return any(
-            name in (volume.name for volume in volumes_of(task))
-            for task in tasks.find("load", carried_key(node_id))
-            if not task.is_wanted
+            name in (volume.name for volume in volumes_of(other))
+            and not (may_overlap and self._state.service(other.service_id))
+            for other in self._state.tasks.find("load", carried_key(node_id))
+            if not other.is_wanted
         )
 
     def _nodes_with(self, name: str) -> list[Node]:
@@ -283,6 +275,10 @@ class VolumePlaces:
                 if mount.type == "volume" and mount.source:
                     found[mount.source].append(service.id)
         return found
+
+
+def _shares(task: Task, name: str) -> bool:
+    return any(volume.name == name and volume.is_shared for volume in volumes_of(task))
 
 
 def _removed(name: str, node: str) -> str:

@@ -15,7 +15,7 @@ from cluster.model.network_view import DEFAULT_DATA_PORT
 from cluster.model.offsite import Offsite
 from cluster.model.spec_struct import Labels, ObjectStruct, SpecStruct, always
 from cluster.model.units import SECOND_NS, DurationNs, Timestamp, Uint64
-from cluster.model.volume import VolumeHome
+from cluster.model.volume import PathHome, VolumeHome
 from cluster.model.volume_recovery import LeftVolume
 
 DEFAULT_HEARTBEAT_PERIOD_NS = 1 * SECOND_NS
@@ -164,8 +164,9 @@ class Cluster(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="cluster", 
     subnet_size: int = DEFAULT_SUBNET_SIZE  # their prefix length
     data_port: int = DEFAULT_DATA_PORT  # UDP port of the traffic between nodes
     offsite: Offsite | None = msgspec.field(default=None, name="elsewhere")  # has secrets
-    volume_homes: Mapping[str, VolumeHome] = {}  # by name; written by `store.volume_homes`
-    left_volumes: tuple[LeftVolume, ...] = ()  # written by `dispatcher.volume_recovery`
+    volume_homes: Mapping[str, VolumeHome] = {}  # by name; written by `cluster.locality`
+    path_homes: tuple[PathHome, ...] = ()  # oldest first; written by `cluster.locality`
+    left_volumes: tuple[LeftVolume, ...] = ()  # written by recoveries
     stored_format: int = 1  # written by `store.formats`, and never lowered
     format_reason: str = ""  # the feature that first needed it
 

@@ -71,6 +71,7 @@ class NodeDescription(SpecStruct, frozen=True, kw_only=True, gc=False):
     stackd_version: str = ""  # the release of stackd; older ones do not report it
     features: tuple[str, ...] = ()  # what its stackd can do beyond the first release
     full_disks: tuple[str, ...] = ()  # a directory on each disk that is nearly full
+    network_mounts: tuple[str, ...] = ()  # the directories that are on network file systems
     wireguard: WireGuardInfo | None = msgspec.field(default=None, name="WireGuard")
 
 

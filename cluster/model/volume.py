@@ -147,6 +147,20 @@ class VolumeHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
     restore_test: RestoreTest | None = msgspec.field(default=None, name="proof")  # the last one
 
 
+class PathHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """The node on which a service has the data of a writable bind mount.
+
+    It outlives the service, as the data does. Until it `is_used`, no task has run there with it.
+    """
+
+    stack: str
+    service: str  # its name
+    path: str
+    node_id: NodeId
+    node_name: str  # for users, after the node was removed
+    is_used: bool = False
+
+
 class Measures(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The bytes of some volumes of a node, and how many more its disk takes."""
 

@@ -14,8 +14,8 @@ from cluster.model.service import Service, ServiceSpec, TaskSpec
 from cluster.model.spec_struct import Labels
 from cluster.model.task import Task
 from cluster.model.task_templates import NAMES, TaskData, fill
-from cluster.model.volume import is_own
-from stack.engine_api.well_known import SCRATCH, VOLUME_LABEL
+from cluster.model.volume import LOCAL_DRIVERS, is_own
+from stack.engine_api.well_known import SCRATCH, SHARED, VOLUME_LABEL
 
 _SIMPLE: Final = re.compile(r"\{\{ *(\.Task\.Slot|\.Service\.Name|\.Service\.ID) *\}\}")
 
@@ -25,6 +25,7 @@ class MountedVolume(NamedTuple):
 
     name: str
     is_of_slot: bool
+    is_shared: bool = False  # by all tasks, on one node
 
 
 def mounted_volumes(
@@ -35,17 +36,22 @@ def mounted_volumes(
     Names that depend on the node or on the single task are left out: each has its own volume.
     `labels` are those of the service.
     """
-    container = spec.container_spec
-    for mount in container.mounts if container is not None else ():
-        if not _has_own_data(mount):
-            continue
-        if "{{" not in mount.source:
-            yield MountedVolume(mount.source, is_of_slot=False)
-            continue
-        values = {".Service.ID": service_id, ".Service.Name": service_name, ".Task.Slot": str(slot)}
-        found = _simple_name(mount.source, values) or _other_name(mount.source, values, labels)
+    for mount in filter(has_own_data, mounts_of(spec)):
+        found = lasting_name(
+            mount.source, slot=slot, service_id=service_id, service_name=service_name, labels=labels
+        )
         if found is not None:
-            yield found
+            yield found._replace(is_shared=is_shared(mount))
+
+
+def lasting_name(
+    source: str, *, slot: int, service_id: str, service_name: str, labels: Labels
+) -> MountedVolume | None:
+    """Fill the source of a mount; None if it depends on the node or on the single task."""
+    if "{{" not in source:
+        return MountedVolume(source, is_of_slot=False)
+    values = {".Service.ID": service_id, ".Service.Name": service_name, ".Task.Slot": str(slot)}
+    return _simple_name(source, values) or _other_name(source, values, labels)
 
 
 def _simple_name(source: str, values: Mapping[str, str]) -> MountedVolume | None:
@@ -69,13 +75,14 @@ def _other_name(source: str, values: Mapping[str, str], labels: Labels) -> Mount
 def bound_volumes(task: Task, service: ServiceSpec) -> tuple[str, ...]:
     """Return the volumes without whose data a task must not start.
 
-    Those of a service with one task, and those that belong to the task's slot. Other tasks of
-    services with several, and of global ones, have a volume on each node, as in Docker Swarm.
+    Those of a service with one task, those that belong to the task's slot, and shared ones. Other
+    tasks of services with several, and of global ones, have a volume on each node, as in Docker
+    Swarm.
     """
-    if not _has_mounts(task.spec) or service.is_global:
+    if not mounts_of(task.spec) or service.is_global:
         return ()
-    is_single = _is_single(service)
-    return tuple(v.name for v in volumes_of(task) if is_single or v.is_of_slot)
+    is_one = is_single(service)
+    return tuple(v.name for v in volumes_of(task) if is_one or v.is_of_slot or v.is_shared)
 
 
 def has_volumes(task: Task) -> bool:
@@ -101,8 +108,8 @@ def is_bound(service: Service) -> bool:
     """Whether the tasks of a service are bound to volumes, as `bound_volumes` says."""
     if service.spec.is_global:
         return False
-    is_single = _is_single(service.spec)
-    return any(is_single or volume.is_of_slot for volume in volumes_of_slot(service, 1))
+    is_one = is_single(service.spec)
+    return any(is_one or v.is_of_slot or v.is_shared for v in volumes_of_slot(service, 1))
 
 
 def volumes_of_service(service: Service) -> frozenset[str]:
@@ -121,7 +128,7 @@ def volumes_of_service(service: Service) -> frozenset[str]:
 def volumes_of_slot(service: Service, slot: int) -> Iterator[MountedVolume]:
     """Yield the local volumes of a service's slot, which need not have a task."""
     spec = service.spec
-    if not _has_mounts(spec.task_template):
+    if not mounts_of(spec.task_template):
         return iter(())
     return mounted_volumes(
         spec.task_template,
@@ -160,23 +167,42 @@ def all_volume_names(service: Service, places: Collection[tuple[Node, int]]) -> 
         yield from (_filled(source, values, spec.labels) for source in templates)
 
 
-def _is_single(service: ServiceSpec) -> bool:
+def is_single(service: ServiceSpec) -> bool:
+    """Whether a service has at most one task, unless it is global."""
     return (service.total_completions if service.is_job else service.replicas) <= 1
 
 
-def _has_mounts(spec: TaskSpec) -> bool:
-    return spec.container_spec is not None and bool(spec.container_spec.mounts)
+def mounts_of(spec: TaskSpec) -> tuple[Mount, ...]:
+    """Return the mounts of a task's container."""
+    return spec.container_spec.mounts if spec.container_spec is not None else ()
 
 
-def _has_own_data(mount: Mount) -> bool:
+def has_own_data(mount: Mount) -> bool:
+    """Whether a mount is of a named volume whose data is on one node, and must not be lost."""
     if mount.type != "volume" or not mount.source:
         return False
-    options = mount.volume_options
-    if options is None:
-        return True
-    driver = options.driver_config
-    is_scratch = (options.labels or {}).get(VOLUME_LABEL) == SCRATCH
-    return not is_scratch and (driver is None or is_own(driver.name, driver.options))
+    driver = mount.volume_options.driver_config if mount.volume_options is not None else None
+    return _role(mount) != SCRATCH and (driver is None or is_own(driver.name, driver.options))
+
+
+def is_temporary(mount: Mount) -> bool:
+    """Whether a mount is of a named volume that is on one node, but may begin empty."""
+    if mount.type != "volume" or not mount.source or mount.volume_options is None:
+        return False
+    driver = mount.volume_options.driver_config
+    if driver is None or is_own(driver.name, driver.options):
+        return _role(mount) == SCRATCH
+    return driver.name in LOCAL_DRIVERS and (driver.options or {}).get("type") == "tmpfs"
+
+
+def is_shared(mount: Mount) -> bool:
+    """Whether all tasks with a mount of this volume are to run on one node."""
+    return _role(mount) == SHARED
+
+
+def _role(mount: Mount) -> str:
+    labels = mount.volume_options.labels if mount.volume_options is not None else None
+    return (labels or {}).get(VOLUME_LABEL, "")
 
 
 def _filled(source: str, values: Mapping[str, str], labels: Labels) -> str:

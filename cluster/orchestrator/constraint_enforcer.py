@@ -6,7 +6,8 @@ at once.
 
 A task breaks the constraints when its node meets neither those it was placed under nor the current
 ones of its service. If only the service's constraints have changed, the rolling update replaces the
-task. Where reservations no longer fit, the oldest tasks stay.
+task. Where reservations no longer fit, the oldest tasks stay. A task is also rejected if it has
+become the only one of its service, and the service's data is on another node.
 
 Paused nodes are left alone. The reconcilers of services move tasks away from drained and lost
 nodes, and check the constraints of global services.
@@ -18,6 +19,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
+from cluster.locality.task_places import TaskPlaces
 from cluster.model.constraint import node_fits
 from cluster.model.generic_resources import GenericPool, amounts_of
 from cluster.model.ids import NewId, NodeId
@@ -33,6 +35,7 @@ from cluster.store.state import ClusterState
 from stack.engine_api.rollout_rules import REJECTED_BY_ENFORCER
 
 NO_LONGER_FITS = "assigned node no longer meets constraints"
+NOT_WITH_ITS_DATA = "the data of its service is on another node"
 
 
 class ConstraintEnforcer:
@@ -71,7 +74,12 @@ class ConstraintEnforcer:
         misplaced = [t for t in tasks if _breaks_constraints(t, node, state)]
         gone = {t.id for t in misplaced}
         misplaced += _beyond_resources((t for t in tasks if t.id not in gone), node)
-        return Plan(update=tuple(_rejected(t, now) for t in misplaced))
+        rejected = {task.id: _rejected(task, now, NO_LONGER_FITS) for task in misplaced}
+        places = TaskPlaces(state, now)
+        for task in tasks:
+            if task.id not in rejected and places.is_misplaced(task):
+                rejected[task.id] = _rejected(task, now, NOT_WITH_ITS_DATA)
+        return Plan(update=tuple(rejected.values()))
 
 
 def _breaks_constraints(task: Task, node: Node, state: ClusterState) -> bool:
@@ -119,13 +127,13 @@ def _reservations(task: Task) -> Resources:
     return (resources.reservations if resources else None) or Resources()
 
 
-def _rejected(task: Task, now: Timestamp) -> Task:
+def _rejected(task: Task, now: Timestamp, error: str) -> Task:
     assert may_move(Writer.DISPATCHER, task.status.state, TaskState.REJECTED)
     status = replace(
         task.status,
         state=TaskState.REJECTED,
         timestamp=now,
         message=REJECTED_BY_ENFORCER,
-        error=NO_LONGER_FITS,
+        error=error,
     )
     return replace(task, status=status)

@@ -12,7 +12,7 @@ from collections.abc import Collection
 
 from msgspec.structs import replace
 
-from cluster.locality.places import VolumePlaces
+from cluster.locality.task_places import TaskPlaces
 from cluster.model.constraint import node_fits
 from cluster.model.ids import NodeId, TaskId
 from cluster.model.placement import Placement
@@ -31,7 +31,7 @@ def keep_tasks(tx: Transaction, node_id: NodeId, running: Collection[TaskId]) ->
     Their replacements that have found no node are removed.
     """
     state = tx.state
-    places = VolumePlaces(state, tx.now)
+    places = TaskPlaces(state, tx.now)
     slots: dict[str, dict[SlotKey, Slot]] = {}  # by service
     kept = 0
     lost = (task for task in state.tasks.find("load", carried_key(node_id)) if task.id in running)
@@ -61,12 +61,12 @@ def is_replaced(state: ClusterState, task: Task) -> bool:
     )
 
 
-def _must_go(state: ClusterState, service: Service, task: Task, places: VolumePlaces) -> bool:
+def _must_go(state: ClusterState, service: Service, task: Task, places: TaskPlaces) -> bool:
     """Whether there is another reason to stop the task than that its node was down."""
     node = state.node(task.node_id)
     assert node is not None
     placement = service.spec.task_template.placement or Placement()
-    update = service.update_status
+    update, volumes = service.update_status, places.volumes
     is_updated = update is not None and update.state in {"completed", "rollback_completed"}
     return (
         task.is_restarted
@@ -74,6 +74,7 @@ def _must_go(state: ClusterState, service: Service, task: Task, places: VolumePl
         or node.spec.availability == "drain"
         or not node_fits(placement.constraints, node)
         or (is_updated and OutdatedCheck(state, service)(task))
-        or bool(places.hold_on(task))
-        or any(places.home_of(name) not in (None, node.id) for name in places.bound_volumes(task))
+        or bool(volumes.hold_on(task))
+        or any(volumes.home_of(name) not in (None, node.id) for name in volumes.bound_volumes(task))
+        or places.is_misplaced(task)
     )

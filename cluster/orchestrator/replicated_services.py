@@ -11,6 +11,8 @@ from itertools import count, islice, zip_longest
 
 from msgspec.structs import replace
 
+from cluster.locality.storage import has_storage_of_slots
+from cluster.locality.task_places import TaskPlaces
 from cluster.model.constraint import attribute
 from cluster.model.ids import NewId, TaskId
 from cluster.model.placement import Placement
@@ -87,10 +89,18 @@ def _surplus(
 
     First those without a running task, then from the branches of the spread preferences with the
     most tasks, then from the nodes with the most, then the highest numbers. The remaining tasks are
-    spread as if they had just been placed.
+    spread as if they had just been placed. Storage comes before that: where each slot has its own,
+    the highest go, and a single task stays on the node that has the service's data.
     """
     if len(slots) <= service.spec.replicas:
         return []
+    if has_storage_of_slots(service):
+        return [slot for slot in slots if int(slot.key) > service.spec.replicas]
+    if service.spec.replicas == 1:
+        places = TaskPlaces(state, Timestamp(0))
+        at_home = [s for s in slots if s.running and not places.is_misplaced(s.running)]
+        if 0 < len(at_home) < sum(1 for slot in slots if slot.running):
+            return [slot for slot in slots if slot is not at_home[0]]
     labels = (service.spec.task_template.placement or Placement()).spread_over
     placed: list[tuple[Slot, tuple[str, ...]]] = []
     unplaced: list[Slot] = []

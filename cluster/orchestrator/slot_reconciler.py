@@ -12,7 +12,7 @@ drain or an update:
     old task, order start-first   create the replacement desired RUNNING; once it runs, shut the old
                                   task down
 
-Services that are bound to volumes are always updated stop-first.
+Services that are bound to volumes are always updated stop-first, unless the volumes are shared.
 
 So an image that cannot be pulled never costs a running task. A task on a drained node is shut down
 even if its replacement failed or finds no node, as the node is to be emptied. While an update is
@@ -75,7 +75,9 @@ class SlotReconciler:
         self._new_id = new_id
         # two tasks must not write to one volume
         is_start_first = policy_in_force(service).order == "start-first"
-        self._is_start_first = is_start_first and not VolumePlaces(state, now).is_bound(service)
+        self._is_start_first = is_start_first and not VolumePlaces(state, now).has_one_writer(
+            service
+        )
         self._goal = TaskState.COMPLETE if service.spec.is_job else TaskState.RUNNING
         self.only_prepares = only_prepares
 

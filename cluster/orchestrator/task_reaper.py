@@ -9,7 +9,7 @@
   clients that wait for a removal count them.
 * Tasks on a node that was removed become ORPHANED, as no node will report on them. So do those on a
   node that has been down for a day, once they are replaced or outdated: until then the node may
-  return and keep them (`node_return`). One that is bound to a volume stays, as the next one must
+  return and keep them (`node_return`). One that is bound to its data stays, as the next one must
   wait for its end.
 """
 
@@ -21,7 +21,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from cluster.locality.places import VolumePlaces
+from cluster.locality.task_places import TaskPlaces
 from cluster.model.cluster import DEFAULT_TASK_HISTORY, Cluster
 from cluster.model.ids import NewId, NodeId, ServiceId
 from cluster.model.node import Node
@@ -106,7 +106,7 @@ class _Reaping:
     def __init__(self, state: ClusterState, now: Timestamp) -> None:
         self._state = state
         self._now = now
-        self._places = VolumePlaces(state, now)
+        self._places = TaskPlaces(state, now)
         self._updated: dict[str, Task] = {}
         self._deleted: dict[str, Task] = {}
         self._wakes: list[Timestamp] = []
@@ -196,7 +196,7 @@ class _Reaping:
         if service is None:
             return False
         is_over = is_replaced(self._state, task) or OutdatedCheck(self._state, service)(task)
-        return not is_over or bool(self._places.bound_volumes(task))
+        return not is_over or any(one.kind != "temporary" for one in self._places.needs_of(task))
 
     def _update(self, task: Task) -> Task:
         self._updated[task.id] = task

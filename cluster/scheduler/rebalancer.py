@@ -13,6 +13,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
+from cluster.locality.storage import storage_map
 from cluster.model.cluster import Cluster, Rebalancing
 from cluster.model.ids import NewId
 from cluster.model.node import Node
@@ -20,7 +21,6 @@ from cluster.model.service import Service
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
-from cluster.model.volume_mounts import is_bound
 from cluster.scheduler.node_set import LoadCache
 from cluster.scheduler.task_moves import is_settled, slots_of, task_to_move
 from cluster.store.change import NOTHING, Change, Plan, StoredObject
@@ -82,7 +82,8 @@ class Rebalancer:
         services = [
             s
             for s in state.services
-            if s.spec.mode_name == "replicated" and s.timetable is None and not is_bound(s)
+            if s.spec.mode_name == "replicated" and s.timetable is None
+            if not storage_map(state).needs_of(s)
         ]
         settled = [s for s in services if is_settled(state, s)]
         moving = task_to_move(state, settled, self._cache)

@@ -13,8 +13,8 @@ A pass decides in this order, and each decision counts for the following ones:
 1. Tasks whose node is set already, such as those of global services. They are only confirmed; no
    other node is tried.
 2. All others in groups of one service and spec version, the oldest group first. The tasks of a
-   group have the same requirements. Those with named volumes go where their data is, as
-   `cluster.locality.places` finds it.
+   group have the same requirements. Those with storage go where their data is, as
+   `cluster.locality.task_places` finds it, and the same plan records that node for new storage.
 
 For a group `requirements` holds what its tasks need, `filters` exclude nodes, `preferences` spread
 the tasks over labels, and `ranking` picks the node with the fewest tasks of the service. `node_set`
@@ -40,14 +40,16 @@ from itertools import chain
 from msgspec.structs import replace
 
 from cluster.errors import InvalidArgument
-from cluster.locality.places import Place, VolumePlaces
+from cluster.locality.claims import with_claims
+from cluster.locality.place import Place
+from cluster.locality.task_places import TaskPlaces
 from cluster.model.cluster import Cluster
 from cluster.model.ids import NewId, NodeId, ServiceId
 from cluster.model.node import Node
 from cluster.model.task import Task, TaskStatus
 from cluster.model.task_state import TaskState, Writer, may_move
 from cluster.model.units import Timestamp
-from cluster.model.volume_mounts import has_volumes
+from cluster.model.volume_mounts import mounts_of
 from cluster.scheduler.filters import (
     NO_ALLOWANCE,
     NO_SUITABLE_NODE,
@@ -55,6 +57,7 @@ from cluster.scheduler.filters import (
     Pipeline,
     allowance_on,
 )
+from cluster.scheduler.group_room import nodes_with_room
 from cluster.scheduler.node_load import NodeLoad
 from cluster.scheduler.node_set import LoadCache, NodeSet
 from cluster.scheduler.preferences import GroupPicker, Tree
@@ -66,7 +69,6 @@ from cluster.store.state import ClusterState
 PENDING_TASKS = "pending"
 """The only key: all pending tasks are decided together."""
 
-NO_PLACE = Place()
 ASSIGNED_MESSAGE = "scheduler assigned task to node"
 CONFIRMED_MESSAGE = "scheduler confirmed task can run on preassigned node"
 
@@ -79,7 +81,10 @@ class Scheduler:
     """Assigns pending tasks to nodes; one key."""
 
     name = "scheduler"
-    writes = frozenset({"Task.assigned_generic_resources", "Task.node_id", "Task.status"})
+    writes = frozenset(
+        {"Task.assigned_generic_resources", "Task.node_id", "Task.status"}
+        | {"Cluster.volume_homes", "Cluster.path_homes"}
+    )
 
     def __init__(self, offers: Sequence[FindOffer] = ()) -> None:
         self._cache = LoadCache()
@@ -109,7 +114,7 @@ class Scheduler:
         if not pending:
             return NOTHING
         scheduling = _Pass(state, pending, now, self._cache, self._offers)
-        places = VolumePlaces(state, now)
+        places = TaskPlaces(state, now)
         pending = [task for task in pending if not scheduling.must_wait(task, places)]
         preassigned = [task for task in pending if task.node_id]
         for tasks in (
@@ -119,12 +124,15 @@ class Scheduler:
             for group, pipeline in scheduling.groups(tasks):
                 scheduling.confirm(group, pipeline.at_home)
         for group, pipeline in scheduling.groups(t for t in pending if not t.node_id):
-            if has_volumes(group[0]):
+            if mounts_of(group[0].spec):
                 scheduling.assign_to_data(group, pipeline, places)
             else:
                 scheduling.assign(group, pipeline)
         scheduling.explain_refusals()
-        return Plan(update=tuple(scheduling.updated), wake_at=min(scheduling.ages, default=None))
+        placed = (task for task in scheduling.updated if task.status.state is TaskState.ASSIGNED)
+        claims = filter(None, [with_claims(state, placed, places)])
+        wake_at = min(scheduling.ages, default=None)
+        return Plan(update=(*scheduling.updated, *claims), wake_at=wake_at)
 
 
 def _groups(tasks: Iterable[Task]) -> list[list[Task]]:
@@ -161,9 +169,9 @@ class _Pass:
         )
         self._confirmed = replace(self._assigned, message=CONFIRMED_MESSAGE)
 
-    def must_wait(self, task: Task, places: VolumePlaces) -> bool:
+    def must_wait(self, task: Task, places: TaskPlaces) -> bool:
         """Whether a volume of a task is being transferred; then the task says so."""
-        if why := places.hold_on(task):
+        if why := places.volumes.hold_on(task):
             self._refuse([task], f"waiting: {why}")
         return bool(why)
 
@@ -232,13 +240,16 @@ class _Pass:
         nodes = full & {one.node_id for one in ran if _image(one) == _image(tasks[0])}
         return [t for t in tasks if t.slot not in had or not self._assign_among(t, nodes, pipeline)]
 
-    def assign_to_data(self, group: list[Task], pipeline: Pipeline, places: VolumePlaces) -> None:
-        """Assign tasks with named volumes to the nodes that have their data."""
-        first, free = len(self.updated), []
-        others = places.nodes_with_volumes(group[0])  # each is tried once
+    def assign_to_data(self, group: list[Task], pipeline: Pipeline, places: TaskPlaces) -> None:
+        """Assign tasks with mounts to the nodes that have their data."""
+        free: list[Task] = []
+        others = places.volumes.nodes_with_volumes(group[0])  # each is tried once
         for task in group:
-            is_bound = bool(places.bound_volumes(task))
-            place = places.place_of(task) if is_bound else NO_PLACE
+            first = len(self.updated)
+            is_bound = bool(places.volumes.bound_volumes(task))
+            place = places.place_of(task)
+            if not place.refusal and len(place.nodes) != 1:
+                place = self._with_room_for_group(task, place, places)
             if place.refusal:
                 # clients count a missing node as a failed deployment, but not a short wait
                 why = place.refusal
@@ -254,14 +265,26 @@ class _Pass:
                     self._explain_place(task, place, pipeline)
             elif is_bound or not any(
                 self._assign_among(task, (node_id,), pipeline, is_alone=True)
-                for node_id in chain(filter(None, (places.former_node(task),)), others)
+                for node_id in chain(filter(None, (places.volumes.former_node(task),)), others)
             ):
-                free.append(task)
+                if places.needs_of(task):  # the next task may need the same storage
+                    self.assign([task], pipeline)
+                else:
+                    free.append(task)
+            for placed in (one for one in self.updated[first:] if one.node_id):
+                places.note(placed)
         if free:
             self.assign(free, pipeline)
-        for task in self.updated[first:]:
-            if task.node_id:
-                places.note(task)
+
+    def _with_room_for_group(self, task: Task, place: Place, places: TaskPlaces) -> Place:
+        """Narrow a place down to the nodes that take the task's whole group, if there are such."""
+        group = places.group_of(task)
+        if group is None:
+            return place
+        loads = [n for n in self._nodes.nodes.values() if not place.nodes or n.id in place.nodes]
+        loads = [load for load in loads if load.is_ready]
+        roomy = nodes_with_room(self._state, group, loads)
+        return replace(place, nodes=roomy) if 0 < len(roomy) < len(loads) else place
 
     def _assign_among(
         self, task: Task, nodes: Iterable[NodeId], pipeline: Pipeline, *, is_alone: bool = False

@@ -29,6 +29,7 @@ ADDED: Final[Mapping[str, tuple[int, str]]] = {
     "VolumeHome.restore_test": (2, "backups of volumes"),
     "VolumeHome.failover_error": (2, "failover"),
     "TaskExtensions.has_http": (2, "domains"),
+    "Cluster.path_homes": (3, "the nodes of bind mounts"),
 }
 """Kinds ("Class") and members ("Class.member") with their format, and the feature's name in errors.
 
@@ -38,6 +39,7 @@ A member needs its format once it differs from its default. What it contains nee
 PASSED_OVER: Final = frozenset(
     {
         "Node.backups",
+        "NodeDescription.network_mounts",
         "NodeDescription.wireguard",
         "NodeVolume.writers",
         "PlainEndpoint.address6",

@@ -40,9 +40,11 @@ RETIRED_KEY_LABEL: Final = "com.stackyard.retired-key"
 """On a node: a public key for WireGuard that the node replaces if it has it."""
 
 VOLUME_LABEL: Final = "com.stackyard.volume"
-"""On a volume: `SCRATCH` if tasks may begin with an empty one on any node."""
+"""On a volume: `SCRATCH` if tasks may begin with an empty one on any node, or `SHARED`."""
 
 SCRATCH: Final = "scratch"
+SHARED: Final = "shared"
+"""All tasks that mount the volume run on its node, and may write to it at the same time."""
 
 NODE_ID_LABEL: Final = "com.docker.swarm.node.id"
 SERVICE_ID_LABEL: Final = "com.docker.swarm.service.id"

@@ -21,6 +21,7 @@ from cluster.control.controller import Reconciler
 from cluster.control.work_queue import WorkQueue
 from cluster.daemon.feature_list import FEATURES
 from cluster.daemon.leader_duties import all_reconcilers
+from cluster.locality.claims import observe
 from cluster.model.ids import NodeId, ServiceId, TaskId
 from cluster.model.node import Node
 from cluster.model.service import Service
@@ -386,7 +387,7 @@ class ClusterModel:
             done = len(task.steps) if failing is None else task.steps.index(failing)
             status = replace(status, hooks_done=done)
         tx = Transaction(self.state, self.now)
-        tx.update(task.observed(status))
+        observe(tx, task, status)
         self._commit(tx)
 
     def kill_container(self, task: Task) -> None:

@@ -1,0 +1,100 @@
+"""Finds the node on which a service has the data of a writable bind mount.
+
+Nodes do not report paths, so the cluster goes by where tasks ran. A task may run only:
+
+1. on the node that is recorded for its service and the path (`claims`);
+2. without a record, where its slot ran last with the path;
+3. otherwise where other services of its stack have the path, such as one that it replaces;
+4. if there are none, anywhere.
+
+Two kinds of paths keep no task: those on a network file system, and those of a service that was
+stored before paths were recorded, until it is changed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from shlex import quote
+
+from cluster.locality.place import Place, condition_of
+from cluster.locality.storage import Storage, storage_map, uses_of
+from cluster.model.ids import NodeId
+from cluster.model.service import Service
+from cluster.model.task import Task
+from cluster.model.units import Timestamp
+from cluster.model.volume import PathHome
+from cluster.store.state import ClusterState
+from stack.engine_api.host_paths import is_within
+
+
+def path_homes(state: ClusterState) -> Sequence[PathHome]:
+    """Return the recorded nodes of paths, the oldest record first."""
+    return state.cluster.path_homes if state.cluster is not None else ()
+
+
+def homes_of_path(state: ClusterState, path: Storage) -> list[PathHome]:
+    """Return the records of a path, and of the directories above and below it."""
+    return [one for one in path_homes(state) if path.overlaps(Storage("path", one.path, one.stack))]
+
+
+def place_of_path(state: ClusterState, path: Storage, task: Task, now: Timestamp) -> Place:
+    """Return where a task finds the data of a path."""
+    nodes = nodes_of_path(state, path, task)
+    found = {node_id: state.node(node_id) for node_id in nodes}
+    if usable := {node.id: node for node in found.values() if node and node.accepts_tasks}:
+        names = ", ".join(sorted(node.shown_name for node in usable.values()))
+        return Place(nodes=frozenset(usable), reason=f"{path} is on {names}")
+    for node_id, node in found.items():
+        condition = condition_of(node, now) if node else "was removed from the cluster"
+        return Place(
+            refusal=f"{path} is on {nodes[node_id]}, which {condition}: to go on with what"
+            f" another node has there, run `stack volume use {quote(path.name)} NODE`"
+        )
+    return Place()
+
+
+def nodes_of_path(state: ClusterState, path: Storage, task: Task) -> dict[NodeId, str]:
+    """Return the nodes that have the data of a path for a task, with their names."""
+    service, homes = state.service(task.service_id), homes_of_path(state, path)
+    own = [one for one in homes if one.service == task.service_name]
+    last = last_run_with(state, path, task) if not own else None
+    if last is not None:
+        is_as_before = not homes and last.spec_version == task.spec_version
+        found = {} if is_as_before else {last.node_id: last.node_id}
+    else:
+        found = {one.node_id: one.node_name for one in own or homes}
+        if not found and service is not None:
+            found = {one.node_id: one.node_id for one in other_users(state, path, service)}
+    for node_id in found:
+        if (node := state.node(node_id)) is not None:
+            found[node_id] = node.shown_name
+    is_anywhere = any(is_on_network(state, node_id, path) for node_id in found)
+    return {} if is_anywhere else found
+
+
+def last_run_with(state: ClusterState, path: Storage, task: Task) -> Task | None:
+    """Return the task that ran last with a path, among those that a task is the successor of."""
+    service = state.service(task.service_id)
+    ran = (
+        other
+        for other in state.tasks_of_service(task.service_id)
+        if other.running_since and other.slot == task.slot and service is not None
+        if any(path.overlaps(use.storage) for use in uses_of(service, other.slot, other.spec))
+    )
+    return max(ran, key=lambda one: (one.running_since, one.id), default=None)
+
+
+def other_users(state: ClusterState, storage: Storage, service: Service | None) -> Iterator[Task]:
+    """Yield the wanted tasks of other services that have a node, and need some storage there."""
+    storages = storage_map(state)
+    for other in storages.group_of(storage).services:
+        for task in state.tasks_of_service(other.id) if other is not service else ():
+            if task.is_active and task.node_id and storage in storages.needs_of_task(task, other):
+                yield task
+
+
+def is_on_network(state: ClusterState, node_id: NodeId, path: Storage) -> bool:
+    """Whether a node has a path on a network file system."""
+    node = state.node(node_id)
+    mounts = node.description.network_mounts if node and node.description else ()
+    return any(is_within(path.name, mount) for mount in mounts)

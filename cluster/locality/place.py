@@ -1,0 +1,61 @@
+"""Describes where a task may run because of its storage, and why."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from cluster.model.ids import NodeId
+from cluster.model.node import Node
+from cluster.model.spec_struct import ObjectStruct
+from cluster.model.units import SECOND_NS, Timestamp
+
+DAY_NS: Final = 24 * 3600 * SECOND_NS
+ANYWHERE: Final[frozenset[NodeId]] = frozenset()
+
+
+class Place(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """Where a task may run: on any node if `nodes` is empty, on none with a `refusal`.
+
+    `reason` explains the restriction. A refusal that `is_brief` ends by itself within moments.
+    `lost` is the volume whose data is out of reach.
+    """
+
+    nodes: frozenset[NodeId] = ANYWHERE
+    reason: str = ""
+    refusal: str = ""
+    is_brief: bool = False
+    lost: str = ""
+
+
+def common_place(places: Iterable[Place], way_out: str) -> Place:
+    """Return what several places have in common; `way_out` is the advice if that is nothing."""
+    allowed, reasons = ANYWHERE, []
+    for place in places:
+        if place.refusal:
+            return place
+        if not place.nodes:
+            continue
+        reasons.append(place.reason)
+        if allowed and not allowed & place.nodes:
+            return Place(refusal=f"{' and '.join(reasons)}: {way_out}")
+        allowed = allowed & place.nodes if allowed else place.nodes
+    return Place(nodes=allowed, reason="; ".join(reasons))
+
+
+def condition_of(node: Node, now: Timestamp) -> str:
+    """Return why a node accepts no tasks, as the words after "which"."""
+    if node.status.state == "down":
+        return f"is down {_since(node.status.since, now)}"
+    if node.status.state != "ready":
+        return "has not registered yet"
+    return "is drained" if node.spec.availability == "drain" else "is paused"
+
+
+def _since(since: Timestamp, now: Timestamp) -> str:
+    """Return "since" with the time of today, or for how many days."""
+    days = now // DAY_NS - since // DAY_NS
+    if days > 0:
+        return f"for {days} day{'' if days == 1 else 's'}"
+    minutes = since % DAY_NS // (60 * SECOND_NS)
+    return f"since {minutes // 60:02}:{minutes % 60:02} UTC"

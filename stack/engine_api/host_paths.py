@@ -1,0 +1,58 @@
+"""Tells which bind mounts hold data, for the client and for the managers.
+
+A writable bind mount keeps a single task on its node. That does not apply to the host's own files,
+such as the engine's socket, or to paths that a service declares to be the same on all nodes.
+"""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+import msgspec
+
+SAME_PATHS_LABEL: Final = "com.stackyard.same-paths"
+"""On a service: a JSON list of the sources of its bind mounts that are the same on all nodes."""
+
+_OF_THE_HOST: Final = (
+    *("/dev", "/proc", "/sys", "/run", "/var/run"),
+    *("/etc/localtime", "/etc/timezone", "/etc/machine-id", "/lib/modules"),
+)
+
+
+def normal_path(path: str) -> str:
+    """Return an absolute path in the one spelling in which paths are compared."""
+    return posixpath.normpath("/" + path.lstrip("/"))
+
+
+def is_within(path: str, directory: str) -> bool:
+    """Whether a normal path is a directory or lies below it."""
+    return path == directory or path.startswith(directory.rstrip("/") + "/")
+
+
+def overlap(one: str, other: str) -> bool:
+    """Whether two normal paths have files in common."""
+    return is_within(one, other) or is_within(other, one)
+
+
+def may_hold_data(path: str) -> bool:
+    """Whether a normal path is more than a part of the host, which every node has of its own."""
+    is_of_host = path == "/" or any(is_within(path, one) for one in _OF_THE_HOST)
+    return not is_of_host and not path.endswith(".sock")
+
+
+def same_paths_in(labels: Mapping[str, str] | None) -> frozenset[str]:
+    """Return the paths that a service with these labels finds on all nodes.
+
+    Raises:
+        msgspec.DecodeError: the label holds something else than a list of paths.
+    """
+    text = (labels or {}).get(SAME_PATHS_LABEL)
+    return frozenset(map(normal_path, msgspec.json.decode(text, type=list[str]) if text else ()))
+
+
+def same_paths_labels(paths: Iterable[str]) -> dict[str, str]:
+    """Return the labels of a service that finds these paths on all nodes."""
+    listed = sorted(set(paths))
+    return {SAME_PATHS_LABEL: msgspec.json.encode(listed).decode()} if listed else {}
