@@ -51,6 +51,7 @@ class TaskRunner:
         *,
         status: TaskStatus | None = None,
         wait_drained: Callable[[Task], Awaitable[None]],
+        check_start: Callable[[Task], None] = lambda _: None,
     ) -> None:
         """Create a runner; `run` does the work.
 
@@ -62,6 +63,7 @@ class TaskRunner:
             status: the last status before a restart of this process. The manager's replaces it if
                 its state is later.
             wait_drained: waits until no node opens connections to a task that must stop.
+            check_start: raises `Unavailable` while a task's container must not start.
         """
         self._task = task
         self._status = task.status
@@ -70,6 +72,7 @@ class TaskRunner:
         self._on_status = on_status
         self._clock = clock
         self._wait_drained = wait_drained
+        self._check_start = check_start
         self._is_dismissed = False
         self._logged_error = ""
         self._wake = asyncio.Event()
@@ -97,6 +100,16 @@ class TaskRunner:
         if self._task.is_of_job and container.exit_code == 0:
             return container.phase == "ended"
         return container.phase == "running" and not self._status.state.is_terminal
+
+    @property
+    def is_ending(self) -> bool:
+        """Whether its container is to end, and still runs or may."""
+        container = self._controller.container
+        if self.ended.is_set() or (self._task.is_wanted and not self._status.state.is_terminal):
+            return False
+        if container is None:  # not examined yet, as after a restart of this process
+            return TaskState.STARTING <= self._status.state <= TaskState.RUNNING
+        return container.phase == "running"
 
     def update(self, task: Task) -> None:
         """Apply a newer assignment, and the manager's status if its state is later."""
@@ -200,6 +213,7 @@ class TaskRunner:
                 case Step.PREPARE:
                     return await self._attempted(self._prepare())
                 case Step.START:
+                    self._check_start(self._task)
                     await self._controller.start()
                 case Step.POST_START:
                     return await self._attempted(

@@ -13,8 +13,10 @@ from contextlib import AbstractAsyncContextManager
 from typing import Final, Protocol
 
 from cluster.agent.former_volume_orders import refuse_orders
+from cluster.agent.report_size import within_limit
 from cluster.agent.session import Session
-from cluster.errors import ClusterError, Unimplemented
+from cluster.errors import ClusterError, Unavailable, Unimplemented
+from cluster.log import log
 from cluster.model.volume import NodeVolume, VolumeBackup
 from cluster.rpc import methods
 from cluster.rpc.messages import VolumesReport
@@ -24,7 +26,7 @@ CALL_TIMEOUT_S: Final = 10.0
 RETRY_S: Final = 1.0
 OLD_MANAGER_RETRY_S: Final = 15.0
 REPORT_EVERY_S: Final = 120.0
-"""Homes of volumes are recorded with reports, so one comes even if nothing has changed."""
+"""Some homes are recorded with reports, so one comes even if nothing has changed."""
 
 SETTLE_S: Final = 0.2
 """Volumes of one deployment are reported together."""
@@ -60,6 +62,7 @@ class VolumeReports:
     ) -> None:
         """Report `volumes` through `session`, and what a feature returns as `list_backups`."""
         self.list_backups: Callable[[], Awaitable[tuple[VolumeBackup, ...]]] = _no_backups
+        self.error = ""  # why the last report has failed
         self._session = session
         self._volumes = volumes
         self._session_id = ""
@@ -108,12 +111,19 @@ class VolumeReports:
             try:
                 volumes, backups = await self._volumes.list(), await self.list_backups()
                 request = VolumesReport(volumes=volumes, removed=removed, backups=backups)
-                await self._session.call(methods.REPORT_VOLUMES, request, timeout_s=CALL_TIMEOUT_S)
+                await self._session.call(
+                    methods.REPORT_VOLUMES, within_limit(request), timeout_s=CALL_TIMEOUT_S
+                )
             except ClusterError as error:
                 self._is_due.set()
                 is_old = isinstance(error, Unimplemented)
+                if not is_old and str(error) != self.error:
+                    self.error = str(error)
+                    if not isinstance(error, Unavailable):  # the session logs lost managers
+                        log.warning("cannot report the volumes", error=self.error)
                 await asyncio.sleep(OLD_MANAGER_RETRY_S if is_old else RETRY_S)
             else:
+                self.error = ""
                 self._removed.difference_update(removed)
 
 

@@ -17,6 +17,7 @@ What the worker guarantees:
   again meanwhile, the new runner starts when the old one has ended. So does a task with one of
   its volumes: the managers forget removed tasks of a node that is down, and cannot wait for them.
   The next process continues both the stop and the wait.
+- No container starts while one that is to end still writes to its storage (`other_writers`).
 - After each complete set, and after each start, containers without an assigned task are removed.
   This includes tasks that were removed while this process did not run.
 """
@@ -33,16 +34,16 @@ from cluster.agent.assignments import apply
 from cluster.agent.executor import Executor
 from cluster.agent.local_state import LocalState, SavedState
 from cluster.agent.node_networks import Acknowledge, NodeNetworks
+from cluster.agent.other_writers import common_storage
 from cluster.agent.reporter import Reporter
 from cluster.agent.task_dependencies import TaskDependencies
 from cluster.agent.task_runner import RETRY_PAUSE_S, TaskRunner
 from cluster.clock import Clock
-from cluster.errors import ClusterError
+from cluster.errors import ClusterError, Unavailable
 from cluster.log import log
 from cluster.model.ids import TaskId
 from cluster.model.logs import LogLine, LogOptions
 from cluster.model.task import Task, TaskStatus
-from cluster.model.volume_mounts import volumes_of
 from cluster.rpc.messages import AssignmentsMessage, ManagerAddress, TaskStatusUpdate
 from cluster.task_group import TaskGroup
 
@@ -206,6 +207,7 @@ class Worker:
             self._clock,
             status=status,
             wait_drained=self._networks.wait_drained,
+            check_start=self._check_start,
         )
         self._runners[task.id] = runner
         formers = []
@@ -214,6 +216,11 @@ class Worker:
         else:  # its wait was over before the restart
             self.reporter.report(task.id, runner.status)
         self._group.create_task(self._drive(runner, formers), name=f"task {task.id}")
+
+    def _check_start(self, task: Task) -> None:
+        for other in (*self._runners.values(), *self._leaving.values()):
+            if other.is_ending and (storage := common_storage(task, other.task)):
+                raise Unavailable(f"waiting: {other.task.name} still writes to {storage}")
 
     async def _drive(self, runner: TaskRunner, formers: Sequence[TaskRunner]) -> None:
         for former in formers:
@@ -281,10 +288,7 @@ class Worker:
 
 
 def _must_follow(task: Task, leaving: TaskRunner) -> bool:
-    """Whether a task that was removed is the same one, or may still write to one of its volumes."""
+    """Whether a task that was removed is the same one, or may still write to its storage."""
     if leaving.task.id == task.id:
         return True
-    if leaving.status.state.is_terminal:
-        return False
-    names = {volume.name for volume in volumes_of(task)}
-    return any(volume.name in names for volume in volumes_of(leaving.task))
+    return not leaving.status.state.is_terminal and bool(common_storage(task, leaving.task))

@@ -9,7 +9,7 @@ has a copy of its service's template.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 import msgspec
@@ -19,6 +19,7 @@ from cluster.model.meta import Meta
 from cluster.model.service import Service
 from cluster.model.stack import stack_of
 from cluster.model.token import DeployToken
+from cluster.model.volume_mounts import mounts_of
 from cluster.orchestrator.scheduled_services import tasks_of_run
 from cluster.store.change import Deleted, StoredObject
 from cluster.store.state import ClusterState
@@ -30,6 +31,9 @@ MOST_MIB: Final = 64
 MOST_TASKS: Final = 5_000
 MOST_SOURCES: Final = 1_000
 """Each allowed source of a port is a rule on every node, and a change loads all of them."""
+
+MOST_VOLUMES: Final = 1_000
+"""Those that its services mount, and those that its stacks have left on the nodes."""
 
 _COPIES: Final = 3
 _MEMBER_BYTES: Final = 80
@@ -73,10 +77,13 @@ def check_quota(tx: Transaction, before: ClusterState, token: DeployToken, sizes
     if all(isinstance(change, Deleted) for change in tx.changes):
         return
     now = _taken(tx.state, token, sizes)
-    most = (MOST_OBJECTS, MOST_MIB, MOST_TASKS, MOST_SOURCES)
+    most = (MOST_OBJECTS, MOST_MIB, MOST_TASKS, MOST_SOURCES, MOST_VOLUMES)
     if all(count <= limit for count, limit in zip(now, most, strict=True)):
         return
-    names = ("objects", "MiB of the managers' memory", "tasks", "allowed sources of ports")
+    names = (
+        *("objects", "MiB of the managers' memory", "tasks"),
+        *("allowed sources of ports", "volumes"),
+    )
     for what, count, former, limit in zip(
         names, now, _taken(before, token, sizes), most, strict=True
     ):
@@ -88,12 +95,26 @@ def check_quota(tx: Transaction, before: ClusterState, token: DeployToken, sizes
 
 
 def _taken(state: ClusterState, token: DeployToken, sizes: Sizes) -> tuple[int, ...]:
-    """Return how many objects, MiB, desired tasks and allowed sources a token's stacks have."""
+    """Return how many objects, MiB, tasks, allowed sources and volumes a token's stacks have."""
     own = [item for stack, item in _items_of_stacks(state) if token.covers(stack)]
     services = [item for item in own if isinstance(item, Service)]
     tasks, sources = sum(map(_wanted_tasks, services)), sum(map(_sources, services))
     size = sum(map(sizes.of, own))
-    return len(own), -(-size >> 20), tasks, sources
+    return len(own), -(-size >> 20), tasks, sources, _volumes(state, token, services)
+
+
+def _volumes(state: ClusterState, token: DeployToken, services: Iterable[Service]) -> int:
+    """Count the names of volumes; one with a template may differ for each task."""
+    on_nodes = (volume for node in state.nodes for volume in node.volumes or ())
+    names = {one.name for one in on_nodes if token.covers(stack_of(one.labels))}
+    planned = 0
+    for service in services:
+        mounts = mounts_of(service.spec.task_template)
+        sources = {one.source for one in mounts if one.type == "volume" and one.source}
+        templates = {source for source in sources if "{{" in source}
+        names |= sources - templates
+        planned += len(templates) * max(1, _wanted_tasks(service))
+    return len(names) + planned
 
 
 def _items_of_stacks(state: ClusterState) -> Iterator[tuple[str, StoredObject]]:

@@ -38,6 +38,7 @@ from cluster.executor.container_access import ContainerAccess
 from cluster.executor.disks import measure, nearly_full
 from cluster.executor.engine_networks import EngineNetworks
 from cluster.executor.executor import DockerExecutor, follow_settings
+from cluster.executor.network_mounts import read_network_mounts
 from cluster.executor.node_volumes import NodeVolumes
 from cluster.features.interface import Feature, NodeContext
 from cluster.log import log
@@ -136,6 +137,7 @@ class WorkerRole:
         self._engine_networks = engine_networks
         self._had_networks = networks.is_available()
         self._full_disks: tuple[str, ...] = ()
+        self._network_mounts: tuple[str, ...] = ()
         self._plain_monitor = PlainContainerMonitor(self._engine, engine_networks.ensure)
         self.plain_containers = PlainContainers(self.session, networks, self._plain_monitor)
         self._description_changed = asyncio.Event()
@@ -291,18 +293,19 @@ class WorkerRole:
             stackd_version=package_version(),
             features=(*description.features, *self.features.capabilities, *FORMAT_FEATURES),
             full_disks=self._full_disks,
+            network_mounts=self._network_mounts,
             wireguard=await self._key.describe(),
         )
 
     async def _watch_disks(self) -> None:
-        """Report when a disk becomes nearly full, or has room again."""
+        """Report when a disk becomes nearly full or has room again, and new network shares."""
         while True:
             await asyncio.sleep(DISK_CHECK_INTERVAL_S)
             if await self._check_disks():
                 self._description_changed.set()
 
     async def _check_disks(self) -> bool:
-        """Measure the disks that this node needs; return whether others are nearly full now."""
+        """Measure the disks that this node needs; return whether its description changes."""
         directories = (*self._executor.directories, str(self._tasks_dir))
         disks = await asyncio.to_thread(measure, directories)
         before = self._full_disks
@@ -313,7 +316,8 @@ class WorkerRole:
                 log.error("a disk is nearly full, this node gets no new tasks", disk=str(disk))
             elif disk not in full and disk.directory in before:
                 log.info("a disk has room again", directory=disk.directory)
-        return self._full_disks != before
+        mounted, self._network_mounts = self._network_mounts, read_network_mounts()
+        return (self._full_disks, self._network_mounts) != (before, mounted)
 
     def _on_message(self, message: SessionMessage) -> None:
         if not self.registered.is_set():

@@ -11,7 +11,7 @@ import datetime
 import math
 import os
 import re
-from collections import deque
+from collections import Counter, deque
 from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -30,7 +30,7 @@ from stack.engine_api.volume_options import VolumeSettings, difference, is_other
 from stack.engine_api.well_known import SERVICE_ID_LABEL
 
 MAX_VOLUMES: Final = 5000
-"""Managers store them; those of services come first."""
+"""Managers store them; see `fair_share`."""
 
 MAX_WRITERS: Final = 3
 WRITER_CHANGES: Final = 10
@@ -71,8 +71,7 @@ class NodeVolumes:
         writing = await self._list_writers() if self._writing is None else self._writing
         writers = _by_volume(writing.values())
         named = [replace(one, writers=writers.get(one.name, ())) for one in named]
-        named.sort(key=lambda one: (_STACK_LABEL not in one.labels, one.name))
-        return tuple(sorted(named[:MAX_VOLUMES], key=lambda one: one.name))
+        return fair_share(named)
 
     @asynccontextmanager
     async def changes(self) -> AsyncIterator[AsyncIterator[str]]:
@@ -133,6 +132,17 @@ class NodeVolumes:
             if CLUSTER_LABEL not in (one.get("Labels") or {})
             and (writer := _writer(min(one.get("Names") or [one["Id"]], key=len), one))
         }
+
+
+def fair_share(volumes: Iterable[NodeVolume]) -> tuple[NodeVolume, ...]:
+    """Return at most `MAX_VOLUMES`, sorted by name; the stacks with the most lose some."""
+    counts, turns = Counter[str](), []
+    for volume in sorted(volumes, key=lambda one: one.name):
+        stack = volume.labels.get(_STACK_LABEL, "")
+        counts[stack] += 1
+        turns.append((counts[stack], volume))
+    first = sorted(turns, key=lambda turn: turn[0])[:MAX_VOLUMES]
+    return tuple(sorted((volume for _, volume in first), key=lambda one: one.name))
 
 
 def _writer(name: str, container: Mapping[str, Any]) -> _Writer | None:

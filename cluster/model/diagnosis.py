@@ -123,6 +123,7 @@ class NodeDiagnosis(ObjectStruct, frozen=True, kw_only=True, gc=False):
     network: NetworkDiagnosis | None = None
     error: str = ""
     engine_error: str = ""
+    volumes_error: str = ""  # why it cannot report its volumes
     full_disks: Mapping[str, int] = {}
     limits: Mapping[str, TaskLimits] = {}  # by the ID of a service
 

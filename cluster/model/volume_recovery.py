@@ -16,6 +16,10 @@ ASIDE_LABEL: Final = "com.stackyard.aside"
 """Of a volume that was set aside; the value is its former name."""
 
 
+LEASE_VOLUMES: Final = 5000
+"""In one request; a node with more sends several."""
+
+
 class LeftVolume(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """A volume that was recovered without its node, where it gets the name `aside` in time."""
 
@@ -28,4 +32,4 @@ class LeftVolume(ObjectStruct, frozen=True, kw_only=True, gc=False):
 class Lease(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The volumes with which a node asks to go on, and in the response those with which it may."""
 
-    volumes: Annotated[frozenset[str], msgspec.Meta(max_length=5000)] = frozenset()
+    volumes: Annotated[frozenset[str], msgspec.Meta(max_length=LEASE_VOLUMES)] = frozenset()

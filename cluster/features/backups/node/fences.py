@@ -26,7 +26,7 @@ from cluster.log import log
 from cluster.model.ids import TaskId
 from cluster.model.observed_container import ObservedContainer
 from cluster.model.task import Task
-from cluster.model.volume_recovery import Lease
+from cluster.model.volume_recovery import LEASE_VOLUMES, Lease
 from cluster.task_group import run_beside
 
 LOOK_S: Final = 1.0
@@ -124,11 +124,13 @@ class VolumeFences:
                 self._has_any.clear()
 
     async def _renew(self) -> None:
-        asked_s = _since_boot_s()
-        volumes = frozenset(name for one in self._fenced.values() for name in one.volumes)
-        granted = await self._ask(Lease(volumes=volumes))
+        asked_s, granted = _since_boot_s(), set[str]()
+        volumes = sorted({name for one in self._fenced.values() for name in one.volumes})
+        for first in range(0, len(volumes), LEASE_VOLUMES):
+            part = frozenset(volumes[first : first + LEASE_VOLUMES])
+            granted |= (await self._ask(Lease(volumes=part))).volumes
         for task_id, fenced in self._fenced.items():
-            if fenced.volumes <= granted.volumes:
+            if fenced.volumes <= granted:
                 self._write(task_id, fenced, asked_s)
 
     async def _guard_all(self) -> None:

@@ -311,6 +311,10 @@ def _engine(node: Node, diagnosis: NodeDiagnosis) -> Iterator[Finding]:
     if diagnosis.engine_error:
         remedy = "see 'journalctl -u docker' there, and restart the Docker Engine"
         yield finding("error", "engine", node, diagnosis.engine_error, remedy)
+    elif diagnosis.volumes_error:
+        text = f"cannot report its volumes, so they get no backups: {diagnosis.volumes_error}"
+        remedy = "see 'docker volume ls' there, and remove the volumes that nobody needs"
+        yield finding("error", "volumes", node, text, remedy)
     for directory in sorted({*diagnosis.full_disks, *node.full_disks}):
         free = diagnosis.full_disks.get(directory)
         amount = "" if free is None else f": {free // 1_000_000} MB are free"

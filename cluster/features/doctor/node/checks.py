@@ -46,7 +46,8 @@ class NodeChecks:
             limits = group.create_task(task_limits(node.engine))
             found = await diagnose(order, node.network_process, node.clock, node.way_to)
         error, full_disks = checking.result()
-        return replace(found, engine_error=error, full_disks=full_disks, limits=limits.result())
+        found = replace(found, volumes_error=node.volume_reports.error, limits=limits.result())
+        return replace(found, engine_error=error, full_disks=full_disks)
 
 
 async def diagnose(

@@ -386,6 +386,34 @@ async def test_a_task_starts_after_the_end_of_a_removed_one_with_its_volume(tmp_
         await bench.until_state(S.RUNNING, new.id)
 
 
+@pytest.mark.parametrize(
+    ("written", "mounted"),
+    [
+        (Mount(source="data", target="/data"), Mount(source="data", target="/data")),
+        (
+            Mount(type="bind", source="/srv/db/", target="/data"),
+            Mount(type="bind", source="/srv/db/rows", target="/data"),
+        ),
+    ],
+)
+async def test_a_task_starts_after_a_stop_that_the_managers_have_given_up_on(
+    tmp_path: Path, written: Mount, mounted: Mount
+) -> None:
+    old, new = (
+        replace(a_task(name), spec=TaskSpec(container_spec=ContainerSpec(image="db", mounts=(m,))))
+        for name, m in (("one", written), ("new", mounted))
+    )
+    async with at_work(tmp_path) as bench:
+        bench.assign(old)
+        await bench.until_state(S.RUNNING)
+        bench.executor.obstinate.add(ONE)
+        bench.assign(replace(old, desired_state=S.SHUTDOWN), new)
+        await until(lambda: "still writes to" in bench.worker._runners[new.id].status.error)
+        assert ("start", new.id) not in bench.executor.calls
+        bench.executor.obstinate.clear()
+        await bench.until_state(S.RUNNING, new.id)
+
+
 async def test_a_restarted_worker_still_waits_for_a_removed_task(tmp_path: Path) -> None:
     mount = Mount(type="volume", source="data", target="/data")
     spec = TaskSpec(container_spec=ContainerSpec(image="db", mounts=(mount,)))

@@ -12,19 +12,22 @@ from cluster.commands.token_quota import (
     MOST_MIB,
     MOST_OBJECTS,
     MOST_TASKS,
+    MOST_VOLUMES,
     Sizes,
     check_quota,
 )
 from cluster.errors import PermissionDenied
+from cluster.model.container import Mount
 from cluster.model.ids import ConfigId, ServiceId
 from cluster.model.meta import Meta
 from cluster.model.secrets_configs import Config, ConfigSpec
 from cluster.model.service import ReplicatedMode, Service, ServiceMode
+from cluster.model.volume import NodeVolume
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.extensions import EXTENSION_LABEL
 from stack.engine_api.well_known import NAMESPACE_LABEL
-from tests.support.builders import seconds
+from tests.support.builders import make_node, seconds
 from tests.unit.cluster.commands.test_token_scope import TOKEN, service
 
 COPIES = 3
@@ -61,6 +64,26 @@ def test_the_number_of_objects_in_the_stacks_of_a_token_is_limited() -> None:
         change_as_token(full, lambda tx: tx.create(config(-1)))
     less = change_as_token(full, lambda tx: tx.delete(config(0)))
     change_as_token(less, lambda tx: tx.create(config(-1)))
+
+
+def test_volumes_count_also_when_their_stack_is_gone() -> None:
+    def mounting(source: str, tasks: int = 1) -> Callable[[Transaction], None]:
+        stored = replicas(tasks)
+        template = stored.spec.task_template
+        container = replace(template.container_spec, mounts=(Mount(source=source, target="/d"),))
+        spec = replace(stored.spec, task_template=replace(template, container_spec=container))
+        return lambda tx: tx.create(replace(stored, spec=spec))
+
+    labels = {NAMESPACE_LABEL: "shop"}
+    left = tuple(NodeVolume(name=f"shop_{n}", labels=labels) for n in range(MOST_VOLUMES))
+    tx = Transaction(ClusterState(), seconds(1))
+    tx.create(replace(make_node("n1"), volumes=left))
+    full = ClusterState().apply(tx.changes)
+    change_as_token(full, mounting("shop_7"))
+    with pytest.raises(PermissionDenied, match=r"may have 1000 volumes, .* would have 1001"):
+        change_as_token(full, mounting("shop_new"))
+    with pytest.raises(PermissionDenied, match="may have 1000 volumes"):
+        change_as_token(ClusterState(), mounting("shop_{{.Task.Slot}}", MOST_VOLUMES + 1))
 
 
 def test_allowed_sources_are_limited_and_a_shared_list_counts_once() -> None:

@@ -193,6 +193,12 @@ def test_hanging_engines_and_full_disks_are_errors() -> None:
     ]
 
 
+def test_a_node_that_cannot_report_its_volumes_is_an_error() -> None:
+    said = response(reach(2))
+    content = replace(said.content, volumes_error="the request is too large")
+    assert found(replace(said, content=content), response(reach(1))) == [("error", "volumes", "a")]
+
+
 def test_a_different_release_of_stackd_is_found() -> None:
     def running(one: Node, version: str) -> Node:
         return replace(one, description=replace(one.description, stackd_version=version))
