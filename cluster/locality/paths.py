@@ -58,6 +58,7 @@ def nodes_of_path(state: ClusterState, path: Storage, task: Task) -> dict[NodeId
     service, homes = state.service(task.service_id), homes_of_path(state, path)
     own = [one for one in homes if one.service == task.service_name]
     last = last_run_with(state, path, task) if not own else None
+    found: dict[NodeId, str]
     if last is not None:
         is_as_before = not homes and last.spec_version == task.spec_version
         found = {} if is_as_before else {last.node_id: last.node_id}
