@@ -245,7 +245,7 @@ def test_volume_names_with_the_node_or_task_bind_no_task() -> None:
         make_task("t", database(source=f"x-{{{{{text}}}}}", replicas=3), slot=2)
         for text in (".Task.Slot", "- .Task.Slot -", 'printf "%s" .Task.Slot')
     ]
-    assert [[*volumes_of(task)] for task in many] == [[("x-2", True)]] * 3
+    assert [[*volumes_of(task)] for task in many] == [[("x-2", True, False)]] * 3
 
 
 def transaction(*objects: StoredObject) -> Transaction:
@@ -285,7 +285,7 @@ def test_a_service_with_more_tasks_has_data_on_each_node() -> None:
     shown = volumes_json(tx.state, seconds(NOW), {})
     assert [one["Use"] for one in shown] == ["own", "own"], "neither is an old copy"
     report_volumes(tx, tx.state.nodes.get("b"), [NodeVolume(name="data")])
-    assert not homes_of(tx.state)
+    assert homes_of(tx.state) == {"data": home("a")}, "one task will need its data again"
 
 
 def test_volumes_of_services_without_tasks_count_as_used() -> None:
