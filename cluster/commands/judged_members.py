@@ -68,7 +68,7 @@ JUDGED: Final[Mapping[str, str]] = {
     # settings beyond the Engine API
     "Extensions": "http "
     "container depends_on networks ports post_start pre_start pre_stop pull_policy "
-    "schedule",
+    "schedule shared_volumes",
     "TaskExtensions": "has_http "
     "container ports pull_policy addresses post_start pre_start pre_stop",
     "Dependency": "condition restart required",

@@ -29,7 +29,6 @@ from cluster.model.service import (
     UpdateConfig,
     numbers_of,
 )
-from cluster.rules.backups import backup_problems
 from cluster.rules.containers import (
     container_problems,
     file_problems,
@@ -43,6 +42,7 @@ from cluster.rules.http_routes import route_problems
 from cluster.rules.problem import Problem, of_error, shown, unplaced
 from cluster.rules.schedules import schedule_problems
 from cluster.rules.spec_forms import form_problems
+from cluster.rules.storage import storage_problems
 from cluster.rules.value_checks import value_problems
 from stack.engine_api.extensions import (
     CLUSTER_SOURCE,
@@ -103,7 +103,7 @@ def _problems(spec: ServiceSpec, former: ServiceSpec | None) -> Iterator[Problem
         yield Problem("TaskTemplate.ContainerSpec", "it is required")
         return
     yield from container_problems(container)
-    yield from backup_problems(spec)
+    yield from storage_problems(spec)
     yield from resource_problems(template.resources)
     if template.restart_policy is not None:
         yield from negative_numbers("TaskTemplate.RestartPolicy", template.restart_policy)

@@ -12,6 +12,8 @@ from typing import Any, Final, get_args
 
 import msgspec
 
+from cluster.model.service import Service
+from cluster.model.volume_mounts import is_shared, mounts_of
 from cluster.store.change import StoredObject
 
 ADDED: Final[Mapping[str, tuple[int, str]]] = {
@@ -52,6 +54,8 @@ PASSED_OVER: Final = frozenset(
 
 def additions_in(value: Any) -> Iterator[tuple[int, str]]:
     """Yield the values of `ADDED` for all that a stored object, or a part of one, makes use of."""
+    if isinstance(value, Service) and any(map(is_shared, mounts_of(value.spec.task_template))):
+        yield 3, "shared volumes"  # a label, which an older leader would keep and not follow
     if isinstance(value, msgspec.Struct):
         if kind := ADDED.get(type(value).__name__):
             yield kind

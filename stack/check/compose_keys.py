@@ -28,7 +28,7 @@ from stack.compose.tree import (
 )
 from stack.engine.payloads import Json
 from stack.engine_api.backup_policy import BACKUPS_LABEL, FORMER_KEYS
-from stack.engine_api.well_known import EXTENSION_LABEL
+from stack.engine_api.well_known import EXTENSION_LABEL, VOLUME_LABEL
 
 _LABEL: Final = f'Labels["{EXTENSION_LABEL}"]'
 _RESERVED: Final = "deploy.resources.reservations"
@@ -77,6 +77,7 @@ _KEYS: Final = {
     f"{_LABEL}.container.device_requests": f"{_RESERVED}.devices gpus",
     f"{_LABEL}.http": "x-stack.http",
     f"{_LABEL}.schedule": "x-stack.schedule",
+    f"{_LABEL}.shared_volumes": "volumes",
     f"{_LABEL}.hooks": "pre_start post_start pre_stop",
 }
 """The beginnings of members, and the keys that they may come from."""
@@ -304,6 +305,7 @@ def _of_mount(top: _At, service: _At, number: int, rest: str) -> _At | None:
     for start, key in (
         (".Source", "name"),
         (f".VolumeOptions.Labels.{BACKUPS_LABEL}", "x-stack"),
+        (f".VolumeOptions.Labels.{VOLUME_LABEL}", "x-stack"),
         (".VolumeOptions.Labels", "labels"),
         (".VolumeOptions.DriverConfig.Options", "driver_opts"),
     ):

@@ -178,8 +178,8 @@ def _network(key: str, reader: Reader, project: str, context: LoadContext) -> Ne
 
 
 def _volume(key: str, reader: Reader, project: str) -> Volume:
-    name, (is_scratch, policy) = _own_name(key, reader, project), volume_keys(reader)
-    return reader.read(Volume, key=key, name=name, is_scratch=is_scratch, policy=policy)
+    name, (role, policy) = _own_name(key, reader, project), volume_keys(reader)
+    return reader.read(Volume, key=key, name=name, role=role, policy=policy)
 
 
 def _file_object(key: str, reader: Reader, project: str, context: LoadContext) -> FileObject:

@@ -30,6 +30,7 @@ from stack.compose.types import (
     ServiceNetwork,
     Ulimit,
 )
+from stack.compose.volume_keys import is_same_on_all_nodes
 from stack.engine_api.extensions import (
     BlockIo,
     Condition,
@@ -187,7 +188,7 @@ def _mount(mark: Mark, reader: Reader) -> Mount:
     members = reader.members(Mount)
     for part in ("bind", "image", "volume", "tmpfs"):
         members |= reader.below(part).members(Mount)
-    return Mount(**members)
+    return Mount(**members, is_same_on_all_nodes=is_same_on_all_nodes(reader))
 
 
 def _tmpfs_mounts(reader: Reader) -> Iterator[Mount]:

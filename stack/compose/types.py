@@ -78,6 +78,7 @@ class Mount(_Part, frozen=True, kw_only=True):
     size: int = 0  # of a tmpfs, as `mode` and `options`
     mode: int = 0
     options: tuple[str, ...] = ()  # from the service key "tmpfs", such as "noexec"
+    is_same_on_all_nodes: bool = False  # x-stack.same_on_all_nodes, of a bind mount
 
 
 class ServiceNetwork(_Part, frozen=True, kw_only=True):
@@ -300,7 +301,7 @@ class Network(DeclaredObject, frozen=True, kw_only=True):
 class Volume(DeclaredObject, frozen=True, kw_only=True):
     """A named volume."""
 
-    is_scratch: bool = False  # x-stack.scratch: tasks may begin with an empty one
+    role: str = ""  # "scratch" or "shared", if x-stack has that key
     policy: BackupPolicy = BackupPolicy()  # the other keys of x-stack
 
 

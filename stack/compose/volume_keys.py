@@ -1,4 +1,4 @@
-"""Reads ``x-stack`` of a volume: whether it may begin empty, and which backups it gets."""
+"""Reads ``x-stack`` of a volume (scratch, shared, backups) and of a mount (same_on_all_nodes)."""
 
 from __future__ import annotations
 
@@ -6,26 +6,44 @@ from typing import Any, Final
 
 from stack.compose.reader import Reader
 from stack.engine_api.backup_policy import FORMER_KEYS, BackupPolicy
+from stack.engine_api.well_known import SCRATCH, SHARED
 
+_ROLES: Final = (SCRATCH, SHARED)
+_SAME: Final = "same_on_all_nodes"
 _DURATIONS: Final = "_s"
 _MEMBERS: Final = {name.removesuffix(_DURATIONS): name for name in BackupPolicy.__struct_fields__}
 _KEYS: Final = _MEMBERS | {former: _MEMBERS[key] for key, former in FORMER_KEYS.items()}
 
 
-def volume_keys(volume: Reader) -> tuple[bool, BackupPolicy]:
-    """Return ``scratch``, and the policy that all other keys make; `cluster.rules` judges it."""
+def volume_keys(volume: Reader) -> tuple[str, BackupPolicy]:
+    """Return "scratch", "shared" or "", and the other keys' policy; `cluster.rules` judges it."""
     reader = volume.below("x-stack")
     given: dict[str, str] = {}  # the key of each member, as the user has spelled it
     for key in reader.node.entries if reader.node else ():
-        if key != "scratch" and key not in _KEYS:
-            raise reader.fail(key, f"unknown; there are scratch, {', '.join(_MEMBERS)}")
+        if key not in _ROLES and key not in _KEYS:
+            raise reader.fail(key, f"unknown; there are {', '.join((*_ROLES, *_MEMBERS))}")
         if key in _KEYS and reader.has(key) and (first := given.setdefault(_KEYS[key], key)) != key:
             raise reader.fail(key, f"means the same as {first}: keep only one of them")
     policy = BackupPolicy(**{member: _value(reader, key) for member, key in given.items()})
     if not policy.is_wanted and "backups" not in given and policy != BackupPolicy():
         first = next(key for member, key in given.items() if member != "offsite")
         raise reader.fail(first, "has no effect without backups: add backups: 1, or offsite: true")
-    return bool(reader.boolean("scratch")), policy
+    roles = [role for role in _ROLES if reader.boolean(role)]
+    if len(roles) > 1:
+        problem = "keeps the data on one node, and scratch gives it up: keep only one of them"
+        raise reader.fail(SHARED, problem)
+    return "".join(roles), policy
+
+
+def is_same_on_all_nodes(mount: Reader) -> bool:
+    """Whether a bind mount says that its path has the same content on all nodes."""
+    reader = mount.below("x-stack")
+    for key in reader.node.entries if reader.node else ():
+        if mount.string("type") == "volume" and (key in _ROLES or key in _KEYS):
+            raise reader.fail(key, "has no effect at a mount: write it at the top-level volume")
+    if reader.only(_SAME).has(_SAME) and mount.string("type") != "bind":
+        raise reader.fail(_SAME, "is only for a bind mount: remove it")
+    return bool(reader.boolean(_SAME))
 
 
 def _value(reader: Reader, key: str) -> Any:

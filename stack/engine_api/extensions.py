@@ -220,6 +220,7 @@ class Extensions(ExtensionStruct, frozen=True, kw_only=True, gc=False):
     pre_stop: tuple[Hook, ...] = ()
     pull_policy: PullPolicy = ""
     schedule: str = ""
+    shared_volumes: bool = False  # makes an older leader refuse; the mounts' labels are what counts
 
 
 def label_text(document: Extensions) -> str:

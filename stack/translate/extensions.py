@@ -21,7 +21,7 @@ from stack.engine_api.well_known import EXTENSION_LABEL
 from stack.translate.container import container_spec
 from stack.translate.endpoint import port_settings
 from stack.translate.json_members import filled, plain
-from stack.translate.mounts import is_shared_memory_mounted
+from stack.translate.mounts import has_shared_volumes, is_shared_memory_mounted
 from stack.translate.networks import network_settings
 from stack.translate.object_names import scoped
 from stack.translate.security import privileges
@@ -43,6 +43,7 @@ def extension_label(compose: Compose, service: Service) -> dict[str, str]:
         pre_stop=service.pre_stop,
         pull_policy=cast("PullPolicy", policy),
         schedule=service.schedule,
+        shared_volumes=has_shared_volumes(compose, service),
     )
     text = label_text(document)
     return {EXTENSION_LABEL: text} if text else {}

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from stack.compose.types import Compose, Mount, Service, Volume
 from stack.engine.payloads import Json
-from stack.engine_api.well_known import SCRATCH, VOLUME_LABEL
+from stack.engine_api.well_known import SHARED, VOLUME_LABEL
 from stack.translate.json_members import filled
 from stack.translate.object_names import full_name, labelled
 
@@ -27,6 +27,12 @@ def mount_payloads(compose: Compose, service: Service) -> list[Json]:
         size = {"SizeBytes": service.container.shm_size}
         mounts.append({"Type": "tmpfs", "Target": SHARED_MEMORY, "TmpfsOptions": size})
     return mounts
+
+
+def has_shared_volumes(compose: Compose, service: Service) -> bool:
+    """Whether a service mounts a volume with ``x-stack: {shared: true}``."""
+    named = (one.source for one in service.mounts if one.type == "volume" and one.source)
+    return any(compose.volumes[key].role == SHARED for key in named)
 
 
 def is_shared_memory_mounted(service: Service) -> bool:
@@ -86,7 +92,7 @@ def _tmpfs_options(mount: Mount) -> Json:
 
 def _volume_options(stack: str, mount: Mount, volume: Volume) -> Json:
     options = filled({"NoCopy": mount.nocopy, "Subpath": mount.subpath})
-    own = volume.policy.labels() | ({VOLUME_LABEL: SCRATCH} if volume.is_scratch else {})
+    own = volume.policy.labels() | filled({VOLUME_LABEL: volume.role})
     if volume.external:
         return options | filled({"Labels": own})
     options["Labels"] = labelled(stack, {**volume.labels, **mount.labels, **own})

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from stack.compose.types import Compose, Deploy, Placement, Service
 from stack.engine.payloads import Json
+from stack.engine_api.host_paths import same_paths_labels
 from stack.engine_api.well_known import IMAGE_LABEL
 from stack.translate.container import container_spec
 from stack.translate.endpoint import endpoint_spec
@@ -27,6 +28,7 @@ def service_spec(compose: Compose, service: Service, linked_as: Sequence[str] = 
             **labelled(compose.name, deploy.labels),
             IMAGE_LABEL: service.image,
             **extension_label(compose, service),
+            **same_paths_labels(one.source for one in service.mounts if one.is_same_on_all_nodes),
         },
         "TaskTemplate": _task_template(compose, service, linked_as),
         "Mode": _mode(deploy),

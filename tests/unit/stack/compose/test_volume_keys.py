@@ -45,7 +45,7 @@ def test_both_spellings_of_one_key_are_refused_at_the_second(key: str, former: s
         ("recover_after: 1m", "has no effect without backups"),
         ("failover_after: 1m", "has no effect without backups"),
         ("copies: many", ""),
-        ("backup: 1", "unknown; there are scratch, backups, offsite, every"),
+        ("backup: 1", "unknown; there are scratch, shared, backups, offsite, every"),
     ],
 )
 def test_an_error_names_the_key_as_it_was_spelled(line: str, words: str) -> None:

@@ -16,7 +16,7 @@ from cluster.model.task_state import TaskState
 from cluster.model.timetable import Timetable
 from cluster.model.units import Timestamp
 from cluster.model.volume import NodeVolume, VolumeHome
-from cluster.rules.backups import backup_problems
+from cluster.rules.storage import backup_problems
 from cluster.store.transaction import Transaction
 from stack.engine_api.backup_policy import BackupPolicy
 from tests.support.builders import (

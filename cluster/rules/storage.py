@@ -1,4 +1,4 @@
-"""Validates the backup policies of a service's volumes."""
+"""Validates what a service says of its storage: backups, shared volumes, and paths on all nodes."""
 
 from __future__ import annotations
 
@@ -10,11 +10,48 @@ from cluster.model.container import Mount
 from cluster.model.service import ServiceSpec
 from cluster.model.timetable import schedule_of
 from cluster.model.volume import is_own
+from cluster.model.volume_mounts import is_shared, mounts_of
 from cluster.rules.containers import CONTAINER
 from cluster.rules.problem import Problem
 from cluster.rules.schedules import schedule_problems
 from stack.engine_api.backup_policy import BACKUPS_LABEL, policy_in
+from stack.engine_api.host_paths import SAME_PATHS_LABEL, same_paths_in
 from stack.engine_api.well_known import SCRATCH, VOLUME_LABEL
+
+
+def storage_problems(spec: ServiceSpec) -> Iterator[Problem]:
+    """Yield what is wrong with the labels that say how the cluster treats a service's data."""
+    yield from backup_problems(spec)
+    for number, mount in enumerate(mounts_of(spec.task_template)):
+        if is_shared(mount) and (text := _against_sharing(spec, mount)):
+            place = f"{CONTAINER}.Mounts[{number}].VolumeOptions.Labels.{VOLUME_LABEL}.shared"
+            yield Problem(place, text, "limit")
+    try:
+        same_paths_in(spec.labels)
+    except msgspec.DecodeError:
+        text = 'must be a JSON list of paths, such as ["/srv/media"]'
+        yield Problem(f'Labels["{SAME_PATHS_LABEL}"]', text, "limit")
+
+
+def _against_sharing(spec: ServiceSpec, mount: Mount) -> str:
+    """Return why the tasks of a service cannot share a volume on one node; "" if they can."""
+    driver = mount.volume_options.driver_config if mount.volume_options is not None else None
+    if not mount.source or any(part in mount.source for part in (".Node.", ".Task.")):
+        return "only a volume with one name for all tasks can be shared: give it such a name"
+    if driver is not None and not is_own(driver.name, driver.options):
+        return "the volume has its own driver or device, which decides who sees it: remove shared"
+    if spec.is_global:
+        return (
+            f"service {spec.name} is global, and a shared volume is on one node: run it with"
+            " replicas, or give it a volume that is not shared"
+        )
+    placement, tasks = spec.task_template.placement, spec.replicas
+    if placement is not None and not spec.is_job and 0 < placement.max_replicas < tasks:
+        return (
+            f"all {tasks} tasks of service {spec.name} run on the node of this volume, but"
+            f" max_replicas_per_node allows {placement.max_replicas}: remove that limit"
+        )
+    return ""
 
 
 def backup_problems(spec: ServiceSpec) -> Iterator[Problem]:
@@ -53,6 +90,9 @@ def _of_mount(spec: ServiceSpec, mount: Mount) -> Iterator[tuple[str, str]]:
         yield "", "a scratch volume has no data to keep: leave out scratch or backups"
     elif driver is not None and not is_own(driver.name, driver.options):
         yield "", "the volume has its own driver or device: back up the data where that keeps it"
-    elif spec.is_global or (tasks > 1 and ".Task.Slot" not in mount.source):
+    elif not is_shared(mount) and (
+        spec.is_global or (tasks > 1 and ".Task.Slot" not in mount.source)
+    ):
         text = f"service {spec.name} has a volume of this name on each of its nodes: run one task,"
+        text += "" if spec.is_global else " keep all tasks on one node with shared: true,"
         yield "", text + " or give each a volume of its own, with {{.Task.Slot}} in the name"
