@@ -6,9 +6,11 @@ exist yet.
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Mapping
 from functools import cached_property
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -18,6 +20,16 @@ from cluster.model.stack import plain_name, stack_of
 from cluster.model.token import DeployToken
 from cluster.model.volume_mounts import volumes_of_service
 from cluster.store.state import ClusterState
+
+_ASIDE: Final = re.compile(r"-aside-\d{8}-\d{6}$")
+
+
+def name_before_aside(volume: str) -> str:
+    """Return the name that a volume had before a recovery set it aside; any other name as it is.
+
+    The name decides, and not a label: a token could mount the volume before the node makes it.
+    """
+    return _ASIDE.sub("", volume)
 
 
 class OtherStacks:
@@ -40,8 +52,12 @@ class OtherStacks:
     def owner_of_volume(self, volume: str) -> str:
         """Return the stack that may own a volume, as `owner_of_name` does.
 
-        But what another stack mounts, or was made for one, is its own.
+        But what another stack mounts, or was made for one, is its own. A volume that was set aside
+        has the owner of the volume that it was.
         """
+        return self._owner(volume) or self._owner(name_before_aside(volume))
+
+    def _owner(self, volume: str) -> str:
         if owner := self.owner_of_name(volume):
             return owner
         found = set(self._volumes.get(volume, ()))

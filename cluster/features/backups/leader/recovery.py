@@ -12,6 +12,7 @@ import contextlib
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
+from shlex import quote
 from typing import Final
 
 from msgspec.structs import replace
@@ -32,9 +33,12 @@ from cluster.features.backups.rules.lost_volumes import (
 )
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S
 from cluster.features.volumes.leader.transfers import Report, VolumeTransfers
-from cluster.features.volumes.rules import companions, why_not_on
+from cluster.features.volumes.rules import why_not_on
 from cluster.features.volumes.steps import TransferStep
 from cluster.locality.homes import homes_of, left_volumes, set_home
+from cluster.locality.paths import is_on_network
+from cluster.locality.places import VolumePlaces
+from cluster.locality.storage import Storage, storage_map
 from cluster.log import log
 from cluster.model.audit import CLUSTER_ITSELF
 from cluster.model.node import Node
@@ -111,14 +115,14 @@ class VolumeRecovery:
             check_lost(tx.state, name, chosen.names, chosen.node)
             now_s = self._clock.monotonic_s()
             if is_automatic and not failover.is_due(tx.state, name, self._down_s, now_s):
-                raise Unavailable(f"the node of volume {name} was back meanwhile")
+                raise Unavailable(f"the node of volume {name} was back or drained meanwhile")
 
         def begin(tx: Transaction) -> BackupSet:
             chosen = choose_backups(tx.state, name, node, tx.now)
             check(tx, chosen)
             use_format(tx, 2, "recoveries")
-            if is_automatic and (reason := why_not_on(tx.state, chosen.node, chosen.names)):
-                raise FailedPrecondition(f"{chosen.node.shown_name} has the backup, but {reason}")
+            if is_automatic:
+                failover.check_target(tx.state, name, chosen.node)
             expect_data(tx, chosen.names, chosen.node)
             return chosen
 
@@ -208,12 +212,19 @@ def _consequences(state: ClusterState, chosen: BackupSet, now: Timestamp) -> lis
         )
     if reason := why_not_on(state, chosen.node, chosen.names):
         said.append(f"The service cannot start on {there}, as {reason}: move the volume on.")
-    backed_up = desired_backups(state)
+    backed_up, places = desired_backups(state), VolumePlaces(state, now)
+    group = storage_map(state).group_of(Storage("volume", name))
+    said += [
+        f"The path {one.name} has no backups, and the service waits for it: copy it to {there},"
+        f" then run `stack volume use {quote(one.name)} {there}`."
+        for one in sorted(group.storage)
+        if one.kind == "path" and not is_on_network(state, chosen.node.id, one)
+    ]
     return said + [
         f"Volume {other} has no backups, and the service waits for it: load it, or begin empty with"
         f" `stack volume use {other} {there}`."
-        for other in companions(state, name)[1:]
-        if other not in backed_up
+        for other in group.volumes
+        if other not in (name, *backed_up) and places.nodes_with_data(other) - {chosen.node.id}
     ]
 
 

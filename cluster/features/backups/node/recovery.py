@@ -19,8 +19,9 @@ from cluster.features.backups.node.directories import CHECKSUMS, FILES, BackupDi
 from cluster.features.backups.node.dumps import stage_dump
 from cluster.features.backups.steps import RestoreBackup
 from cluster.features.volumes.node.files import exchange, in_thread, write_out
+from cluster.model.stack import stack_of
 from cluster.model.volume_recovery import ASIDE_LABEL
-from stack.engine_api.well_known import TASK_ID_LABEL
+from stack.engine_api.well_known import NAMESPACE_LABEL, TASK_ID_LABEL
 from stack.engine_api.wording import name_some
 
 
@@ -62,10 +63,12 @@ async def set_aside(
         FailedPrecondition: the container of a task is still being removed; try again.
     """
     try:
-        root = Path((await engine.volume(name))["Mountpoint"])
+        volume = await engine.volume(name)
     except NotFound:
         return
-    await engine.create_volume(aside, {ASIDE_LABEL: name})
+    root, stack = Path(volume["Mountpoint"]), stack_of(volume.get("Labels"))
+    owner = {NAMESPACE_LABEL: stack} if stack else {}
+    await engine.create_volume(aside, {ASIDE_LABEL: name, **owner})
     await in_thread(_hand_over, root, Path((await engine.volume(aside))["Mountpoint"]))
     users = await engine.list_containers({"volume": [name]})
     of_tasks = [one for one in users if TASK_ID_LABEL in (one.get("Labels") or ())]

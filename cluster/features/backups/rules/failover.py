@@ -14,9 +14,11 @@ from collections.abc import Mapping
 from typing import Final, Literal
 
 from cluster.errors import FailedPrecondition
-from cluster.features.backups.rules.lost_volumes import stops_after_s
-from cluster.features.volumes.rules import users_on
+from cluster.features.backups.rules.lost_volumes import lost_with, stops_after_s
+from cluster.features.volumes.rules import users_on, why_not_on
 from cluster.locality.homes import homes_of
+from cluster.locality.places import VolumePlaces
+from cluster.locality.storage import Storage, storage_map
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.task_state import TaskState
@@ -57,6 +59,22 @@ def is_due(state: ClusterState, name: str, seen: SeenDown, now_s: float) -> bool
         return 0 < stops_after_s(state, name) * DRIFT < down_s - MARGIN_S
     except FailedPrecondition:  # the task that waits says why
         return False
+
+
+def check_target(state: ClusterState, name: str, target: Node) -> None:
+    """Check that the services of a volume can start on the node with its backup.
+
+    Raises:
+        FailedPrecondition: they cannot, so a failover would give up the data for nothing.
+    """
+    names, places = lost_with(state, name), VolumePlaces(state, Timestamp(0))
+    reasons = [why_not_on(state, target, names)] + [
+        f"not the data of volume {other}"
+        for other in storage_map(state).group_of(Storage("volume", name)).volumes
+        if other not in names and target.id not in (places.nodes_with_data(other) or {target.id})
+    ]
+    if reason := next(filter(None, reasons), ""):
+        raise FailedPrecondition(f"{target.shown_name} has the backup, but {reason}")
 
 
 def fate_of(

@@ -15,7 +15,10 @@ from cluster.errors import FailedPrecondition, NotFound
 from cluster.features.backups.rules.groups import BackupSet, Group, backup_sets, groups_of
 from cluster.features.backups.rules.health import max_age_ns
 from cluster.locality.homes import check_free, homes_of
+from cluster.locality.paths import is_on_network
+from cluster.locality.places import VolumePlaces
 from cluster.locality.policies import policies_of
+from cluster.locality.storage import Storage, storage_map
 from cluster.model.node import Node
 from cluster.model.service import Service
 from cluster.model.task import Task
@@ -115,7 +118,8 @@ def stops_after_s(state: ClusterState, name: str) -> int:
     0 if it has no failover. What counts for the time is how tasks there were started.
 
     Raises:
-        FailedPrecondition: its policy asks for that, but it is not safe.
+        FailedPrecondition: its policy asks for that, but it is not safe, the node was switched off
+            on purpose, or the service could not start on the backup.
     """
     group, home = _groups(state.services).get(name), homes_of(state).get(name)
     members = group.members if group is not None else {}
@@ -132,15 +136,13 @@ def stops_after_s(state: ClusterState, name: str) -> int:
     ages_ns = [node.status.since - one.taken_at for one in backup_sets(state, names)]
     is_stale = homes_of(state)[name].backup_error and min(ages_ns, default=0) > max_age_ns(group)
     reasons = (
-        *(
-            f"volume {n} has no failover_after"
-            for n in names
-            if not members[n].policy.failover_after_s
-        ),
+        *[f"{node.shown_name} is drained"] * (node.spec.availability == "drain"),
+        *_left_behind(state, name, group, node),
         *(f"{t.name} was started without failover_after" for t in live if not limits_of(t)),
         *(f"container {writer} is no task and may write on" for writer in writers),
         *[f"{node.shown_name} has an older stackd"] * (not node.supports(FEATURE)),
         *[f"it is not known what runs on {node.shown_name}"] * (not any(map(limits_of, users))),
+        *(f"{t.name} was stopped before its node went down" for t in _stopped(users) if not live),
         *["backups had been failing, and more would be lost than `every` says"] * bool(is_stale),
     )
     if reasons:
@@ -192,6 +194,24 @@ def age_of(moment: Timestamp, now: Timestamp) -> Offer:
     number = age_s // unit_s
     text = f"{number} {unit}{'s' * (number > 1)}" if number else "less than a minute"
     return Offer(text, Timestamp(moment + (number + 1) * unit_s * SECOND_NS))
+
+
+def _left_behind(state: ClusterState, name: str, group: Group, node: Node) -> Iterator[str]:
+    """Yield why the services of a volume would not have all their storage after its failover."""
+    places = VolumePlaces(state, Timestamp(0))
+    for one in sorted(storage_map(state).group_of(Storage("volume", name)).storage):
+        if one.kind == "path" and not is_on_network(state, node.id, one):
+            yield f"{one} would stay on {node.shown_name}"
+        elif one.kind == "volume" and (nodes := places.nodes_with_data(one.name)):
+            member = group.members.get(one.name)
+            if node.id in nodes and not (member and member.policy.failover_after_s):
+                yield f"{one} has no failover_after"
+
+
+def _stopped(tasks: Sequence[Task]) -> list[Task]:
+    """Return the last task of each service, if the cluster has shut it down."""
+    last = {one.service_id: one for one in sorted(tasks, key=lambda one: one.meta.created_at)}
+    return [one for one in last.values() if one.status.state is TaskState.SHUTDOWN]
 
 
 @functools.lru_cache(maxsize=1)

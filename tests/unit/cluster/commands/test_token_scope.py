@@ -279,6 +279,10 @@ def test_the_longest_matching_stack_name_owns_a_volume_unless_another_stack_uses
     cluster(lambda tx: tx.update(replace(node, volumes=(made,))))
     cluster(create_service, mounting("other", "other_x_used"), cluster.new_id)
     refused("other_x_old")
+    refused("other_x_old-aside-20261226-140512")
+    refused("other_x_used-aside-20261226-140512")
+    own = mounting("other_x", "other_x_own-aside-20261226-140512")
+    cluster.refused("has set aside", create_service, own, cluster.new_id, by=token)
     refused("other_x_used")
     cluster.as_token(create_service, mounting("other_x", "other_x_data"), cluster.new_id, by=token)
 

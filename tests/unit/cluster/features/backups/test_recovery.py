@@ -330,3 +330,60 @@ async def test_a_backup_that_was_too_old_through_failures_is_left_to_the_user(ag
         await world.wait(3600)
     assert bool(world.started) == (age_s == 100) == ("had been failing" not in world.reason)
     assert await world.recover() == {"b"}
+
+
+async def assert_left_to_the_user(world: World, why: str) -> None:
+    assert f"the cluster does not, as {why}" in world.reason
+    async with world.leading():
+        await world.wait(10**6)
+    assert not world.started
+
+
+def mount_also(world: World, mount: Mount) -> None:
+    spec = world.service.spec
+    container = spec.task_template.container_spec
+    assert container is not None
+    container = replace(container, mounts=(*container.mounts, mount))
+    template = replace(spec.task_template, container_spec=container)
+    world.store.put(replace(world.service, spec=replace(spec, task_template=template)))
+
+
+async def test_a_drained_node_keeps_its_data_also_when_it_is_active_before_it_is_back() -> None:
+    world = World(failover_after_s=10)
+    active, old = world.node("a").spec, world.old_task
+    world.change("a", spec=replace(active, availability="drain"))
+    await assert_left_to_the_user(world, "a is drained")
+    ended = replace(old.status, state=TaskState.SHUTDOWN)
+    world.store.put(replace(old, status=ended, desired_state=TaskState.SHUTDOWN))
+    world.change("a", spec=active)
+    await assert_left_to_the_user(world, f"{old.name} was stopped before its node went down")
+    assert await world.recover() == {"b"}
+
+
+@pytest.mark.parametrize(
+    ("mount", "why"),
+    [
+        (Mount(source="logs", target="/logs"), "volume logs has no failover_after"),
+        (Mount(type="bind", source="/srv/logs", target="/logs"), "path /srv/logs would stay on a"),
+    ],
+)
+async def test_no_failover_happens_while_other_storage_of_the_service_would_stay_behind(
+    mount: Mount, why: str
+) -> None:
+    world = World(failover_after_s=10)
+    world.change("a", volumes=(NodeVolume(name="data"), NodeVolume(name="logs")))
+    mount_also(world, mount)
+    await assert_left_to_the_user(world, why)
+    assert f"`stack volume use {mount.source} b`" in world.recovery.plan("data", None)[1][-1]
+
+
+@pytest.mark.parametrize("node", ["b", "c"])
+async def test_a_failover_needs_the_other_volumes_on_the_node_with_the_backup(node: str) -> None:
+    world = World(failover_after_s=10)
+    world.change(node, volumes=(NodeVolume(name="logs"),))
+    mount_also(world, Mount(source="logs", target="/logs"))
+    async with world.leading():
+        await world.wait(60)
+        with contextlib.suppress(FailedPrecondition):
+            await world.recover(is_automatic=True)
+    assert homes_of(world.store.view())["data"].node_id == {"b": "b", "c": "a"}[node]

@@ -18,7 +18,8 @@ from cluster.features.backups.node.recovery import set_aside, take_backup
 from cluster.features.backups.steps import RestoreBackup
 from cluster.features.volumes.node.steps import VolumeSteps
 from cluster.model.volume import VolumeBackup
-from stack.engine_api.well_known import TASK_ID_LABEL
+from cluster.model.volume_recovery import ASIDE_LABEL
+from stack.engine_api.well_known import NAMESPACE_LABEL, TASK_ID_LABEL
 from tests.support.volume_trees import digest, fill
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
@@ -33,6 +34,7 @@ class FakeEngine:
         self.root = root
         self.socket = root / "engine.sock"
         self.containers: list[dict[str, Any]] = []  # all have the volume "data"
+        self.labels: dict[str, object] = {}
 
     async def info(self) -> dict[str, Any]:
         return {"DockerRootDir": str(self.root)}
@@ -40,10 +42,11 @@ class FakeEngine:
     async def volume(self, name: str) -> dict[str, Any]:
         if not (self.root / name).exists():
             raise NotFound(name)
-        return {"Mountpoint": str(self.root / name)}
+        return {"Mountpoint": str(self.root / name), "Labels": self.labels.get(name)}
 
     async def create_volume(self, name: str, labels: object) -> None:
         (self.root / name).mkdir(exist_ok=True)
+        self.labels.setdefault(name, labels)
 
     async def remove_volume(self, name: str) -> None:
         if self.containers:
@@ -105,13 +108,14 @@ async def test_setting_aside_can_be_interrupted_and_repeated(tmp_path: Path) -> 
         shutil.rmtree(tmp_path / name)
 
     engine: Any = FakeEngine(tmp_path)
-    (tmp_path / "data").mkdir()
+    await engine.create_volume("data", {NAMESPACE_LABEL: "shop", "other": "label"})
     (tmp_path / "data/file").write_text("newer")
     with pytest.raises(OSError, match="data"):
         await set_aside(engine, "data", "aside", die)
     for _ in range(2):
         await set_aside(engine, "data", "aside", remove)
     assert [path.name for path in tmp_path.rglob("*")] == ["aside", "file"]
+    assert engine.labels["aside"] == {NAMESPACE_LABEL: "shop", ASIDE_LABEL: "data"}
 
 
 def test_no_link_beside_a_dump_is_followed(tmp_path: Path) -> None:
