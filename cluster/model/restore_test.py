@@ -22,6 +22,7 @@ class RestoreTestOrder(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     task: Task
     generations: Mapping[str, int]  # of the volumes that it gets clones of
+    taken_at: int = 0  # the moment of their backups; 0 for the newest
     restore: Mapping[str, tuple[str, ...]] = {}  # commands for dumps, by volume
     secrets: Mapping[str, SecretSpec] = {}
     configs: Mapping[str, ConfigSpec] = {}

@@ -110,6 +110,7 @@ class RestoreBackup(TransferStep, frozen=True, kw_only=True, tag="recover"):
 
     record: VolumeBackup
     service: str = ""  # the name of the service that restores a dump; "" for any
+    paths: tuple[str, ...] = ()  # that the node must have, as the service mounts them
 
 
 class FetchOffsite(TransferStep, frozen=True, kw_only=True, tag="fetch"):
