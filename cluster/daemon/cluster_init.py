@@ -31,13 +31,11 @@ from cluster.model.ids import ClusterId, NetworkId, NewId, NodeId
 from cluster.model.meta import Meta
 from cluster.model.network import INGRESS_NAME, Network, NetworkSpec
 from cluster.model.node import Availability, ManagerStatus, Node, NodeSpec, NodeStatus
-from cluster.orchestrator.node_removal import drop_node
+from cluster.orchestrator.restored_state import begin_restored
 from cluster.rpc.join_client import fetch_root_ca, request_certificate
 from cluster.store.audit_log import record
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
-
-RESTORED = "the cluster was restored from a backup"
 
 FirstManager = tuple[Membership, NodeCredentials, ClusterState]
 """What the only manager of a cluster begins with."""
@@ -91,7 +89,7 @@ def restore_cluster(
 ) -> FirstManager:
     """Create a cluster from a backup, with this node as its only manager.
 
-    The former managers are removed and shut out: one that still runs must not act as a manager of
+    The former managers are shut out: one that still runs must not act as a manager of
     this cluster. Workers stay as nodes that are down, and return if they find a
     manager at a known address. Until then their tasks run on other nodes.
 
@@ -106,12 +104,7 @@ def restore_cluster(
     tx = Transaction(state, now)
     if state.cluster is None:
         raise InvalidArgument("the backup holds no cluster")
-    for node in sorted(state.nodes, key=lambda node: node.id):
-        if node.manager_status is not None or "manager" in (node.role, node.spec.role):
-            drop_node(tx, node)
-        else:
-            status = NodeStatus(state="down", message=RESTORED, addr=node.status.addr, since=now)
-            tx.update(msgspec.structs.replace(node, status=status))
+    begin_restored(tx)
     generation = next_generation(state.cluster.generation, now)
     assert tx.state.cluster is not None
     cluster = tx.state.cluster.begun_anew(generation)
@@ -160,6 +153,7 @@ def _add_manager(
         ),
         manager_status=ManagerStatus(raft_id=raft_id, addr=addresses.manager_addr),
         manager_addr=addresses.manager_addr,
+        is_unreported=raft_id != FIRST_RAFT_ID,  # its host may have volumes of the backup
     )
     tx.create(with_certificate(node, certificate, identity_of(certificate).not_after))
     membership = Membership(

@@ -436,7 +436,7 @@ class _Term:
             if node is None:
                 raise not_a_member(node_id)
             if node.description is None:
-                drop_former_nodes(tx, node, request.description.hostname)
+                node = drop_former_nodes(tx, node, request.description.hostname)
             # the deadline starts here, so that the node cannot be marked down in between
             self._heartbeats.open_session(
                 node_id, session.id, self._clock.monotonic_s(), self._beat_period_s()

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition, InvalidArgument, Unavailable
 from cluster.locality.places import VolumePlaces
+from cluster.locality.restored import settle_homes
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.task import Task
@@ -49,7 +50,7 @@ def report_volumes(
 
     `removed` are those that a user has removed there.
     """
-    tx.update(replace(node, volumes=tuple(volumes)))
+    tx.update(replace(node, volumes=tuple(volumes), is_unreported=False))
     reported = frozenset(volume.name for volume in volumes)
     homes = dict(homes_of(tx.state))
     for name, home in homes_of(tx.state).items():
@@ -68,6 +69,7 @@ def report_volumes(
     if has_homes(tx.state):  # a removal is reported once, and counts in any case
         _follow_tasks(tx, homes, node, reported)
     _write(tx, homes)
+    settle_homes(tx)
 
 
 def _follow_tasks(
@@ -314,6 +316,7 @@ def _same_data(home: VolumeHome, former: VolumeHome) -> VolumeHome:
     """Return a new home to which the backups of the `former` one belong."""
     return replace(
         home,
+        doubt=former.doubt,
         generation=former.generation,
         origin=former.origin,
         keepers=former.keepers,

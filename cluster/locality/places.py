@@ -19,6 +19,7 @@ from collections.abc import Iterator, Mapping
 from functools import cached_property
 
 from cluster.locality.place import Place, common_place, condition_of
+from cluster.locality.restored import doubt_about
 from cluster.locality.storage import uses_of
 from cluster.model.hooks import extensions_of, step_task
 from cluster.model.ids import NodeId, ServiceId
@@ -129,6 +130,8 @@ class VolumePlaces:
     # -- one volume --------------------------------------------------------------------------
 
     def _place_of_volume(self, name: str, task: Task) -> Place:
+        if doubt := doubt_about(self._state, name):
+            return doubt
         home = self._homes.get(name)
         if home is not None:
             return self._on_home(name, home, task)

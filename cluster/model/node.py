@@ -125,6 +125,7 @@ class Node(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="node", tag_fi
     network_index: int = 0  # from 1, unique among the members; 0 until it has one
     ingress_address: str = ""  # its address in the ingress network
     volumes: tuple[NodeVolume, ...] | None = None  # None until it has reported them
+    is_unreported: bool = False  # it has not reported them since the cluster was restored
     # Of volumes of other nodes; reported with `volumes`.
     backups: tuple[VolumeBackup, ...] = msgspec.field(default=(), name="copies")
 

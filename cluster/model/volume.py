@@ -123,6 +123,13 @@ class RestoreTest(ObjectStruct, frozen=True, kw_only=True, gc=False):
         return f"all checksums are right{healthy}{self.note and f'; {self.note}'}"
 
 
+class HomeDoubt(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """Marks a home that has come from a backup of the cluster; see `cluster.locality.restored`."""
+
+    old_copies: tuple[NodeId, ...] = ()  # the `former_nodes` in the backup
+    is_confirmed: bool = False  # tasks need not wait for the reports that are missing
+
+
 class VolumeHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The node that has the data of a volume; volumes of that name on other nodes are not used.
 
@@ -135,6 +142,7 @@ class VolumeHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
     node_name: str  # for users, after the node was removed
     may_create: bool = False
     is_awaited: bool = False  # on no node: a restored cluster fetches it from off-site
+    doubt: HomeDoubt | None = None
     hold: VolumeHold | None = None
     former_nodes: tuple[NodeId, ...] = msgspec.field(default=(), name="copies")
     generation: int = 0  # when this data was first backed up; tells it from replaced data

@@ -43,21 +43,33 @@ def drop_node(tx: Transaction, node: Node) -> None:
     _revoke_certificates(tx, node)
 
 
-def drop_former_nodes(tx: Transaction, node: Node, hostname: str) -> None:
+def drop_former_nodes(tx: Transaction, node: Node, hostname: str) -> Node:
     """Remove the nodes that the host of a new node was before it left the cluster.
 
     Their volumes are still on the host, and tasks find them there.
 
     Only nodes that have left are removed: one that is merely down may return, and another host may
-    have the same name. The transaction must have no changes so far.
+    have the same name. But a restored cluster has not heard who has left, so it goes by the name,
+    if only one node of its backup has that. The transaction must have no changes so far.
+
+    Returns the new node with what it inherits, for the caller to store.
     """
     before = tx.state
-    for former in tuple(before.nodes):
-        is_same_host = former.id != node.id and former.hostname == hostname
-        if is_same_host and former.status.has_left and former.manager_status is None:
+    same = [one for one in before.nodes if one.id != node.id and one.hostname == hostname]
+    for former in same:
+        is_unheard = former.is_unreported and former.status.state == "down" and len(same) == 1
+        if (former.status.has_left or is_unheard) and former.manager_status is None:
             inherit_homes(tx, former, node, hostname)
             drop_node(tx, former)
+            node = msgspec.structs.replace(
+                node, is_unreported=node.is_unreported or former.is_unreported
+            )
+            if former.is_unreported and node.role == "manager":  # a worker must not get labels so
+                labels = {**former.spec.labels, **node.spec.labels}
+                spec = msgspec.structs.replace(node.spec, labels=labels)
+                node = msgspec.structs.replace(node, spec=spec)
     record(tx, before, Author(name=f"node {hostname}", node_id=node.id), "cluster join")
+    return node
 
 
 def _revoke_certificates(tx: Transaction, node: Node) -> None:

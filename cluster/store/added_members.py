@@ -41,15 +41,20 @@ A member needs its format once it differs from its default. What it contains nee
 PASSED_OVER: Final = frozenset(
     {
         "Node.backups",
+        "Node.is_unreported",
         "NodeDescription.network_mounts",
         "NodeDescription.wireguard",
         "NodeVolume.writers",
         "PlainEndpoint.address6",
         "PortExtensions.allow",
         "PortExtensions.allow_at",
+        "VolumeHome.doubt",
     }
 )
-"""Members that need no format, as nothing is lost if a manager drops them: nodes report again."""
+"""Members that need no format, as nothing is lost if a manager drops them: nodes report again.
+
+The doubts after a restore pass, and must not keep former managers of older releases from joining.
+"""
 
 
 def additions_in(value: Any) -> Iterator[tuple[int, str]]:

@@ -1,0 +1,151 @@
+"""Decides when a cluster that was restored from a backup can trust the home of a volume again.
+
+The data may have moved since the backup, and the move has left an old copy at the recorded home. So
+`cluster.orchestrator.restored_state` puts all homes in doubt, and marks all nodes as unreported.
+While `doubt_about` objects, `places` starts no task on the volume, and nothing takes its data for a
+move or a backup.
+
+| the volume | its tasks |
+|---|---|
+| a node is unreported, and no task of the backup still runs at the home | wait for that node |
+| a node has it that is not its home, or several have it and it has none | wait for a choice |
+| otherwise | start |
+
+A task that still runs shows that the volume was not moved, so the old copies that the backup knew
+are still old. The doubt also ends with a new home, as from `stack volume use` or a restore.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from shlex import quote
+from typing import Final
+
+from msgspec.structs import replace
+
+from cluster.errors import FailedPrecondition
+from cluster.locality.place import Place
+from cluster.locality.storage import Storage, storage_map
+from cluster.model.node import Node
+from cluster.model.task_state import TaskState
+from cluster.model.volume import HomeDoubt, VolumeHome
+from cluster.model.volume_mounts import volumes_of
+from cluster.store.state import ClusterState
+from cluster.store.transaction import Transaction
+
+_NAMED: Final = 10
+
+
+def doubt_about(state: ClusterState, name: str) -> Place | None:
+    """Return why the cluster cannot know where a volume's newest data is; None if it can."""
+    if state.cluster is None or not state.cluster.generation:  # never restored
+        return None
+    home = state.cluster.volume_homes.get(name)
+    if home is not None and home.doubt is None:
+        return None
+    is_confirmed = home is not None and home.doubt is not None and home.doubt.is_confirmed
+    if not is_confirmed and (missing := unreported_nodes(state)):
+        where = f"volume {name} may have newer data on {_listed(missing)} than the backup knew"
+        gone = [node for node in missing if node.status.state == "down"]
+        if not gone:
+            return Place(refusal=f"{where}: its volumes are not reported yet", is_brief=True)
+        return Place(refusal=f"{where}: {way_to_reports(state, gone)}")
+    having = _nodes_with(state, name, home)
+    if home is not None and all(node.id == home.node_id for node in having):
+        return None
+    if home is None and (len(having) < 2 or _has_run_with(state, name)):
+        return None
+    choices = " or ".join(
+        f"`stack volume use {name} {name_for_commands(state, node)}`" for node in having[:_NAMED]
+    )
+    knew = f"its data was on {home.node_name} at the time of the backup" if home else ""
+    return Place(
+        refusal=f"volume {name} is on {_listed(having)}, and {knew or 'the backup did not know it'}"
+        f": choose the newest data with {choices}"
+    )
+
+
+def check_certain(state: ClusterState, name: str) -> None:
+    """Refuse to take a volume's data for the newest while that is in doubt.
+
+    Raises:
+        FailedPrecondition: it is.
+    """
+    if doubt := doubt_about(state, name):
+        raise FailedPrecondition(doubt.refusal)
+
+
+def settle_homes(tx: Transaction) -> None:
+    """Confirm the homes at which a task still runs, and end the doubts that reports have met."""
+    state, cluster = tx.state, tx.state.cluster
+    if cluster is None:
+        return
+    homes, is_complete = dict(cluster.volume_homes), not unreported_nodes(state)
+    for name, home in cluster.volume_homes.items():
+        if (doubt := home.doubt) is None:
+            continue
+        if not doubt.is_confirmed and _runs_at_home(state, name, home):
+            former_nodes = tuple(dict.fromkeys((*home.former_nodes, *doubt.old_copies)))
+            homes[name] = replace(
+                home, former_nodes=former_nodes, doubt=HomeDoubt(is_confirmed=True)
+            )
+        if is_complete and all(n.id == home.node_id for n in _nodes_with(state, name, homes[name])):
+            homes[name] = replace(homes[name], doubt=None)
+    tx.update(replace(cluster, volume_homes=homes))
+
+
+def unreported_nodes(state: ClusterState) -> list[Node]:
+    """Return the nodes that have not reported their volumes since the restore, by name."""
+    return sorted((node for node in state.nodes if node.is_unreported), key=_order)
+
+
+def way_to_reports(state: ClusterState, missing: Sequence[Node]) -> str:
+    """Return what a user can do about nodes that are down and unreported."""
+    names = " ".join(name_for_commands(state, node) for node in missing[:_NAMED])
+    they, their = ("it", "its") if len(missing) == 1 else ("them", "their")
+    return f"let {they} join again, or give {their} data up with `stack node rm {names}`"
+
+
+def name_for_commands(state: ClusterState, node: Node) -> str:
+    """Return the word that finds a node in a command: its name, or its ID if others have that."""
+    same = sum(node.shown_name in (one.hostname, one.spec.name) for one in state.nodes)
+    return quote(node.shown_name) if same == 1 else node.id
+
+
+def _nodes_with(state: ClusterState, name: str, home: VolumeHome | None) -> list[Node]:
+    """Return the nodes that have reported data of a volume that is not known to be old."""
+    old = home.former_nodes if home is not None else ()
+    found = (
+        node
+        for node in state.nodes
+        if not node.is_unreported and node.id not in old
+        if any(one.name == name and one.has_own_data for one in node.volumes or ())
+    )
+    return sorted(found, key=_order)
+
+
+def _runs_at_home(state: ClusterState, name: str, home: VolumeHome) -> bool:
+    return any(
+        Storage("volume", name) in storage_map(state).needs_of_task(task, service)
+        for task in (state.tasks_of_node(home.node_id) if home.node_id else ())
+        if task.is_active and task.status.state >= TaskState.ASSIGNED
+        for service in [state.service(task.service_id)]
+    )
+
+
+def _has_run_with(state: ClusterState, name: str) -> bool:
+    """Whether tasks have run with a volume that has no home: each has its own data then."""
+    return any(
+        task.running_since and any(volume.name == name for volume in volumes_of(task))
+        for service in storage_map(state).group_of(Storage("volume", name)).services
+        for task in state.tasks_of_service(service.id)
+    )
+
+
+def _listed(nodes: Sequence[Node]) -> str:
+    names = ", ".join(node.shown_name for node in nodes[:_NAMED])
+    return f"{names} and {len(nodes) - _NAMED} more" if len(nodes) > _NAMED else names
+
+
+def _order(node: Node) -> tuple[str, str]:
+    return node.shown_name, node.id

@@ -1,0 +1,93 @@
+"""Turns the nodes, tasks and homes of a backup into those with which a restored cluster begins.
+
+Nothing that the backup has observed is believed: tasks may have ended, and data may have moved.
+`node_return` takes back the tasks that still run, and `cluster.locality.restored` says when a home
+can be trusted again. `cluster.daemon.cluster_init` adds the new manager and its keys.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from typing import Final
+
+from msgspec.structs import replace
+
+from cluster.locality.homes import homes_of, release_all
+from cluster.locality.places import VolumePlaces
+from cluster.locality.storage import storage_map
+from cluster.model.ids import NodeId
+from cluster.model.node import Node, NodeStatus
+from cluster.model.task_state import TaskState
+from cluster.model.units import Timestamp
+from cluster.model.volume import FEATURE, HomeDoubt, VolumeHome
+from cluster.orchestrator.node_removal import drop_node
+from cluster.store.state import ClusterState
+from cluster.store.transaction import Transaction
+
+RESTORED: Final = "the cluster was restored from a backup"
+
+
+def begin_restored(tx: Transaction) -> None:
+    """Make the state of a backup that of a restored cluster, as yet without a manager.
+
+    Workers stay as nodes that are down. Former managers are removed and shut out. If services keep
+    data, their hosts may have some of it, and stay listed as workers that have left.
+    """
+    backup = tx.state
+    release_all(tx)
+    homes = {**_unrecorded_homes(backup, tx.now), **homes_of(tx.state)}
+    for task in backup.tasks:
+        if task.is_active and task.status.state >= TaskState.ASSIGNED:
+            tx.update(replace(task, desired_state=TaskState.SHUTDOWN))
+    assert backup.cluster is not None
+    has_data = bool(homes or backup.cluster.path_homes or storage_map(backup).groups)
+    for node in sorted(backup.nodes, key=lambda node: node.id):
+        if node.manager_status is None and "manager" not in (node.role, node.spec.role):
+            tx.update(_unheard(node, tx.now, has_left=node.status.has_left))
+            continue
+        drop_node(tx, node)
+        if has_data:
+            spec = replace(node.spec, role="worker")
+            worker = replace(node, spec=spec, role="worker", manager_status=None, manager_addr="")
+            tx.create(_unheard(worker, tx.now, has_left=True))
+    assert tx.state.cluster is not None
+    tx.update(
+        replace(
+            tx.state.cluster,
+            volume_homes={name: _in_doubt(homes[name]) for name in sorted(homes)},
+            path_homes=tuple(replace(one, is_used=True) for one in backup.cluster.path_homes),
+            left_volumes=(),  # their nodes may have got the data back since
+        )
+    )
+
+
+def _unheard(node: Node, now: Timestamp, *, has_left: bool) -> Node:
+    status = NodeStatus(
+        state="down", message=RESTORED, addr=node.status.addr, since=now, has_left=has_left
+    )
+    # the first release reports no volumes, and none can be moved there
+    reports = node.volumes is not None or node.description is None or node.supports(FEATURE)
+    return replace(node, status=status, is_unreported=reports)
+
+
+def _in_doubt(home: VolumeHome) -> VolumeHome:
+    """Return a home whose volume may have been made, and whose old copies may be the data now."""
+    if home.is_awaited:
+        return home
+    doubt = HomeDoubt(old_copies=home.former_nodes)
+    return replace(home, may_create=False, former_nodes=(), doubt=doubt)
+
+
+def _unrecorded_homes(state: ClusterState, now: Timestamp) -> dict[str, VolumeHome]:
+    """Return the nodes of volumes in use; earlier releases have recorded them only with reports."""
+    places = VolumePlaces(state, now)
+    nodes: defaultdict[str, set[NodeId]] = defaultdict(set)
+    for task in state.tasks:
+        for name in places.bound_volumes(task) if task.is_active and task.node_id else ():
+            nodes[name].add(task.node_id)
+    only = {name: state.node(min(ids)) for name, ids in nodes.items() if len(ids) == 1}
+    return {
+        name: VolumeHome(node_id=node.id, node_name=node.shown_name)
+        for name, node in only.items()
+        if node is not None
+    }
