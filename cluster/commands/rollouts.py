@@ -42,12 +42,10 @@ from cluster.store.audit_log import record
 from cluster.store.change import NOTHING, Change, Created, Deleted, Plan, Updated
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
-from stack.engine_api.rollout_rules import Failure
+from stack.engine_api.rollout_rules import PRUNED, Failure
 
 REMOVAL_PAUSE_NS = 3 * SECOND_NS
 """From the failure of a first deployment until its objects are removed."""
-
-_PRUNED = "pruned"
 
 
 class Rollouts:
@@ -144,7 +142,7 @@ def _complete(tx: Transaction, name: str, rollout: Rollout, new_id: NewId) -> No
     if rollout.is_pruning:
         _prune_networks(tx, name, rollout, new_id)
     elif surplus:
-        record_revision(tx, name, new_id, message=_PRUNED, author=rollout.author)
+        record_revision(tx, name, new_id, message=PRUNED, author=rollout.author)
     record(tx, before, CLUSTER_ITSELF, "stack prune")
     if not rollout.is_pruning:
         archive_if_empty(tx, name)
@@ -164,7 +162,7 @@ def _prune_networks(tx: Transaction, name: str, rollout: Rollout, new_id: NewId)
     _store(tx, name, replace(rollout, surplus_services=(), surplus_networks=waiting))
     if waiting:
         return
-    record_revision(tx, name, new_id, message=_PRUNED, author=rollout.author)
+    record_revision(tx, name, new_id, message=PRUNED, author=rollout.author)
     archive_if_empty(tx, name)
 
 

@@ -12,6 +12,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.commands.ipv6 import unused_addresses
+from cluster.commands.storage_warnings import spec_warnings
 from cluster.locality.mount_conflicts import other_writers
 from cluster.model.constraint import node_fits
 from cluster.model.container import Mount
@@ -37,6 +38,7 @@ def service_warnings(state: ClusterState, spec: ServiceSpec) -> tuple[str, ...]:
         *_unsupported_by_engines(state, spec),
         *_ports_on_older_nodes(state, spec),
         *_missing_volumes(state, spec),
+        *spec_warnings(state, spec),
         *(text for one in state.admission for text in one.warnings(state, spec)),
         *(f"{text}: {remedy}" for _, text, remedy in other_writers(state, spec)),
     )

@@ -19,6 +19,7 @@ from cluster.commands.service_names import name_from_id
 from cluster.commands.service_validation import check_references, validate_service_spec
 from cluster.commands.service_warnings import failure_warnings, service_warnings
 from cluster.commands.stack_revisions import archive_if_empty
+from cluster.commands.storage_warnings import change_warnings
 from cluster.errors import ClusterError, FailedPrecondition, Unimplemented
 from cluster.locality.mount_conflicts import asked_by, other_options
 from cluster.model.ids import NewId, ServiceId
@@ -83,7 +84,7 @@ def create_service(
         FailedPrecondition: no free port is left to assign, or a volume has other options.
         Unimplemented: a setting that is not supported.
     """
-    service_id = ServiceId(new_id())
+    before, service_id = tx.state, ServiceId(new_id())
     if not spec.name:
         spec = replace(spec, name=_free_name(tx.state, new_id))
     spec = validate_service_spec(tx.state, spec, must_start=must_start)
@@ -99,8 +100,7 @@ def create_service(
     if spec.is_job:
         service = replace(service, job_began_at=tx.now)
     tx.create(with_ports(tx.state, service, released, outgoing))
-    failing = () if must_start else failure_warnings(spec)
-    return Accepted(service_id=service_id, warnings=failing + service_warnings(tx.state, spec))
+    return _accepted(before, tx.state, service, is_deployed=must_start)
 
 
 def update_service(
@@ -127,7 +127,7 @@ def update_service(
         OutOfSequence: the service has changed since.
         Unimplemented: another name or mode, or a setting that is not supported.
     """
-    service = find_service(tx.state, service_text)
+    before, service = tx.state, find_service(tx.state, service_text)
     if spec.name != service.spec.name:
         raise Unimplemented("renaming services is not supported")
     spec = validate_service_spec(tx.state, spec, service.spec, must_start=must_start)
@@ -145,8 +145,7 @@ def update_service(
         service = replace(service, update_status=None)
     service = replace(service, registry_auth=auth)
     tx.update(service, expected_version=version)
-    failing = () if must_start else failure_warnings(spec)
-    return Accepted(service_id=service.id, warnings=failing + service_warnings(tx.state, spec))
+    return _accepted(before, tx.state, service, is_deployed=must_start)
 
 
 def roll_back_service(tx: Transaction, service_text: str, version: int) -> Accepted:
@@ -161,7 +160,7 @@ def roll_back_service(tx: Transaction, service_text: str, version: int) -> Accep
             taken a port of it.
         OutOfSequence: the service has changed since.
     """
-    service = find_service(tx.state, service_text)
+    before, service = tx.state, find_service(tx.state, service_text)
     if service.previous_spec is None:
         raise FailedPrecondition(f"service {service.id} does not have a previous spec")
     check_references(tx.state, service.previous_spec)
@@ -178,7 +177,7 @@ def roll_back_service(tx: Transaction, service_text: str, version: int) -> Accep
     if not service.spec.is_job and service.timetable is None:
         service = replace(service, update_status=status)
     tx.update(service, expected_version=version)
-    return Accepted(service_id=service.id, warnings=service_warnings(tx.state, service.spec))
+    return _accepted(before, tx.state, service, is_deployed=False)
 
 
 def remove_service(tx: Transaction, service_text: str) -> ServiceId:
@@ -240,6 +239,18 @@ def with_next_spec(tx: Transaction, service: Service, spec: ServiceSpec) -> Serv
         previous_spec=service.previous_spec,
         previous_registry_auth=service.previous_registry_auth,
     )
+
+
+def _accepted(
+    before: ClusterState, state: ClusterState, service: Service, *, is_deployed: bool
+) -> Accepted:
+    """Return the warnings of a change; a deployment compares all its services at its end."""
+    spec = service.spec
+    warnings = service_warnings(state, spec)
+    if not is_deployed:
+        changed = change_warnings(before, state, [spec.name])
+        warnings = (*failure_warnings(spec), *warnings, *changed)
+    return Accepted(service_id=service.id, warnings=warnings)
 
 
 def _is_intermediate(tx: Transaction, service: Service) -> bool:

@@ -18,6 +18,13 @@ from cluster.commands.leases import check_lease, release_lease
 from cluster.commands.lookup import find_each, find_network, find_service
 from cluster.commands.networks import create_network
 from cluster.commands.removed_stacks import restore_archive
+from cluster.commands.second_writers import (
+    SecondWriter,
+    check_second_writers,
+    half_renamed,
+    second_writers,
+    unnamed_services,
+)
 from cluster.commands.secrets_configs import create_file
 from cluster.commands.service_validation import (
     check_fixed_addresses,
@@ -40,7 +47,8 @@ from cluster.commands.stack_revisions import (
     services_of_stack,
     stack_object,
 )
-from cluster.errors import ClusterError, InvalidArgument, NotFound
+from cluster.commands.storage_warnings import change_warnings
+from cluster.errors import ClusterError, FailedPrecondition, InvalidArgument, NotFound
 from cluster.model.ids import ConfigId, NetworkId, NewId, SecretId, ServiceId
 from cluster.model.meta import Meta
 from cluster.model.network import Network, NetworkSpec
@@ -85,6 +93,9 @@ class Deployment(ObjectStruct, frozen=True, kw_only=True, gc=False):
     Services that are `giving_way`, by ID or name, are removed in the same transaction, before
     anything else. Those that are `outgoing` are removed later, and keep their ingress ports until
     then, although others name them. With `ends_lease` it releases the lease too.
+
+    `named` are the names of all services in the files, also unchanged ones; earlier clients do not
+    tell. If it `prunes`, any other service gives way to one that takes over its storage.
     """
 
     networks: tuple[NetworkSpec, ...] = ()
@@ -93,6 +104,8 @@ class Deployment(ObjectStruct, frozen=True, kw_only=True, gc=False):
     services: tuple[WantedService, ...] = ()
     giving_way: tuple[str, ...] = ()
     outgoing: tuple[str, ...] = ()
+    named: tuple[str, ...] | None = None
+    prunes: bool = False
     message: str = ""
     author: str = ""
     lease: str = ""
@@ -149,17 +162,26 @@ def deploy_stack(
 
     Raises:
         AlreadyExists: another client holds the lease, or a name is taken.
+        FailedPrecondition: a service would write beside one that the files do not name.
         InvalidArgument: an invalid member, or an object of another stack.
         NotFound: a service, network, secret or config that does not exist.
         OutOfSequence: a service has changed since.
         Unimplemented: a setting that is not supported.
     """
     check_lease(tx, name, wanted.lease)
-    former = 0
+    before, former = tx.state, 0
     surplus = _surplus(tx.state, name, wanted)
     giving_way = _services_to_remove(tx.state, name, wanted, wanted.giving_way, "Remove")
     later = _services_to_remove(tx.state, name, wanted, wanted.outgoing, "Outgoing")
-    outgoing, message = {service.spec.name for service in later}, wanted.message
+    unnamed = _unnamed(tx.state, name, wanted, surplus, (*giving_way, *later))
+    staying = [one for one in unnamed if one not in giving_way]
+    writers = list(second_writers(tx.state, staying, (one.spec for one in wanted.services)))
+    warnings: list[str] = []
+    if wanted.prunes or wanted.named is None:  # an earlier client names only what it prunes
+        first = {one.old.id: one for one in writers if one.is_new}
+        warnings += (f"{one}, so {one.old.spec.name} is removed first" for one in first.values())
+        giving_way, writers = (*giving_way, *(one.old for one in first.values())), []
+    outgoing, message = {one.spec.name for one in later if one not in giving_way}, wanted.message
     is_change = bool(
         wanted.services
         or wanted.networks
@@ -178,11 +200,11 @@ def deploy_stack(
         drop_service(tx, service)
     made = _create_objects(tx, name, wanted, new_id, attempt)
     ids: list[ServiceId] = []
-    warnings: list[str] = []
     released = _released_ports(tx.state, wanted)
     for one in wanted.services:
         with attempt("service", one.spec.name):
             _check_stack(name, f"service {one.spec.name}", stack_of(one.spec.labels))
+            check_second_writers(writers, one.spec.name)
             accepted = _deploy_service(tx, one, new_id, released, outgoing)
             ids.append(accepted.service_id)
             warnings += accepted.warnings
@@ -190,6 +212,9 @@ def deploy_stack(
     for one in wanted.services:  # only now, as its services may have exchanged names
         with attempt("service", one.spec.name):
             tx.admit(one.spec, leaving)
+    warnings += map(_still_writes, writers)
+    names = (one.spec.name for one in wanted.services)
+    warnings += change_warnings(before, tx.state, names, None if wanted.named is None else unnamed)
     warnings += encryption_warnings(filter(None, map(tx.state.network, made.networks)), tx.state)
     number = record_revision(tx, name, new_id, message=message, author=wanted.author)
     watched = _rollout(tx, name, wanted, former, made, surplus) if is_change else None
@@ -226,6 +251,24 @@ def _deploy_service(
     return update_service(
         tx, found.id, wanted.version, spec, auth, others, outgoing=outgoing, must_start=True
     )
+
+
+def _unnamed(
+    state: ClusterState,
+    name: str,
+    wanted: Deployment,
+    surplus: _Surplus,
+    removed: Iterable[Service],
+) -> list[Service]:
+    """Return the services of the stack that the files do not name, as far as the request tells."""
+    if wanted.named is None:
+        return [*removed, *filter(None, map(state.service, surplus.services))]
+    named = {*wanted.named, *(one.spec.name for one in wanted.services)}
+    return unnamed_services(state, name, named)
+
+
+def _still_writes(one: SecondWriter) -> str:
+    return f"{one}, but the files do not name {one.old.spec.name}: --prune removes it"
 
 
 def _surplus(state: ClusterState, name: str, wanted: Deployment) -> _Surplus:
@@ -343,7 +386,8 @@ def roll_back_stack(
         NotFound: the revision, or an external network of it, does not exist.
         InvalidArgument: a secret or config of it was removed, or a service outside the stack has
             taken a port of it.
-        FailedPrecondition: another network has taken the subnet of a removed one.
+        FailedPrecondition: another network has taken the subnet of a removed one, or the revision
+            is from the middle of a rename, and has two writers.
     """
     check_lease(tx, name, lease)
     stack = stack_object(tx, name, new_id)
@@ -355,6 +399,11 @@ def roll_back_stack(
         tx.update(replace(stack_object(tx, name, new_id), revision=newest))
     revision = find_revision(tx.state, name, number)
     revisions = tx.state.revisions_of(name)
+    if writers := half_renamed(revisions, number):
+        raise FailedPrecondition(
+            f"revision {number} is from the middle of a rename, and its {writers}: roll back to "
+            f"revision {number - 1} before it, or to revision {number + 1} after it"
+        )
     would_go = len(revisions) >= KEPT_REVISIONS and revision.number == revisions[0].number
     if not would_go and has_services(tx.state, name):
         record_revision(tx, name, new_id, message="as it was found", author="")
@@ -374,7 +423,7 @@ def restore_revision(
             port, or a fixed address is outside the subnet of its network.
         FailedPrecondition: another network has taken the subnet of a removed one.
     """
-    former = stack_object(tx, name, new_id).revision
+    found, former = tx.state, stack_object(tx, name, new_id).revision
     replacements = _restore_networks(tx, name, revision.networks)
     specs = [_with_networks(tx.state, spec, replacements) for spec in revision.services]
     present = {service.spec.name: service for service in services_of_stack(tx.state, name)}
@@ -393,6 +442,7 @@ def restore_revision(
         login = revision.login_of(spec.name)
         ids.append(_restore_service(tx, before, spec, login, new_id, released.values(), wanted))
         warnings += service_warnings(tx.state, spec)
+    warnings += change_warnings(found, tx.state, wanted, unnamed_services(found, name, wanted))
     archive_if_empty(tx, name)
     reached = record_revision(tx, name, new_id, message=message, author=author)
     return Deployed(
@@ -422,7 +472,8 @@ def find_revision(state: ClusterState, name: str, number: int) -> StackRevision:
             revisions = revisions[:-1]  # it belongs to the failed one before it
         if len(revisions) < 2:
             raise NotFound(f"stack {name} has no revision before {revisions[-1].number}")
-        return next((one for one in revisions[-2::-1] if not _is_mid_rename(one)), revisions[-2])
+        whole = (one for one in revisions[-2::-1] if not half_renamed(revisions, one.number))
+        return next((one for one in whole if not _is_mid_rename(one)), revisions[-2])
     for revision in revisions:
         if revision.number == number:
             return revision

@@ -116,10 +116,11 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
         if dry_run:
             from stack.cli.diff import show_differences  # other deployments do not need it
 
-            print_warnings(try_stack(client, wanted, prune=stack_options.prune))
+            prune = plan.prune if plan else stack_options.prune
+            print_warnings(try_stack(client, wanted, prune=prune))
             changes_form = "json" if isinstance(output, JsonLines) else "text"
             return show_differences(
-                client, wanted, images, prune=stack_options.prune, out="", form=changes_form
+                client, wanted, images, prune=prune, out="", form=changes_form, is_tried=True
             )
         pinning = StackPinning(msgspec.structs.replace(images, strict=project.strict), client)
         choices = DeployOptions(

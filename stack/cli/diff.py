@@ -19,6 +19,7 @@ from stack.deploy.differences import ObjectChange, changes_of, text_lines
 from stack.deploy.plan import ObservedStack, make_plan
 from stack.deploy.plan_file import plan_file
 from stack.deploy.stack_reader import read_stack
+from stack.deploy.trial import foreseen
 from stack.engine.client import EngineClient
 from stack.engine.payloads import node_name
 from stack.errors import UsageError
@@ -84,8 +85,11 @@ def show_differences(
     prune: bool,
     out: str,
     form: str,
+    is_tried: bool = False,
 ) -> int:
     """Print what a deployment would change; returns the exit code.
+
+    Unless it `is_tried` already, the managers are asked what they would say of it.
 
     Raises:
         UsageError: `out` cannot be written.
@@ -96,6 +100,9 @@ def show_differences(
     changes = _changes(client, pinned, observed, prune=prune)
     unchangeable = (*observed.unchangeable, *observed.other_volumes)
     print_warnings(unchangeable)
+    if not is_tried:
+        steps = make_plan(pinned, observed, prune=prune)
+        print_warnings(foreseen(client, wanted, steps, prune=prune))
     if form == "json":
         say(json.dumps([msgspec.to_builtins(change) for change in changes], indent=2))
     else:

@@ -21,7 +21,7 @@ from stack.console.service_names import add_full_names, find_service
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
-from stack.engine_api.well_known import SCRATCH, VOLUME_LABEL
+from stack.engine_api.well_known import SCRATCH, SHARED, VOLUME_LABEL
 from stack.errors import NotFound, OutOfSequence, StackError, UsageError
 from stack.features.cron.commands import run, runs
 
@@ -98,8 +98,9 @@ def _scale(client: EngineClient, name: str, replicas: int) -> None:
     if "Replicated" not in (spec.get("Mode") or {}):
         raise StackError(f"cannot scale {name}: it is not a replicated service")
     spec["Mode"]["Replicated"] = {"Replicas": replicas}
-    print_warnings(client.update_service(found["ID"], found["Version"]["Index"], spec))
-    if replicas > 1:
+    said = client.update_service(found["ID"], found["Version"]["Index"], spec)
+    print_warnings(said)
+    if replicas > 1 and not any("do not share" in text for text in said):  # as older servers
         print_warnings(
             f"tasks of {name} do not share {volume}: each node has its own, which begins empty. "
             f"If they need the same data, go back: stack service scale {name}=1"
@@ -118,7 +119,7 @@ def _local_volumes(template: Json) -> Iterator[str]:
             and not any(own in name for own in (".Task.", ".Node."))
             and driver.get("Name", "") in {"", "local"}
             and "device" not in (driver.get("Options") or {})
-            and (options.get("Labels") or {}).get(VOLUME_LABEL) != SCRATCH
+            and (options.get("Labels") or {}).get(VOLUME_LABEL) not in {SCRATCH, SHARED}
         ):
             yield name
 

@@ -126,9 +126,10 @@ def apply_at_once(
     )
 
 
-def deployment_request(steps: Iterable[Step], logins: Mapping[str, str]) -> Json:
-    """Return the objects that one request creates and updates."""
-    request: Json = {"Services": []}
+def deployment_request(steps: Sequence[Step], logins: Mapping[str, str]) -> Json:
+    """Return the objects that one request creates and updates, and all services of the files."""
+    named = [one.name for one in steps if one.kind == "service" and one.action != "remove"]
+    request: Json = {"Services": [], "Named": named}
     for step in steps:
         service = {"Spec": step.request, "RegistryAuth": logins.get(step.name, "")}
         match step.action, step.kind:

@@ -17,7 +17,8 @@ not this process lives to see it.  Without it the client judges by the same rule
 
 With `prune`, objects that the files no longer name are removed last, once all services run.  A
 service whose published port another one takes keeps it until then. Where the two cannot run side by
-side, or nobody waits, a server with revisions removes it in the same step as the changes.
+side, or nobody waits, a server with revisions removes it in the same step as the changes. So
+does one whose storage another one takes over; without `prune` the server refuses that.
 """
 
 from __future__ import annotations
@@ -40,19 +41,20 @@ from stack.deploy.plan import (
     Step,
     make_plan,
     outgoing_services,
+    replaced_writers,
     services_to_remove_first,
 )
 from stack.deploy.plan_file import PlanFile, check_plan
 from stack.deploy.poller import Poller
 from stack.deploy.progress import update_state
-from stack.deploy.removal import remove_objects
+from stack.deploy.removal import remove_objects, stop_services
 from stack.deploy.rollout import follow_rollout
 from stack.deploy.stack_reader import adopt, read_stack, superseded_files
 from stack.deploy.trial import try_steps
 from stack.deploy.way_back import add_way_back
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
-from stack.engine_api.rollout_rules import AS_ROLLED_BACK
+from stack.engine_api.rollout_rules import AS_ROLLED_BACK, PRUNED
 from stack.errors import (
     EngineError,
     NotConverged,
@@ -260,6 +262,8 @@ class Deployment:
         """Send the changes, in one step if the server can."""
         is_exact = self._options.plan is not None
         if not lease.is_kept:
+            writers = self._replaced_writers(lease, found)
+            stop_services(self._client, writers, self._options.waiting.timeout_s, self._poller)
             applied = apply(
                 self._client,
                 found.steps,
@@ -286,6 +290,7 @@ class Deployment:
         if lease.can_hand_over and (self._waiting is not None or self._managers_prune):
             outgoing = outgoing_services(found.steps, found.removals)
         first = services_to_remove_first(found.steps, found.removals) - outgoing
+        first |= {one.object_id for one in self._replaced_writers(lease, found)}
         later = [one for one in found.removals if one.object_id not in first]
         applied = apply_at_once(
             self._client,
@@ -299,12 +304,25 @@ class Deployment:
                 "EndLease": ends_lease,
                 "Atomic": self._watch_request(later),
                 "Remove": sorted(first),
+                "Prune": self._prunes,
                 **({"Outgoing": sorted(outgoing)} if outgoing else {}),
             },
         )
         if ends_lease:
             lease.is_held = False  # the server has released it with the deployment
         return applied
+
+    def _replaced_writers(self, lease: StackLease, found: Comparison) -> list[Step]:
+        """Return the writers to remove first where the server does not know them; warn of them."""
+        if lease.can_keep_writers_apart:
+            return []
+        writers = list(replaced_writers(found.steps, found.observed))
+        for step, text in writers:
+            then = f"so {step.name} is removed first"
+            if not self._prunes:
+                then = f"which can destroy a database: --prune removes {step.name}"
+            self._notify(WarningEvent(message=f"{text}, {then}"))
+        return [step for step, _ in writers if self._prunes]
 
     def _watch_request(self, removals: Sequence[Step]) -> Json | None:
         """Return what the managers need to watch the deployment, None if they do not."""
@@ -372,7 +390,7 @@ class Deployment:
             at_once=lease.can_remove,
         )
         if lease.is_kept:
-            request = {"Lease": lease.token, "Author": author(), "Message": "pruned"}
+            request = {"Lease": lease.token, "Author": author(), "Message": PRUNED}
             self._client.deploy_stack(self._wanted.name, request)
 
     def _superseded(self, observed: ObservedStack) -> list[Step]:
@@ -386,7 +404,8 @@ class Deployment:
             return
         with contextlib.suppress(StackError):
             steps = [*found.steps, *found.removals]
-            if refusals := try_steps(self._client, self._described, steps).refusals:
+            verdict = try_steps(self._client, self._described, steps, prune=self._prunes)
+            if refusals := verdict.refusals:
                 text = "\n".join(refusals)
                 if error.status == _FORBIDDEN and str(error) not in text:
                     text += f"\n{error}"  # a trial tells a token less, as it is not audited

@@ -47,6 +47,7 @@ class StackLease:
         self.token = ""  # proves the lease to the server; "" if it keeps no stacks
         self.can_remove = False  # the server removes many objects with one request
         self.can_hand_over = False  # a service can wait for the published port of another
+        self.can_keep_writers_apart = False  # the server finds renamed services by their storage
         self.was_waited_for = False  # another client held the lease first
 
     @classmethod
@@ -73,6 +74,7 @@ class StackLease:
             else:
                 lease.token, lease.can_remove = granted["Token"], granted.get("CanRemove", False)
                 lease.can_hand_over = granted.get("CanHandOver", False)
+                lease.can_keep_writers_apart = granted.get("CanKeepWritersApart", False)
                 lease.is_held = True
                 client.use_lease(lease.token)
                 break

@@ -17,6 +17,7 @@ from stack.deploy.file_versions import base_of, is_version_of, rename_credential
 from stack.deploy.step_images import with_running_images
 from stack.engine.payloads import FileKind, Json, Named, Service
 from stack.engine_api.extensions import dependencies_of, routes_of
+from stack.engine_api.host_paths import may_hold_data, normal_path
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
 from stack.translate.json_members import plain
 from stack.translate.object_names import full_image, pinned_image
@@ -132,6 +133,21 @@ def outgoing_services(steps: Iterable[Step], removals: Iterable[Step]) -> frozen
     return frozenset(found)
 
 
+def replaced_writers(steps: Iterable[Step], observed: ObservedStack) -> Iterator[tuple[Step, str]]:
+    """Yield removals of unnamed services where a named one begins to write, each with a sentence.
+
+    This is for servers that do not find them, as `cluster.commands.second_writers` does.
+    """
+    named = {step.name: step for step in steps if step.kind == "service"}
+    for name, old in observed.services.items():
+        for new in named.values() if name not in named else ():
+            gained = _written(new.request) - _written(new.current.get("Spec", {}))
+            if both := gained & _written(old["Spec"]):
+                text = f"services {name} and {new.name} both write to {min(both)}"
+                yield Step("remove", "service", name, current=old), text
+                break
+
+
 def _exclude_each_other(old: Json, new: Json) -> bool:
     shared = _published(old) & _published(new)
     on_nodes = _published(old, "host") | _published(new, "host")
@@ -140,10 +156,14 @@ def _exclude_each_other(old: Json, new: Json) -> bool:
 
 def _exclusive(spec: Json) -> set[str]:
     """Return the volumes and paths that a service writes to, and its fixed addresses."""
-    mounts = ((spec.get("TaskTemplate") or {}).get("ContainerSpec") or {}).get("Mounts") or ()
     label = (spec.get("Labels") or {}).get(EXTENSION_LABEL, "")
-    written = {one["Source"] for one in mounts if one.get("Source") and not one.get("ReadOnly")}
-    return written | set(re.findall(r'"ipv[46]_address": ?"([^"]+)"', label))
+    return _written(spec) | set(re.findall(r'"ipv[46]_address": ?"([^"]+)"', label))
+
+
+def _written(spec: Json) -> set[str]:
+    mounts = ((spec.get("TaskTemplate") or {}).get("ContainerSpec") or {}).get("Mounts") or ()
+    sources = (one["Source"] for one in mounts if one.get("Source") and not one.get("ReadOnly"))
+    return {one for one in sources if not one.startswith("/") or may_hold_data(normal_path(one))}
 
 
 def _published(spec: Json, mode: str = "") -> set[tuple[int, str]]:

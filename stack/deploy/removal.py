@@ -124,6 +124,20 @@ def remove_objects(
     remove(networks)
 
 
+def stop_services(
+    client: EngineClient, removals: Iterable[Step], timeout_s: float, poller: Poller
+) -> None:
+    """Remove services one by one, and wait until their tasks have ended.
+
+    Raises:
+        TimedOut: tasks were still there when the time was over.
+    """
+    for step in removals:
+        tasks = [task["ID"] for task in client.tasks({"service": step.object_id})]
+        _remove(client, step, is_whole=False)
+        _wait_for_tasks(client, tasks, timeout_s, poller)
+
+
 def _ids_by_kind(steps: Iterable[Step]) -> Json:
     ids: Json = {}
     for step in steps:

@@ -15,7 +15,7 @@ from stack.deploy.file_versions import base_of
 from stack.deploy.plan import Step, make_plan, services_to_remove_first
 from stack.deploy.stack_reader import read_stack
 from stack.engine.client import EngineClient
-from stack.errors import StackError
+from stack.errors import EngineError, StackError
 from stack.translate.stack_spec import StackSpec
 
 _NOT_ASKED = (
@@ -38,19 +38,33 @@ def try_stack(client: EngineClient, wanted: StackSpec, *, prune: bool) -> tuple[
         StackError: they would refuse it, or an external object is missing.
     """
     steps = make_plan(wanted, read_stack(client, wanted), prune=prune)
-    verdict = try_steps(client, wanted, steps)
+    verdict = try_steps(client, wanted, steps, prune=prune)
     if verdict.refusals:
         raise StackError("\n".join(verdict.refusals))
     return verdict.warnings
 
 
-def try_steps(client: EngineClient, wanted: StackSpec, steps: Sequence[Step]) -> Verdict:
+def foreseen(
+    client: EngineClient, wanted: StackSpec, steps: Sequence[Step], *, prune: bool
+) -> list[str]:
+    """Return as warnings all that the managers would say of a plan, if they can be asked."""
+    try:
+        verdict = try_steps(client, wanted, steps, prune=prune)
+    except EngineError:  # a comparison needs fewer rights than a deployment
+        return []
+    refusals = (f"{text} (stack deploy fails)" for text in verdict.refusals)
+    return [*refusals, *(text for text in verdict.warnings if text != _NOT_ASKED)]
+
+
+def try_steps(
+    client: EngineClient, wanted: StackSpec, steps: Sequence[Step], *, prune: bool
+) -> Verdict:
     """Have the managers try the steps of a plan, with its removals."""
     changes = [step for step in steps if step.action in {"create", "update"}]
     if not changes:
         return Verdict()
     first = services_to_remove_first(changes, (one for one in steps if one.action == "remove"))
-    request = {**deployment_request(changes, {}), "Remove": sorted(first)}
+    request = {**deployment_request(steps, {}), "Remove": sorted(first), "Prune": prune}
     answer = client.try_stack(wanted.name, request)
     if answer is None:
         return Verdict(warnings=(_NOT_ASKED,))

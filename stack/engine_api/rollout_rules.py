@@ -63,6 +63,9 @@ ROLLBACK_TO: Final = "rollback to {}"
 AS_ROLLED_BACK: Final = "as rolled back"
 """Message of a revision with what automatic rollbacks have left of the one before."""
 
+PRUNED: Final = "pruned"
+"""Message of a revision without the objects that the files of the one before did not name."""
+
 REJECTED_BY_ENFORCER: Final = "task rejected by constraint enforcer"
 """Message of a task that its node no longer fits; another node may run its replacement."""
 

@@ -36,6 +36,8 @@ class _Deployment(SpecStruct, frozen=True, kw_only=True, gc=False):
     services: tuple[_Service, ...] = ()
     remove: tuple[str, ...] = ()
     outgoing: tuple[str, ...] = ()
+    named: tuple[str, ...] | None = None
+    prune: bool = False
     message: str = ""
     author: str = ""
     lease: str = ""
@@ -94,6 +96,8 @@ def decode_deployment(body: bytes, version: ApiVersion) -> Deployment:
         services=tuple(services),
         giving_way=wanted.remove,
         outgoing=wanted.outgoing,
+        named=wanted.named,
+        prunes=wanted.prune,
         message=wanted.message,
         author=wanted.author,
         lease=wanted.lease,

@@ -228,7 +228,8 @@ async def reserve_stack(api: RequestContext, request: ApiRequest) -> web.StreamR
 
     ``CanRemove`` tells that this leader has `remove_objects`. A client cannot just try: an older
     leader would write into the audit log that it has refused a deploy token. ``CanHandOver`` tells
-    that it knows the member ``Outgoing`` of a deployment.
+    that it knows the member ``Outgoing`` of a deployment, and ``CanKeepWritersApart`` that it knows
+    ``Named`` and ``Prune``.
     """
     store, name = api.store, request.parameter("name")
     wanted = decode_body(await request.body(), LeaseRequest)
@@ -242,7 +243,7 @@ async def reserve_stack(api: RequestContext, request: ApiRequest) -> web.StreamR
             new_id=api.new_id,
         )
     )
-    abilities = {"CanRemove": True, "CanHandOver": True}
+    abilities = {"CanRemove": True, "CanHandOver": True, "CanKeepWritersApart": True}
     return json_response({"Token": lease.token, "Until": rfc3339(lease.until), **abilities})
 
 

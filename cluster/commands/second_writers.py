@@ -1,0 +1,135 @@
+"""Keeps a renamed service from writing to its storage beside the service that it replaces.
+
+The managers see no renames, only a service that begins to write where one writes that the files no
+longer name. `stacks` removes that one in the same transaction, or refuses the deployment; the
+scheduler then lets the new task wait until the old one has stopped.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from typing import Final, NamedTuple
+
+from cluster.errors import FailedPrecondition
+from cluster.locality.storage import Storage, slots_of, uses_of
+from cluster.model.ids import ServiceId
+from cluster.model.meta import Meta
+from cluster.model.service import Service, ServiceSpec
+from cluster.model.stack import StackRevision, stack_of
+from cluster.model.task_state import TaskState
+from cluster.model.volume_mounts import has_own_data, is_single, is_temporary, mounts_of
+from cluster.store.state import ClusterState
+from stack.engine_api.host_paths import may_hold_data, normal_path
+from stack.engine_api.rollout_rules import PRUNED
+
+_COMPARED_SLOTS: Final = 32  # a spec that is not checked yet may ask for any number
+
+
+class SecondWriter(NamedTuple):
+    """Storage that both an `old` and a `new` service write to.
+
+    With `is_new` the latter begins to. With `is_single` one of them expects to be alone there,
+    which global services and several replicas on one name do not.
+    """
+
+    old: Service
+    new: str
+    storage: Storage
+    is_new: bool
+    is_single: bool
+
+    def __str__(self) -> str:
+        """Say it to users."""
+        return f"services {self.old.spec.name} and {self.new} both write to {self.storage}"
+
+
+def second_writers(
+    state: ClusterState, unnamed: Iterable[Service], specs: Iterable[ServiceSpec]
+) -> Iterator[SecondWriter]:
+    """Yield where services with these specs would write beside one that the files do not name."""
+    writing = [(one, written_by(one)) for one in unnamed if not _has_ended(state, one)]
+    for spec in specs if writing else ():
+        present = state.service_by_name(spec.name)
+        known = written_by(present) if present is not None else {}
+        for storage, is_alone in written_by(_with(spec, present)).items():
+            for old, written in writing:
+                if same := next(filter(storage.overlaps, written), None):
+                    is_new = not any(map(storage.overlaps, known))
+                    yield SecondWriter(old, spec.name, storage, is_new, is_alone or written[same])
+
+
+def check_second_writers(found: Iterable[SecondWriter], name: str) -> None:
+    """Refuse to let the service of this name begin to write where another one must be alone.
+
+    Raises:
+        FailedPrecondition: it would.
+    """
+    for one in found:
+        if one.new == name and one.is_new and one.is_single:
+            old = one.old.spec.name
+            raise FailedPrecondition(
+                f"service {old}, which the files do not name, still writes to {one.storage}, and "
+                f"two writers can destroy a database: add --prune to remove {old} first, or name "
+                "both services in the files"
+            ).at("TaskTemplate.ContainerSpec.Mounts")
+
+
+def half_renamed(revisions: Sequence[StackRevision], number: int) -> str:
+    """Return the two writers of a revision from the middle of a rename; "" for any other.
+
+    Earlier releases started the new service, recorded that, and only then pruned the old one.
+    """
+    by_number = {one.number: one for one in revisions}
+    former, revision, after = (by_number.get(number + step) for step in (-1, 0, 1))
+    if former is None or revision is None or after is None or after.message != PRUNED:
+        return ""
+    kept = {spec.name for spec in after.services}
+    known = {spec.name: written_by(_with(spec)) for spec in former.services}
+    pruned = {name: written for name, written in known.items() if name not in kept}
+    for spec in (one for one in revision.services if one.name in kept):
+        for storage in written_by(_with(spec)).keys() - known.get(spec.name, {}).keys():
+            for old in (one.name for one in revision.services if one.name in pruned):
+                if any(map(storage.overlaps, pruned[old])):
+                    return f"services {old} and {spec.name} both write to {storage}"
+    return ""
+
+
+def written_by(service: Service) -> dict[Storage, bool]:
+    """Return the lasting storage that a service writes to, and whether it expects to be alone.
+
+    Beyond what it keeps on a node, that is what all nodes have: network file systems, and paths
+    that are the same everywhere. A service without replicas writes nothing.
+    """
+    spec, found = service.spec, {}
+    if spec.mode_name == "replicated" and not spec.replicas:
+        return {}
+    is_one = is_single(spec) and not spec.is_global
+    for mount in mounts_of(spec.task_template):
+        if mount.read_only or not mount.source or "{{" in mount.source:
+            continue
+        if mount.type == "bind" and may_hold_data(path := normal_path(mount.source)):
+            found[Storage("path", path, stack_of(spec.labels))] = is_one
+        elif mount.type == "volume" and not has_own_data(mount) and not is_temporary(mount):
+            found[Storage("volume", mount.source)] = is_one
+    slots = slots_of(service)[:_COMPARED_SLOTS]
+    for use in (use for slot in slots for use in uses_of(service, slot)):
+        if use.is_written and use.storage.kind != "temporary":
+            found[use.storage] = use.is_binding
+    return found
+
+
+def unnamed_services(state: ClusterState, stack: str, named: Collection[str]) -> list[Service]:
+    """Return the services of a stack that have none of these names."""
+    return [one for one in state.services.find("stack", stack) if one.spec.name not in named]
+
+
+def _has_ended(state: ClusterState, service: Service) -> bool:
+    """Whether a service has completed, and nothing starts it again."""
+    tasks = state.tasks_of_service(service.id)
+    is_done = any(task.status.state is TaskState.COMPLETE for task in tasks)
+    return is_done and service.timetable is None and not any(task.is_active for task in tasks)
+
+
+def _with(spec: ServiceSpec, present: Service | None = None) -> Service:
+    service_id = present.id if present is not None else ServiceId("new")
+    return Service(id=service_id, meta=Meta(), spec=spec, spec_version=0)

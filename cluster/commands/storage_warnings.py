@@ -1,0 +1,159 @@
+"""Warns where a service will not find the data that its user expects.
+
+`spec_warnings` follow from a spec alone, and `change_warnings` from what it replaces. Deployments,
+rollbacks and changes of single services return both; `second_writers` has what is refused.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+
+from cluster.commands.second_writers import written_by
+from cluster.locality.homes import homes_of
+from cluster.locality.places import VolumePlaces
+from cluster.locality.storage import Storage, Use, storage_map, uses_of
+from cluster.model.constraint import node_fits
+from cluster.model.container import ContainerSpec
+from cluster.model.service import Service, ServiceSpec
+from cluster.model.stack import stack_of
+from cluster.model.units import Timestamp
+from cluster.model.volume_mounts import is_single, mounts_of
+from cluster.orchestrator.outdated_tasks import OutdatedCheck
+from cluster.store.state import ClusterState
+
+
+def spec_warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
+    """Yield a sentence for each way in which storage keeps a stored spec from doing as it says."""
+    service = state.service_by_name(spec.name)
+    if service is None or spec.is_global or not mounts_of(spec.task_template):
+        return
+    uses = list(uses_of(service))
+    if not is_single(spec) and not _is_pinned(state, spec):
+        for use in (one for one in uses if one.storage.kind == "volume" and not one.is_binding):
+            yield (
+                f"the tasks of service {spec.name} do not share {use.storage}: each node has its "
+                "own, which begins empty. If they need the same data, run one task, or keep all on "
+                "one node with `x-stack: {shared: true}` at the volume"
+            )
+    policies = (spec.update_config, spec.rollback_config)
+    is_start_first = any(one is not None and one.order == "start-first" for one in policies)
+    if is_start_first and VolumePlaces(state, Timestamp(0)).has_one_writer(service):
+        names = dict.fromkeys(str(one.storage) for one in uses if one.is_binding)
+        yield (
+            f"service {spec.name} is updated stop-first, with a gap, although it asks for "
+            f"start-first: two tasks must not use its data ({', '.join(names)}) at once. If they "
+            "may, as with uploads, use a volume with `x-stack: {shared: true}`"
+        )
+
+
+def change_warnings(
+    before: ClusterState,
+    state: ClusterState,
+    names: Iterable[str],
+    unnamed: Collection[Service] | None = None,
+) -> Iterator[str]:
+    """Yield a sentence for each mount with which the named services get other data than `before`.
+
+    A new service may replace one of the `unnamed` ones, which the files or the revision do not
+    have. If those are unknown, it may be a second copy of any service of its stack.
+    """
+    for service in filter(None, map(state.service_by_name, names)):
+        former = before.service_by_name(service.spec.name)
+        if not mounts_of(service.spec.task_template) or (former and former.spec == service.spec):
+            continue
+        yield from _anonymous_volumes(state, service, former)
+        for old in [former] if former is not None else unnamed or ():
+            yield from _replaced_storage(state, service, old)
+        yield from _other_writers(state, service, former, knows_files=unnamed is not None)
+
+
+def _anonymous_volumes(
+    state: ClusterState, service: Service, former: Service | None
+) -> Iterator[str]:
+    name, had = service.spec.name, _anonymous_targets(former)
+    is_outdated = OutdatedCheck(state, service)
+    tasks = state.tasks_of_service(service.id) if had else ()
+    is_replaced = any(task.is_serving and is_outdated(task) for task in tasks)
+    for target in _anonymous_targets(service):
+        if target not in had or is_replaced:
+            when = "this update" if target in had else "each update and restart"
+            yield (
+                f"service {name} has a volume without a name at {target}, so {when} starts it "
+                f"with an empty one: to keep its data, name the volume, as in `data:{target}`"
+            )
+    for target, use in _by_target(service).items() if is_replaced else ():
+        if target in had:
+            yield (
+                f"service {name} gets {use.storage} at {target}: the data of the volume without "
+                "a name that it had there is not copied"
+            )
+
+
+def _replaced_storage(state: ClusterState, service: Service, old: Service) -> Iterator[str]:
+    """Name storage that takes the place of other storage, at its target or instead of it."""
+    had, has = _by_target(old), _by_target(service)
+    kept, known = {use.storage for use in has.values()}, {use.storage for use in had.values()}
+    left = {
+        target: use.storage
+        for target, use in had.items()
+        if use.is_written and use.storage not in kept and _may_have_data(state, use.storage)
+    }
+    elsewhere = [one for target, one in left.items() if target not in has and old.id == service.id]
+    for target, new in ((target, use.storage) for target, use in has.items()):
+        is_empty = new not in known and not _may_have_data(state, new)
+        former = left.get(target) or (elsewhere[0] if elsewhere and is_empty else None)
+        if former is None:
+            continue
+        gets = f"starts with an empty {new}" if is_empty else f"gets {new}"
+        owner = "" if old.id == service.id else f" of service {old.spec.name}"
+        text = f"service {service.spec.name} {gets} at {target}; the data{owner} stays in {former}"
+        if is_empty and former.kind == "volume":
+            source = next(use.mount.source for use in had.values() if use.storage == former)
+            text += f". To go on with that, set `name: {source}` at the volume"
+        yield text
+
+
+def _other_writers(
+    state: ClusterState, service: Service, former: Service | None, *, knows_files: bool
+) -> Iterator[str]:
+    """Name the storage that a service begins to write to, beside one that it may not know of."""
+    name, stack = service.spec.name, stack_of(service.spec.labels)
+    known = written_by(former) if former is not None else {}
+    for storage in (one for one in written_by(service) if one not in known):
+        for other in storage_map(state).group_of(storage).services:
+            is_outside = stack_of(other.spec.labels) != stack
+            is_suspect = is_outside or (not knows_files and _program(other) == _program(service))
+            if is_suspect and other.id != service.id and storage in written_by(other):
+                # a deploy token must not learn the names of others
+                who = "a service of another stack" if is_outside else f"service {other.spec.name}"
+                yield (
+                    f"service {name} writes to {storage}, and so does {who}: two writers can "
+                    "destroy a database. If one replaces the other, remove the old one"
+                )
+
+
+def _program(service: Service) -> object:
+    container = service.spec.task_template.container_spec or ContainerSpec()
+    return container.image.partition("@")[0], container.command, container.args
+
+
+def _by_target(service: Service) -> Mapping[str, Use]:
+    return {use.mount.target: use for use in uses_of(service) if use.storage.kind != "temporary"}
+
+
+def _anonymous_targets(service: Service | None) -> list[str]:
+    mounts = mounts_of(service.spec.task_template) if service is not None else ()
+    return [one.target for one in mounts if one.type == "volume" and not one.source]
+
+
+def _may_have_data(state: ClusterState, storage: Storage) -> bool:
+    """Whether storage exists on some node; nodes do not report paths."""
+    if storage.kind == "path" or storage.name in homes_of(state):
+        return True
+    return any(one.name == storage.name for node in state.nodes for one in node.volumes or ())
+
+
+def _is_pinned(state: ClusterState, spec: ServiceSpec) -> bool:
+    placement = spec.task_template.placement
+    constraints = placement.constraints if placement is not None else ()
+    return bool(constraints) and sum(node_fits(constraints, node) for node in state.nodes) == 1

@@ -1,0 +1,110 @@
+"""Deployments, rollbacks and updates say where a service will not find its data."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from cluster.commands.services import create_service, roll_back_service, update_service
+from cluster.model.container import Mount
+from cluster.model.placement import Placement
+from cluster.model.service import GlobalMode, ServiceMode, UpdateConfig
+from tests.support.builders import counting_ids
+from tests.unit.cluster.commands.storage_steps import Shop, bind, mounting, volume
+
+START_FIRST = UpdateConfig(order="start-first")
+ANONYMOUS = Mount(type="volume", target="/data")
+
+
+@pytest.mark.parametrize(
+    ("mount", "warns"),
+    [
+        (volume(), True),
+        (volume(read_only=True), True),
+        (volume(role="shared"), False),
+        (volume("tmp", role="scratch"), False),
+        (volume("data-{{.Task.Slot}}"), False),
+        (volume("data-{{.Node.Hostname}}"), False),
+    ],
+)
+def test_replicas_on_one_volume_name(mount: Mount, warns: bool) -> None:
+    said = Shop().files(mounting("web", mount, replicas=2))
+    assert ("the tasks of service web do not share volume data" in said) == bool(said) == warns
+
+
+def test_replicas_on_one_node_and_global_services_get_no_warning() -> None:
+    web = mounting("web", volume(), replicas=2)
+    pinned = replace(web.task_template, placement=Placement(constraints=("node.hostname==n1",)))
+    everywhere = mounting("agent", volume(), mode=ServiceMode(global_=GlobalMode()))
+    assert Shop().files(replace(web, task_template=pinned), everywhere) == ""
+
+
+@pytest.mark.parametrize(
+    ("mount", "warns"),
+    [(volume(), True), (volume(role="shared"), False), (volume("tmp", role="scratch"), False)],
+)
+def test_start_first_that_is_overridden(mount: Mount, warns: bool) -> None:
+    said = Shop().files(mounting("web", mount, update_config=START_FIRST))
+    assert ("service web is updated stop-first" in said) == bool(said) == warns
+
+
+@pytest.mark.parametrize(
+    "new",
+    [
+        mounting("db", volume("rows")),
+        mounting("db", volume("rows", "/var/lib/rows")),
+        mounting("db", volume("data-{{.Task.Slot}}")),
+        mounting("pg", volume("rows")),
+    ],
+)
+def test_a_renamed_volume_starts_empty(new) -> None:
+    shop = Shop()
+    shop.files(mounting("db", volume()))
+    said = shop.files(new, prunes=True)
+    assert f"service {new.name} starts with an empty volume" in said
+    assert "stays in volume data. To go on with that, set `name: data` at the volume" in said
+
+
+def test_a_path_that_becomes_a_volume_starts_empty() -> None:
+    shop = Shop()
+    shop.files(mounting("db", bind("/srv/db")))
+    said = shop.files(mounting("db", volume("rows")))
+    assert said.endswith("an empty volume rows at /data; the data stays in path /srv/db")
+
+
+@pytest.mark.parametrize(
+    "mounts", [(volume(), volume("logs", "/logs")), (volume(target="/other"),), ()]
+)
+def test_other_changes_of_mounts_get_no_warning(mounts: tuple[Mount, ...]) -> None:
+    shop = Shop()
+    shop.files(mounting("db", volume()))
+    assert shop.files(mounting("db", *mounts)) == ""
+
+
+def test_rollbacks_and_updates_of_one_service_say_what_stays_behind() -> None:
+    shop = Shop()
+    shop.files(mounting("db", bind("/srv/db")))
+    shop.files(mounting("db", volume()))
+    behind = "service db gets path /srv/db at /data; the data stays in volume data"
+    assert shop.roll_back().warnings == (behind,)
+    updated = shop(update_service, "db", shop.service("db").meta.version, mounting("db", volume()))
+    assert "the data stays in path /srv/db" in updated.warnings[0]
+    assert shop(roll_back_service, "db", shop.service("db").meta.version).warnings == (behind,)
+
+
+def test_an_anonymous_volume_is_named_at_first_and_when_its_task_is_replaced() -> None:
+    shop = Shop()
+    assert "so each update and restart starts it" in shop.files(mounting("db", ANONYMOUS))
+    shop.run("db")
+    assert shop.files(mounting("db", ANONYMOUS, replicas=2)) == ""
+    said = shop.files(mounting("db", ANONYMOUS, image="i:2"))
+    assert "a volume without a name at /data, so this update starts it with an empty one" in said
+    assert "is not copied" in shop.files(mounting("db", volume("rows")))
+
+
+def test_a_writer_of_another_stack_is_mentioned_without_its_name() -> None:
+    shop = Shop()
+    shop(create_service, mounting("hidden", volume(), labels={}), counting_ids("s"))
+    said = shop.files(mounting("db", volume(), image="other"))
+    assert "service db writes to volume data, and so does a service of another stack" in said
+    assert "hidden" not in said
