@@ -45,12 +45,13 @@ def _against_sharing(spec: ServiceSpec, mount: Mount) -> str:
             f"service {spec.name} is global, and a shared volume is on one node: run it with"
             " replicas, or give it a volume that is not shared"
         )
-    placement, tasks = spec.task_template.placement, spec.replicas
-    if placement is not None and not spec.is_job and 0 < placement.max_replicas < tasks:
-        return (
-            f"all {tasks} tasks of service {spec.name} run on the node of this volume, but"
-            f" max_replicas_per_node allows {placement.max_replicas}: remove that limit"
-        )
+    placement, tasks = spec.task_template.placement, 1 if spec.is_job else spec.replicas
+    text = f"all {tasks} tasks of service {spec.name} run on the node of this volume, but"
+    if placement is not None and 0 < placement.max_replicas < tasks:
+        return f"{text} max_replicas_per_node allows {placement.max_replicas}: remove that limit"
+    for port in spec.endpoint_spec.ports if spec.endpoint_spec and tasks > 1 else ():
+        if port.publish_mode == "host" and port.published_port:
+            return f"{text} only one can have port {port.published_port}: remove its mode host"
     return ""
 
 

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Iterator
 
 from msgspec.structs import replace
 
+from stack.check.kept_storage import kept_storage
 from stack.check.project import Place, Project, relative_mounts
 from stack.check.refusals import refusals, unfollowed_schedules
 from stack.check.rule import Finding, Severity
@@ -60,6 +61,7 @@ def check(
     findings: list[Finding] = []
     written = _tree(lambda: merged_tree(source, stack))
     tree = _tree(lambda: resolve(source, Options(stack=stack, profiles=profiles)).root) or written
+    project: Project | None = None
     if tree is not None:
         project = Project(
             tree,
@@ -77,7 +79,7 @@ def check(
         findings.append(refusal)
     else:
         findings += map(of_notice, loaded.notices)
-        findings += _of_translation(loaded, tuple(findings))
+        findings += _of_translation(loaded, project, tuple(findings))
     findings += _of_specification(source, refusal)
     if tree is not None:
         findings = [placed(finding, tree) for finding in findings]
@@ -128,7 +130,9 @@ def _tree(make: Callable[[], Mapping | None]) -> Mapping | None:
         return None
 
 
-def _of_translation(loaded: Loaded, known: Iterable[Finding]) -> Iterator[Finding]:
+def _of_translation(
+    loaded: Loaded, project: Project | None, known: Iterable[Finding]
+) -> Iterator[Finding]:
     """The errors and warnings of the translation, and what the managers would refuse of its result.
 
     Errors that are `known` from the rules of ``stack check`` are not repeated.
@@ -141,6 +145,7 @@ def _of_translation(loaded: Loaded, known: Iterable[Finding]) -> Iterator[Findin
     yield from (
         of_loader(NOT_APPLIED, note, ()) for note in (*wanted.notes, *unfollowed_schedules(wanted))
     )
+    yield from kept_storage(project, wanted) if project is not None else ()
     said = {(one.rule, one.path) for one in known}
     for refusal in refusals(wanted):
         path = refusal.place.path.removesuffix(".published")

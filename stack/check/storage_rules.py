@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 from stack.check.project import Part, Project, ServicePart
 from stack.check.proxy_rules import OF_STACKD, proxy_of
-from stack.check.rule import Found, RuleTable, Severity
+from stack.check.rule import Found, Rule, RuleTable, Severity
 from stack.errors import ComposeError
 
 _OF_THE_SYSTEM = ("/etc/localtime", "/etc/timezone", "/proc", "/sys", "/dev", "/run/udev")
@@ -17,7 +17,6 @@ _ON_MANAGERS = (
     f"mount the directory {OF_STACKD}:{OF_STACKD}, keep the service on managers "
     "(deploy.placement.constraints: [node.role == manager]), and"
 )
-_OF_ONE_TASK = (".Task.", ".Node.")  # in templates, such as {{.Task.Slot}}
 _OF_CODE = frozenset(("app", "code", "docker-entrypoint-initdb.d", "migrations", "scripts", "src"))
 
 RULES = RuleTable()
@@ -39,9 +38,13 @@ def _mounts(project: Project, kind: str) -> Iterator[tuple[ServicePart, Part, st
 )
 def _bind_relative(project: Project) -> Found:
     for _, mount, source in _mounts(project, "bind"):
-        if project.is_relative(source, mount.place):
+        if project.is_relative(source, mount.place) and not _is_on_all_nodes(mount):
             text = f"{source} is a path on this machine, which other nodes do not have"
             yield mount.place, text, _instead_of_path(project, source, mount)
+
+
+def _is_on_all_nodes(mount: Part) -> bool:
+    return mount.below("x-stack").is_true("same_on_all_nodes")
 
 
 def _instead_of_path(project: Project, source: str, mount: Part) -> str:
@@ -75,14 +78,17 @@ def _instead_of_path(project: Project, source: str, mount: Part) -> str:
     "bind-absolute",
     Severity.WARNING,
     "Bind mount of a path on the node",
-    "Tasks are rejected on nodes without the path; the content differs between nodes.",
-    "use a named volume, or keep the service on nodes that have the path: "
-    "deploy.placement.constraints",
+    "Tasks are rejected on nodes without the path, and its content differs between nodes. A single "
+    "task that may write to it stays on the node where it first ran.",
+    "use a named volume, or keep the service on the node that has the path with "
+    "deploy.placement.constraints; if all nodes have the same files there, add "
+    "x-stack: {same_on_all_nodes: true} to the mount",
 )
 def _bind_absolute(project: Project) -> Found:
     for _, mount, source in _mounts(project, "bind"):
-        if not project.is_relative(source, mount.place) and not _is_known(source):
-            text = f"{source} must exist on every node that may run a task"
+        is_safe = _is_known(source) or _is_on_all_nodes(mount)
+        if not project.is_relative(source, mount.place) and not is_safe:
+            text = f"{source} is a path on the task's node, which may lack it or have other files"
             if mount.below("bind").is_true("create_host_path"):
                 text += ": it is not created there, as docker compose does (create_host_path)"
             yield mount.place, text
@@ -92,7 +98,9 @@ def _bind_absolute(project: Project) -> Found:
         is_path = device.startswith("/") and not project.is_relative(device, place)
         is_bind = not {"bind", "rbind"}.isdisjoint(options.text("o").split(","))
         if is_path and is_bind and not service.is_pinned and not _is_known(device):
-            yield place, f"{device} must exist on every node that may run a task"
+            text = f"{device} is a path on the task's node, and keeps no task with its data"
+            instead = "use a named volume without a device, or add deploy.placement.constraints"
+            yield place, text, instead
 
 
 def _volume(project: Project, key: str) -> Part:
@@ -126,48 +134,39 @@ def _engine_socket(project: Project) -> Found:
             yield mount.place, text
 
 
-@RULES.add(
+VOLUME_REPLICAS = Rule(
     "volume-replicas",
     Severity.WARNING,
     "Local volume with several tasks",
     "Each node creates its own volume with the local driver; they share nothing.",
-    "use a network file system (driver_opts with type nfs), keep the data in a service with one "
-    "task, or give each task its own: name: 'data-{{.Task.Slot}}'",
+    "keep all tasks on one node with x-stack: {shared: true} at the volume, use a network file "
+    "system (driver_opts with type nfs), or give each task its own: name: 'data-{{.Task.Slot}}'",
 )
-def _volume_replicas(project: Project) -> Found:
-    for service, mount, source in _mounts(project, "volume"):
-        if service.is_many and source and _is_local(project, source):
-            text = f"{service.tasks} of {service.name} do not share {source}: each node has its own"
-            yield mount.place, text
-
-
-@RULES.add(
+VOLUME_MOVES = Rule(
     "volume-moves",
     Severity.NOTE,
-    "Local volume of a service with one task",
+    "Local volume that keeps a service on its node",
     "The data is on one node. If that fails, the task waits for it instead of starting empty.",
     "move the data with stack volume move, use a network file system, or let the service begin "
     "with an empty volume: x-stack: {scratch: true}",
 )
-def _volume_moves(project: Project) -> Found:
-    for service, mount, source in _mounts(project, "volume"):
-        if service.is_many or service.is_pinned or not source:
-            continue
-        if _is_local(project, source):
-            text = f"{service.name} waits while the node with the data in {source} is away"
-            yield mount.place, text
-
-
-def _is_local(project: Project, key: str) -> bool:
-    """Whether a volume has one name for all tasks, and its data in the engine's own directory."""
-    volume = _volume(project, key)
-    if any(own in volume.text("name") for own in _OF_ONE_TASK):
-        return False
-    if volume.below("driver_opts").has("device"):  # the user decides what nodes share
-        return False
-    if volume.below("x-stack").text("scratch") == "true":
-        return False
-    return volume.text("driver") in {"", "local"} and not volume.has("x-cluster-spec")
+STORAGE_GROUP = Rule(
+    "storage-group",
+    Severity.NOTE,
+    "Services that storage keeps on one node",
+    "Services that share a volume or a writable bind mount, also through others, run on one node.",
+    "nothing, if one node has room for them all; otherwise use a network file system",
+)
+STORAGE_APART = Rule(
+    "storage-apart",
+    Severity.WARNING,
+    "Services that share storage but no node",
+    "Their placement constraints exclude each other, so one waits, or they do not see each other's "
+    "files.",
+    "give them constraints that one node satisfies, or use a network file system",
+)
+# `kept_storage` applies these.
+RULES += (VOLUME_REPLICAS, VOLUME_MOVES, STORAGE_GROUP, STORAGE_APART)
 
 
 @RULES.add(

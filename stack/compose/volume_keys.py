@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import contextlib
+from collections.abc import Mapping
 from typing import Any, Final
 
+import msgspec
+
 from stack.compose.reader import Reader
-from stack.engine_api.backup_policy import FORMER_KEYS, BackupPolicy
-from stack.engine_api.well_known import SCRATCH, SHARED
+from stack.engine_api.backup_policy import FORMER_KEYS, BackupPolicy, policy_in
+from stack.engine_api.well_known import SCRATCH, SHARED, VOLUME_LABEL
 
 _ROLES: Final = (SCRATCH, SHARED)
 _SAME: Final = "same_on_all_nodes"
@@ -33,6 +37,17 @@ def volume_keys(volume: Reader) -> tuple[str, BackupPolicy]:
         problem = "keeps the data on one node, and scratch gives it up: keep only one of them"
         raise reader.fail(SHARED, problem)
     return "".join(roles), policy
+
+
+def keys_of_labels(labels: Mapping[str, str]) -> dict[str, Any]:
+    """Return the keys that give a mount these labels: the reverse of `volume_keys`."""
+    keys: dict[str, Any] = {role: True for role in _ROLES if labels.get(VOLUME_LABEL) == role}
+    with contextlib.suppress(msgspec.DecodeError):  # no backups are made of such a volume
+        policy, usual = policy_in(labels), BackupPolicy()
+        for key, member in _MEMBERS.items():
+            if (value := getattr(policy, member)) != getattr(usual, member):
+                keys[key] = f"{value}s" if member.endswith(_DURATIONS) else value
+    return {key: list(one) if isinstance(one, tuple) else one for key, one in keys.items()}
 
 
 def is_same_on_all_nodes(mount: Reader) -> bool:

@@ -71,8 +71,8 @@ def way_out(name: str) -> str:
     """Return what a user can do about a volume with other options."""
     return (
         "a volume keeps the options that it was made with: give it another name, or remove its "
-        f"services, run 'stack volume rm {name}' and deploy again. That deletes data in the "
-        "engine's own directory, but none on a device"
+        f"services, save its data with 'stack volume save {name} -o FILE' unless that is on a "
+        f"device, run 'stack volume rm {name}' and deploy again"
     )
 
 

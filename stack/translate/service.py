@@ -22,13 +22,15 @@ def service_spec(compose: Compose, service: Service, linked_as: Sequence[str] = 
     ``docker stack deploy`` sends the same for what it knows of the same file.
     """
     deploy = service.deploy
+    containers = (service, *(step.container for step in service.pre_start))
+    same = (one.source for each in containers for one in each.mounts if one.is_same_on_all_nodes)
     spec = {
         "Name": scoped(compose.name, service.name),
         "Labels": {
             **labelled(compose.name, deploy.labels),
             IMAGE_LABEL: service.image,
             **extension_label(compose, service),
-            **same_paths_labels(one.source for one in service.mounts if one.is_same_on_all_nodes),
+            **same_paths_labels(same),
         },
         "TaskTemplate": _task_template(compose, service, linked_as),
         "Mode": _mode(deploy),

@@ -223,7 +223,9 @@ def _notes(spec: Json, container: Json) -> Iterator[str]:
     for mount in container.get("Mounts") or ():
         if (mount.get("TmpfsOptions") or {}).get("Options"):
             yield f"options of the tmpfs at {mount['Target']} are not in the file"
-    others = sorted(set(_beyond_the_api(spec)) - {"http", "ports", *_SAME_IN_FILES})
+    others = sorted(
+        set(_beyond_the_api(spec)) - {"http", "ports", "shared_volumes", *_SAME_IN_FILES}
+    )
     if others:
         yield f"settings of Stackyard's own label are not in the file: {', '.join(others)}"
 

@@ -8,12 +8,15 @@ file.  A ``$`` in a value is escaped.
 from __future__ import annotations
 
 import base64
+import contextlib
 from collections.abc import Collection, Iterable, Mapping
 
 import msgspec
 
 from stack.compose.render import escaped
+from stack.compose.volume_keys import keys_of_labels
 from stack.engine.payloads import Json, Named, Network
+from stack.engine_api.host_paths import normal_path, same_paths_in
 from stack.engine_api.well_known import IMAGE_LABEL, NAMESPACE_LABEL
 from stack.translate.json_members import without_empty
 from stack.translate.service_to_compose import mount_entry, service_entry
@@ -88,7 +91,7 @@ class _Writer:
             references = [self._reference(kind, one) for one in container.get(f"{kind}s") or ()]
             if references:
                 entry[f"{kind.lower()}s"] = references
-        mounts = [self._mount(one) for one in container.get("Mounts") or ()]
+        mounts = [self._mount(one, spec) for one in container.get("Mounts") or ()]
         if mounts:
             entry["volumes"] = mounts
         return entry
@@ -180,8 +183,11 @@ class _Writer:
             }
         )
 
-    def _mount(self, mount: Json) -> Json:
+    def _mount(self, mount: Json, spec: Json) -> Json:
         entry = mount_entry(mount)
+        with contextlib.suppress(msgspec.DecodeError):  # earlier releases have stored any label
+            if normal_path(mount.get("Source", "")) in same_paths_in(spec.get("Labels")):
+                entry |= {"x-stack": {"same_on_all_nodes": True}} if mount["Type"] == "bind" else {}
         if mount["Type"] == "volume" and "source" in entry:
             name = entry["source"]
             entry["source"] = key = self.key(name)
@@ -196,6 +202,7 @@ class _Writer:
             )
             if self._stack and not driver and NAMESPACE_LABEL not in (said.get("Labels") or {}):
                 volume = {"external": True, "name": name}
+            volume |= without_empty({"x-stack": keys_of_labels(said.get("Labels") or {})})
             if labels := _own(said.get("Labels")):
                 entry.setdefault("volume", {})["labels"] = labels
             self.sections["volumes"][key] = volume or None

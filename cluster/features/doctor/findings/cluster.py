@@ -21,10 +21,8 @@ from cluster.dispatcher.node_queries import Response
 from cluster.features.doctor.findings.encryption import encryption_findings
 from cluster.features.doctor.findings.limits import limit_findings
 from cluster.features.doctor.findings.open_ports import firewall_findings, open_ports
-from cluster.features.doctor.findings.services import (
-    mount_findings,
-    service_findings,
-)
+from cluster.features.doctor.findings.services import service_findings
+from cluster.features.doctor.findings.storage import storage_findings
 from cluster.model.address_family import ONE_FAMILY, family_of
 from cluster.model.diagnosis import (
     FIREWALL_CLOSED,
@@ -165,7 +163,7 @@ def findings(
             found += _absence(node, state, now, responds=hosts.get(node.id))
     found += _versions(state)
     found += service_findings(state, now)
-    found += mount_findings(state)
+    found += storage_findings(state)
     found += limit_findings(state, responses)
     found += encryption_findings(state)
     networks = {node_id: one.content.network for node_id, one in responses.items()}

@@ -1,4 +1,4 @@
-"""Finds services whose tasks do not run or fail again and again, and volumes that they miss; pure.
+"""Finds services whose tasks do not run or fail again and again; pure.
 
 `diagnosis` adds these findings to those about nodes. A service is judged by the rules for
 deployments (`cluster.orchestrator.rollout_outcome`), as if it had been deployed ten minutes ago.
@@ -9,8 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from cluster.locality.mount_conflicts import other_options, other_writers
-from cluster.model.diagnosis import Finding, Severity, finding
+from cluster.model.diagnosis import Finding, Severity
 from cluster.model.hooks import IS_RUNNING
 from cluster.model.ids import NodeId, TaskId
 from cluster.model.stack import Rollout, stack_of
@@ -24,7 +23,6 @@ from stack.engine_api.rollout_rules import (
     ServiceFacts,
     TaskFacts,
 )
-from stack.engine_api.volume_options import way_out
 from stack.engine_api.well_known import FREE_SPACE
 
 MINUTES: Final = 10
@@ -71,19 +69,6 @@ def service_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
             text = f"a task has failed {facts.crashes} times within {MINUTES} minutes"
             text += _reason(facts.failed)
             yield _finding(state, facts, "warning", text, _remedy(facts, text), facts.failed)
-
-
-def mount_findings(state: ClusterState) -> Iterator[Finding]:
-    """Yield volumes that have other options than a service asks for, or a second writer."""
-    for service in state.services:
-        for one in other_options(state, service.spec):
-            name = one.mount.source
-            text = f"volume {name} has {one.text}, which service {service.spec.name} asks for"
-            severity: Severity = "error" if one.is_other_data else "warning"
-            yield finding(severity, "volumes", one.node, text, way_out(name))
-        if service.spec.is_global or service.spec.replicas:
-            for node, text, remedy in other_writers(state, service.spec):
-                yield finding("warning", "volumes", node, text, remedy)
 
 
 def _not_running(state: ClusterState, facts: ServiceFacts) -> Iterator[Finding]:

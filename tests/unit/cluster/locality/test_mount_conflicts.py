@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from cluster.commands.services import create_service, update_service
 from cluster.errors import FailedPrecondition
-from cluster.features.doctor.findings.services import mount_findings
+from cluster.features.doctor.findings.storage import mount_findings
 from cluster.model.container import ContainerSpec, Driver, Mount, VolumeOptions
 from cluster.model.node import Node
 from cluster.model.placement import Placement

@@ -196,6 +196,13 @@ REFUSED = [
     volume("x-stack", "a lasting name", "x-stack: {backups: 1} #!\n    name: 'd-{{.Node.ID}}'"),
     volume("x-stack", "own driver or device", "x-stack: {backups: 1} #!\n    driver: far"),
     Slip("volumes.data.x-stack", "on each of its nodes", "volumes: [data:/d]\ndeploy: {mode: global}\n--\nvolumes:\n  data:\n    x-stack: {backups: 1} #!"),
+    volume("x-stack.shared", "one name for all tasks", "x-stack: {shared: true} #!\n    name: 'd-{{.Task.Slot}}'"),
+    volume("x-stack.shared", "own driver or device", "x-stack: {shared: true} #!\n    driver: far"),
+    Slip("volumes.data.x-stack.shared", "is global", "volumes: [data:/d]\ndeploy: {mode: global}\n--\nvolumes:\n  data:\n    x-stack: {shared: true} #!"),
+    Slip("volumes.data.x-stack.shared", "allows 1", "volumes: [data:/d]\ndeploy: {replicas: 2, placement: {max_replicas_per_node: 1}}\n--\nvolumes:\n  data:\n    x-stack: {shared: true} #!"),
+    Slip("volumes.data.x-stack.shared", "only one can have port 81", "volumes: [data:/d]\nscale: 2\nports: [{target: 80, published: 81, mode: host}]\n--\nvolumes:\n  data:\n    x-stack: {shared: true} #!"),
+    Slip("volumes.data.x-stack", "with shared: true", "volumes: [data:/d]\nscale: 2\n--\nvolumes:\n  data:\n    x-stack: {backups: 1} #!"),
+    Slip("services.web.deploy.labels.com.stackyard.same-paths", "a JSON list of paths", "deploy: {labels: {com.stackyard.same-paths: /srv}} #!"),
     Slip("volumes.data.x-stack", "no lasting slot", "volumes: [data:/d]\ndeploy: {mode: replicated-job}\n--\nvolumes:\n  data:\n    x-stack: {backups: 1} #!\n    name: 'd{{.Task.Slot}}'"),
 ]
 """What managers have refused for as long as they know the key."""

@@ -35,6 +35,22 @@ PINNED = "deploy: {placement: {constraints: [node.labels.data == true]}}"
 ON_HOST = "ports: [{target: 80, published: 8080, mode: host}]"
 ON_DEVICE = "volumes: {data: {driver_opts: {type: none, o: bind, device: /srv/d}}}"
 OF_SLOT = "volumes: {data: {name: 'd-{{.Task.Slot}}'}}"
+SHARED = "volumes: {data: {x-stack: {shared: true}}}"
+SCRATCH = "volumes: {data: {x-stack: {scratch: true}}}"
+TMPFS = "volumes: {data: {driver_opts: {type: tmpfs, device: tmpfs}}}"
+SAME = "{type: bind, source: %s, target: /d, x-stack: {same_on_all_nodes: true}}"
+
+
+def pair(mount: str, own: str = "", others: str = "", top: str = "volumes: {data: }") -> str:
+    """Two services with one mount; those of web are in line 4, and the worker is in line 6."""
+    return (
+        web(f"volumes: [{mount}]", own)
+        + f"  worker: {{image: 'w:1', volumes: [{mount}], {others}}}\n{top}"
+    )
+
+
+def on(constraint: str) -> str:
+    return f"deploy: {{placement: {{constraints: [{constraint}]}}}}"
 
 
 def database(image: str, check: str) -> str:
@@ -81,6 +97,17 @@ FOUND = [  # rule, file, line
         web("volumes: [data:/data]", top="volumes: {data: {driver_opts: {o: bind, type: none, device: ./data}}}"),
         5,
     ),
+    ("volume-moves", web("volumes: [data:/data]", MANY, top=SHARED), 4),
+    ("volume-replicas", pair("data:/d", others=MANY), 6),
+    ("volume-replicas", pair("/srv/up:/d", others=MANY), 6),
+    ("volume-replicas", pair("data:/d", others=MANY, top=TMPFS), 6),
+    ("storage-group", pair("data:/d"), 4),
+    ("storage-group", pair("data:/d", others=MANY, top=SHARED), 4),
+    ("storage-group", pair("data:/d", top=SCRATCH), 4),
+    ("storage-group", pair("data:/d", top=TMPFS), 4),
+    ("storage-group", pair("/srv/up:/d"), 4),
+    ("storage-apart", pair("data:/d", on("node.hostname == a"), on("node.hostname == b")), 6),
+    ("storage-apart", pair("data:/d", on("node.role == manager"), on("node.role != Manager")), 6),
     ("volume-anonymous", web("volumes: [/var/lib/x]"), 4),
     ("port-taken", web("ports: ['8080:80']") + "  api:\n    image: api:1\n    " + ON_HOST + "\n", 7),
     ("port-taken", web("ports: ['80-82:80']") + "  api:\n    ports: ['81:80']\n", 6),
@@ -171,6 +198,17 @@ QUIET = [
     ("bind-relative", web("volumes: [data:/data]", top="volumes: {data: }")),
     ("bind-absolute", web("volumes: [/etc/localtime:/etc/localtime:ro, /dev/log:/dev/log]")),
     ("engine-socket", web("volumes: [/var/run/docker.sock:/s]", PINNED)),
+    ("bind-absolute", web(f"volumes: [{SAME % '/srv/d'}]")),
+    ("bind-relative", web(f"volumes: [{SAME % './d'}]")),
+    ("volume-replicas", pair("data:/d", MANY, MANY, top=SHARED)),
+    ("volume-replicas", web("volumes: [data:/d]", MANY, top=SCRATCH)),
+    ("volume-replicas", pair("'/srv/up:/d:ro'", others=MANY)),
+    ("storage-group", pair("'/srv/up:/d:ro'")),
+    ("storage-group", pair(SAME % "/srv/up")),
+    ("storage-group", pair("/var/run/docker.sock:/s")),
+    ("storage-group", pair("data:/d", top=ON_DEVICE)),
+    ("storage-apart", pair("data:/d", on("node.hostname != a"), on("node.hostname == b"))),
+    ("storage-apart", pair("data:/d", on("node.hostname == a"), on("node.role == worker"))),
     ("volume-moves", web("volumes: [data:/data]", PINNED, top="volumes: {data: }")),
     (
         "volume-moves",

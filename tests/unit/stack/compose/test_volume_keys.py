@@ -53,3 +53,25 @@ def test_an_error_names_the_key_as_it_was_spelled(line: str, words: str) -> None
         ComposeError, match=rf":6: .*x-stack\.{line.split(':', maxsplit=1)[0]}: {words}"
     ):
         labels("offsite: false", line)
+
+
+def test_a_shared_volume_is_no_scratch_volume() -> None:
+    with pytest.raises(ComposeError, match=r":6: .*x-stack\.shared: .* keep only one of them"):
+        labels("scratch: true", "shared: true")
+    assert labels("scratch: false", "shared: true") == {}
+
+
+@pytest.mark.parametrize(
+    ("kind", "keys", "words"),
+    [
+        ("volume", "shared: true", "shared: has no effect at a mount: write it at the top-level"),
+        ("volume", "backups: 1", "backups: has no effect at a mount"),
+        ("volume", "same_on_all_nodes: true", "same_on_all_nodes: is only for a bind mount"),
+        ("bind", "shared: true", "shared: unknown; there are same_on_all_nodes"),
+        ("bind", "same_on_all_nodes: maybe", "same_on_all_nodes: must be a boolean"),
+    ],
+)
+def test_a_key_at_the_wrong_mount_is_refused(kind: str, keys: str, words: str) -> None:
+    mount = f"{{type: {kind}, source: d, target: /d, x-stack: {{{keys}}}}}"
+    with pytest.raises(ComposeError, match=rf":2: services.db.volumes\[0\].x-stack.{words}"):
+        load_texts(f"volumes: {{d: }}\nservices: {{db: {{image: i, volumes: [{mount}]}}}}")

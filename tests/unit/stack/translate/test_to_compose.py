@@ -106,6 +106,22 @@ FILES = {
         networks: {front: }
         volumes: {data: {labels: {a: b}}}
     """,
+    "storage": """
+        services:
+          web:
+            image: i
+            deploy: {replicas: 2}
+            volumes:
+              - uploads:/uploads
+              - cache:/cache
+              - {type: bind, source: /srv/a, target: /a, x-stack: {same_on_all_nodes: true}}
+              - /srv/b:/b
+          db: {image: i, volumes: ["rows:/rows"]}
+        volumes:
+          uploads: {x-stack: {shared: true, backups: 1, every: 15m, verify: false}}
+          cache: {x-stack: {scratch: true}}
+          rows: {external: true, x-stack: {offsite: true, dump: [sh, -c, "a $$B"], restore: c}}
+    """,
     "references": """
         services:
           web:

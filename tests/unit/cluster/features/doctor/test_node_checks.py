@@ -169,6 +169,7 @@ async def test_each_order_runs_once_and_is_reported_in_the_next_session(
             network_process=netd,
             clock=SystemClock(),
             way_to=str,
+            volume_reports=SimpleNamespace(error="the report is too large"),
             directories=SimpleNamespace(tasks=tmp_path),
         )
     )
@@ -185,6 +186,8 @@ async def test_each_order_runs_once_and_is_reported_in_the_next_session(
     assert {one.session_id for one in diagnoses.values()} == {"s2"}
     errors = {one.diagnosis.engine_error for one in diagnoses.values()}
     assert all("cannot reach the local Docker Engine" in error for error in errors)
+    unreported = {one.diagnosis.volumes_error for one in diagnoses.values()}
+    assert unreported == {"the report is too large"}
     answers = {type(one.answer): one for one in reported if isinstance(one, ReportRequest)}
     counted_images = answers[ImagesReport]
     assert (counted_images.order_id, counted_images.answer.images) == ("i1", 2)

@@ -1,0 +1,132 @@
+"""Finds storage that is not what its services expect: split between nodes, or with others; pure.
+
+`cluster.locality.storage` says who needs what on one node. The scheduler keeps new tasks together,
+but moves none that run: services of an earlier release, and replicas, may be apart.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from shlex import quote
+from typing import NamedTuple
+
+from cluster.locality.homes import homes_of
+from cluster.locality.mount_conflicts import other_options, other_writers
+from cluster.locality.paths import homes_of_path, is_on_network
+from cluster.locality.places import VolumePlaces
+from cluster.locality.storage import Storage, Use, storage_map, uses_of
+from cluster.model.diagnosis import Finding, Severity, finding
+from cluster.model.node import Node
+from cluster.model.service import Service
+from cluster.model.task_state import TaskState
+from cluster.model.units import Timestamp
+from cluster.store.state import ClusterState
+from stack.engine_api.volume_options import way_out
+
+
+class _User(NamedTuple):
+    """A running task with some storage."""
+
+    service: Service
+    node: Node
+    use: Use
+
+
+def storage_findings(state: ClusterState) -> Iterator[Finding]:
+    """Yield all problems of volumes and paths that need no knowledge of backups."""
+    yield from mount_findings(state)
+    for storage, users in sorted(_users(state).items()):
+        yield from _split(state, storage, users)
+
+
+def mount_findings(state: ClusterState) -> Iterator[Finding]:
+    """Yield volumes that have other options than a service asks for, or a second writer."""
+    for service in state.services:
+        for one in other_options(state, service.spec):
+            name = one.mount.source
+            text = f"volume {name} has {one.text}, which service {service.spec.name} asks for"
+            severity: Severity = "error" if one.is_other_data else "warning"
+            yield finding(severity, "volumes", one.node, text, way_out(name))
+        if service.spec.is_global or service.spec.replicas:
+            for node, text, remedy in other_writers(state, service.spec):
+                yield finding("warning", "volumes", node, text, remedy)
+
+
+def _users(state: ClusterState) -> dict[Storage, list[_User]]:
+    """Return the running tasks of all storage; not of jobs, or of global services."""
+    found: defaultdict[Storage, list[_User]] = defaultdict(list)
+    storages = storage_map(state)
+    for service in (
+        one for one in state.services if not one.spec.is_global and not one.spec.is_job
+    ):
+        for task in state.tasks_of_service(service.id):
+            node = state.node(task.node_id)
+            if node is None or not task.is_wanted or task.status.state is not TaskState.RUNNING:
+                continue
+            needs = storages.needs_of_task(task, service)
+            for use in uses_of(service, task.slot, task.spec):
+                for storage in {use.storage, *filter(use.storage.overlaps, needs)}:
+                    found[storage].append(_User(service, node, use))
+    return found
+
+
+def _split(state: ClusterState, storage: Storage, users: Sequence[_User]) -> Iterator[Finding]:
+    """Yield a finding if tasks on several nodes each have storage that should be one."""
+    if len({user.node.id for user in users}) < 2:
+        return
+    node = _node_with_data(state, storage, users)
+    if node is None:
+        return
+    apart = [user for user in users if user.node.id != node.id]
+    nodes = ", ".join(sorted({user.node.shown_name for user in apart}))
+    services = dict(sorted((user.service.spec.name, user.service.spec.replicas) for user in apart))
+    text = (
+        f"{storage} is split: tasks of {', '.join(services)} on {nodes} do not see what"
+        f" it has on {node.shown_name}"
+    )
+    if all(user.use.is_binding for user in apart):
+        remedy = f"run `{_gathering(state, storage, node, services)}`"
+    elif storage.kind == "volume":
+        remedy = "add x-stack: {shared: true} to the volume and deploy, or run one replica"
+    else:
+        remedy = "run one replica, or use a named volume with x-stack: {shared: true}"
+    if storage.kind == "path":
+        remedy += "; if that is intended, add x-stack: {same_on_all_nodes: true} to the mounts"
+    if storage.kind != "temporary":
+        remedy += f"; what was written on {nodes} stays there, and is not merged"
+    yield finding("warning", "volumes", node, text, remedy)
+
+
+def _node_with_data(state: ClusterState, storage: Storage, users: Sequence[_User]) -> Node | None:
+    """Return the node that counts for some storage; None if each node is meant to have its own."""
+    if storage.kind == "volume":
+        if not VolumePlaces(state, Timestamp(0)).nodes_with_data(storage.name):
+            return None  # the engines know it as a network file system, or as scratch
+        if home := homes_of(state).get(storage.name):
+            return state.node(home.node_id)
+    elif storage.kind == "path":
+        if any(is_on_network(state, user.node.id, storage) for user in users):
+            return None
+        for recorded in homes_of_path(state, storage):
+            return state.node(recorded.node_id)
+    if len({user.service.id for user in users}) < 2:
+        return None
+    bound = [u for u in users if u.use.is_binding and (u.use.is_written or storage.kind != "path")]
+    # A task with further storage cannot simply follow, so the others come to it.
+    storages = storage_map(state)
+    bound.sort(key=lambda user: (-len(storages.needs_of(user.service)), user.service.spec.name))
+    return bound[0].node if bound else None
+
+
+def _gathering(state: ClusterState, storage: Storage, node: Node, services: dict[str, int]) -> str:
+    """Return the commands that bring services, with their replicas, to the node of some storage."""
+    there, homes = quote(node.shown_name), homes_of(state)
+    volumes = storage_map(state).group_of(storage).volumes
+    away = [name for name in volumes if name in homes and homes[name].node_id != node.id]
+    commands = [f"service scale {' '.join(f'{name}=0' for name in services)}"]
+    if storage.kind != "temporary":
+        commands.append(f"volume use {quote(storage.name)} {there}")
+    commands += (f"volume move {quote(name)} {there}" for name in away[:1])  # takes the others too
+    commands.append(f"service scale {' '.join(f'{name}={n}' for name, n in services.items())}")
+    return " && ".join(f"stack {command}" for command in commands)

@@ -1,0 +1,106 @@
+"""Finds what ``stack check`` says of the storage that keeps services on a node, or fails to.
+
+The answer is the managers' own, `cluster.locality.storage`, applied to the requests that
+`stack.translate` makes. `storage_rules` describes the rules.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from itertools import combinations, product
+
+import msgspec
+
+from cluster.errors import InvalidArgument
+from cluster.locality.storage import StorageGroup, StorageMap, Use, uses_of
+from cluster.model.constraint import parse
+from cluster.model.ids import ServiceId
+from cluster.model.meta import Meta
+from cluster.model.service import Service, ServiceSpec
+from stack.check.project import Part, Project, ServicePart
+from stack.check.rule import Finding
+from stack.check.storage_rules import STORAGE_APART, STORAGE_GROUP, VOLUME_MOVES, VOLUME_REPLICAS
+from stack.translate.stack_spec import StackSpec
+
+_MOST_NAMED = 5
+
+
+def kept_storage(project: Project, wanted: StackSpec) -> Iterator[Finding]:
+    """Yield the findings about volumes of several tasks, services that wait, and their groups."""
+    by_name = {f"{wanted.name}_{part.name}": part for part in project.services}
+    services = [one for one in _services(wanted) if one.id in by_name]
+    storages = StorageMap(services)
+    uses = [(by_name[service.id], use) for service in services for use in uses_of(service)]
+    bound = {use.storage for _, use in uses if use.is_binding}
+    for part, use in uses:
+        if (mount := _mount_of(part, use)) is None:
+            continue
+        if not use.is_binding:
+            is_temporary = use.storage.kind == "temporary" and use.storage in bound
+            is_expected = is_temporary or bool(storages.group_of(use.storage).services)
+            if use.storage.kind == "volume" or (is_expected and not part.is_global):
+                yield _not_shared(part, mount, use)
+        elif use.storage.kind == "volume" and not use.is_of_slot and not part.is_pinned:
+            text = f"{part.name} waits while the node with the data in {mount.text('source')}"
+            yield VOLUME_MOVES.finding(mount.place, f"{text} is away")
+    for group in storages.groups:
+        if len(group.services) > 1:
+            yield _of_group(group, by_name)
+
+
+def _services(wanted: StackSpec) -> Iterator[Service]:
+    for request in wanted.services:
+        try:
+            spec = msgspec.convert(request, ServiceSpec)
+        except msgspec.ValidationError:  # `refusals` reports it
+            continue
+        yield Service(id=ServiceId(spec.name), meta=Meta(), spec=spec, spec_version=1)
+
+
+def _mount_of(service: ServicePart, use: Use) -> Part | None:
+    mounts = service.items("volumes")
+    return next((one for one in mounts if one.text("target") == use.mount.target), None)
+
+
+def _not_shared(service: ServicePart, mount: Part, use: Use) -> Finding:
+    """Say that the tasks of a service each get the storage of their node."""
+    text = f"{service.tasks} of {service.name} do not share {mount.text('source')}"
+    instead = ""
+    if service.is_global:
+        instead = "use a network file system (driver_opts with type nfs)"
+    elif use.storage.kind != "volume":
+        instead = "run one replica, or use a plain named volume with x-stack: {shared: true}"
+    return VOLUME_REPLICAS.finding(mount.place, f"{text}: each node has its own", instead)
+
+
+def _of_group(group: StorageGroup, parts: Mapping[str, ServicePart]) -> Finding:
+    names = [parts[one.id].name for one in group.services]
+    named = ", ".join(names[:_MOST_NAMED]) + " and others" * (len(names) > _MOST_NAMED)
+    for one, other in combinations(group.services, 2):
+        for own, others in product(_constraints(one), _constraints(other)):
+            if _exclude(own, others):
+                first, second = parts[one.id], parts[other.id]
+                text = f"{named} share storage, but no node suits both {own} of {first.name}"
+                text += f" and {others} of {second.name}"
+                place = second.deploy.below("placement").at("constraints")
+                return STORAGE_APART.finding(place, text)
+    text = f"{named} run on one node, as they share storage"
+    return STORAGE_GROUP.finding(parts[group.services[0].id].at("volumes"), text)
+
+
+def _constraints(service: Service) -> tuple[str, ...]:
+    placement = service.spec.task_template.placement
+    return placement.constraints if placement is not None else ()
+
+
+def _exclude(first: str, second: str) -> bool:
+    """Whether no node can satisfy two constraints."""
+    try:
+        one, other = parse(first), parse(second)
+    except InvalidArgument:  # `refusals` reports it
+        return False
+    if one.key != other.key or one.key == "node.ip":  # networks may overlap
+        return False
+    if one.value.lower() == other.value.lower():
+        return one.is_equal != other.is_equal
+    return one.is_equal and other.is_equal
