@@ -108,8 +108,10 @@ def _replaced_storage(state: ClusterState, service: Service, old: Service) -> It
         owner = "" if old.id == service.id else f" of service {old.spec.name}"
         text = f"service {service.spec.name} {gets} at {target}; the data{owner} stays in {former}"
         if is_empty and former.kind == "volume":
-            source = next(use.mount.source for use in had.values() if use.storage == former)
-            text += f". To go on with that, set `name: {source}` at the volume"
+            use = next(use for use in had.values() if use.storage == former)
+            source = use.mount.source if use.is_of_slot else former.name
+            if ".Service." not in source:  # else the same template gives another name
+                text += f". To go on with that, set `name: {source}` at the volume"
         yield text
 
 

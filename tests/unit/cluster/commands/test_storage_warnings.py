@@ -65,6 +65,14 @@ def test_a_renamed_volume_starts_empty(new) -> None:
     assert "stays in volume data. To go on with that, set `name: data` at the volume" in said
 
 
+def test_a_volume_that_is_named_after_its_service_is_renamed_with_it() -> None:
+    shop = Shop()
+    shop.files(mounting("data", volume("{{.Service.Name}}")))
+    said = shop.files(mounting("pg", volume("{{.Service.Name}}")), prunes=True)
+    assert "starts with an empty volume pg at /data; the data of service data stays" in said
+    assert "set `name: data`" in said
+
+
 def test_a_path_that_becomes_a_volume_starts_empty() -> None:
     shop = Shop()
     shop.files(mounting("db", bind("/srv/db")))
