@@ -24,14 +24,6 @@ from cluster.store.state import ClusterState
 _ASIDE: Final = re.compile(r"-aside-\d{8}-\d{6}$")
 
 
-def name_before_aside(volume: str) -> str:
-    """Return the name that a volume had before a recovery set it aside; any other name as it is.
-
-    The name decides, and not a label: a token could mount the volume before the node makes it.
-    """
-    return _ASIDE.sub("", volume)
-
-
 class OtherStacks:
     """The stacks of others in one state, which is read once, for however many names."""
 
@@ -55,7 +47,15 @@ class OtherStacks:
         But what another stack mounts, or was made for one, is its own. A volume that was set aside
         has the owner of the volume that it was.
         """
-        return self._owner(volume) or self._owner(name_before_aside(volume))
+        return self._owner(volume) or self._owner(_ASIDE.sub("", volume))
+
+    def why_not_given(self, volume: str) -> str:
+        """Return why a service of the token may not mount a volume, "" if it may."""
+        if owner := self.owner_of_volume(volume):
+            return f"it is of stack {owner}"
+        # The name decides, and not a label: a service could mount it before the node makes it.
+        is_aside = _ASIDE.search(volume)
+        return "it is named like a volume that a recovery has set aside" if is_aside else ""
 
     def _owner(self, volume: str) -> str:
         if owner := self.owner_of_name(volume):

@@ -9,7 +9,7 @@ handler can show more. Writes are checked by their changes before these are comm
 from __future__ import annotations
 
 from cluster.commands.files import FILE_KINDS, files_of_kind, references_to
-from cluster.commands.name_owners import OtherStacks, name_before_aside
+from cluster.commands.name_owners import OtherStacks
 from cluster.commands.token_policy import check_permissions
 from cluster.errors import PermissionDenied
 from cluster.model.hooks import Run, runs_of
@@ -198,19 +198,12 @@ def _check_uses(state: ClusterState, run: Run, token: DeployToken, others: Other
     if container is None:
         return
     for number, mount in enumerate(container.mounts if "volumes" not in token.allowed else ()):
-        if mount.type == "volume" and (owner := others.owner_of_volume(mount.source)):
+        if mount.type == "volume" and (reason := others.why_not_given(mount.source)):
             raise denied(
                 token,
                 f"give volume {mount.source} to {run.name}",
-                f"it is of stack {owner}; choose another name, or let an administrator make a "
-                "token with --allow volumes",
-            ).at(f"{CONTAINER}.Mounts[{number}]")
-        if mount.type == "volume" and name_before_aside(mount.source) != mount.source:
-            raise denied(
-                token,
-                f"give volume {mount.source} to {run.name}",
-                "it is named like a volume that a recovery has set aside; choose another name, or "
-                "let an administrator make a token with --allow volumes",
+                f"{reason}; choose another name, or let an administrator make a token with "
+                "--allow volumes",
             ).at(f"{CONTAINER}.Mounts[{number}]")
     for kind in FILE_KINDS:
         for number, one in enumerate(references_to(kind, container)):

@@ -130,8 +130,13 @@ class VolumeRecovery:
             volume, backup = into.volume, chosen.backups[chosen.names.index(into.volume)]
             report(f"checking and cloning the backup of {volume} on {chosen.node.shown_name}")
             service = restoring_service(self._store.view(), volume)
+            paths = failover.mounted_paths(self._store.view(), volume) if is_automatic else ()
             step = steps.RestoreBackup(
-                volume=volume, transfer_id=into.transfer_id, record=backup, service=service
+                volume=volume,
+                transfer_id=into.transfer_id,
+                record=backup,
+                service=service,
+                paths=paths,
             )
             await self._requests.carry_out(chosen.node, step, timeout_s=TRANSFER_TIMEOUT_S)
 

@@ -1,20 +1,21 @@
 """Fills an empty volume from a dump, with the `restore` command in the container of its service.
 
-The dump waits in a directory beside the volume's data. Its service restores it when the container
-has started, and the task runs only after that; other services wait. A restore that has not ended
-well is never continued: the next task finds the volume empty again.
+The dump waits in a directory beside the volume's data. Its service restores it when the server
+in the container is ready, and the task runs only after that; other services wait. A restore that
+has not ended well is never continued: the next task finds the volume empty again.
 """
 
 from __future__ import annotations
 
 import stat
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
-from typing import Final
+from typing import BinaryIO, Final
 
 from cluster.engine.engine import Engine
 from cluster.errors import FailedPrecondition, NotFound, Unavailable
 from cluster.executor.hooks import exec_payload, shown_lines
+from cluster.features.backups.node.server_start import wait_for_server
 from cluster.features.volumes.node.files import (
     chunks_of,
     empty_directory,
@@ -32,6 +33,7 @@ from stack.engine_api.extensions import Hook
 
 _SERVICE: Final = "service"
 _BEGUN: Final = "begun"
+_NOT_STARTED: Final = (126, 127)  # exit codes
 
 
 def check_dump(directory: Path) -> None:
@@ -95,13 +97,33 @@ async def restore(engine: Engine, task: Task, container_id: str) -> HookResult:
             raise FailedPrecondition("it was interrupted, and the next task begins anew")
         (directory / _BEGUN).touch()
         await in_thread(write_out, directory)
-        payload = exec_payload(Hook(command=commands[name]))
         with (directory / DUMP_FILE).open("rb") as dump:
-            code, output = await engine.execute(container_id, payload, chunks_of(dump))
+            code, said = await read_dump(engine, container_id, commands[name], dump)
         if code:
-            return code, shown_lines(output)
+            return code, said
         await in_thread(_finish, root, directory)
     return 0, ""
+
+
+async def read_dump(
+    engine: Engine, container: str, command: tuple[str, ...], dump: BinaryIO
+) -> HookResult:
+    """Give a dump to the `restore` command, once the server in the container is ready."""
+    await wait_for_server(engine, container)
+    payload = exec_payload(Hook(command=command))
+    code, output = await engine.execute(container, payload, chunks_of(dump))
+    return code, why_failed(command, code, output)
+
+
+def why_failed(command: Sequence[str], code: int, output: bytes) -> str:
+    """Return what a `dump` or `restore` command has said, or that it could not be started.
+
+    The engine writes that to the standard output, which is the dump.
+    """
+    said = shown_lines(output)
+    if code in _NOT_STARTED and not said:
+        return f"{command[0]} cannot be run in the container: check that the image has it"
+    return said
 
 
 async def _waiting(engine: Engine, task: Task) -> AsyncIterator[tuple[str, Path, Path]]:

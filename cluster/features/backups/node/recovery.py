@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
@@ -30,8 +31,13 @@ async def take_backup(directories: BackupDirectories, step: RestoreBackup, stage
 
     Raises:
         NotFound: the backup is gone.
-        FailedPrecondition: it is damaged, or does not fit.
+        FailedPrecondition: it is damaged, or does not fit; or this node lacks a path of the step.
     """
+    for path in step.paths:
+        if not await in_thread(os.path.exists, path):
+            raise FailedPrecondition(
+                f"the service mounts {path}, which is missing on the node with the backup"
+            )
     async with directories.locks[step.volume]:
         kept = [one for one in await directories.list(step.volume) if one.id == step.record.id]
         if not kept:

@@ -20,14 +20,15 @@ from msgspec.structs import replace
 
 from cluster.errors import ClusterError, FailedPrecondition, Unavailable
 from cluster.executor.container import ContainerController, NodeParts
-from cluster.executor.hooks import exec_payload, last_lines, shown_lines
+from cluster.executor.hooks import last_lines
 from cluster.executor.observed_container import without_secrets
 from cluster.executor.template_context import TemplateContext
 from cluster.features.backups.node.checksums import damaged_files
 from cluster.features.backups.node.clones import clone_tree
 from cluster.features.backups.node.directories import CHECKSUMS, FILES, BackupDirectories
+from cluster.features.backups.node.dumps import read_dump
 from cluster.features.backups.steps import RunRestoreTest, VerifyChecksums
-from cluster.features.volumes.node.files import chunks_of, empty_directory, in_thread
+from cluster.features.volumes.node.files import empty_directory, in_thread
 from cluster.features.volumes.node.handlers import plain, streaming
 from cluster.model.container import Driver, Mount, VolumeOptions
 from cluster.model.hooks import extensions_of
@@ -37,6 +38,7 @@ from cluster.model.restore_test import START_TIMEOUT_S, RestoreTestOrder, Restor
 from cluster.model.secrets_configs import ConfigSpec, SecretSpec
 from cluster.model.service import NetworkAttachmentConfig, TaskExtensions
 from cluster.model.task import Task
+from cluster.model.units import Timestamp
 from cluster.model.volume import DUMP_FILE, VolumeBackup
 from stack.engine_api.extensions import ContainerExtensions, Hook
 from stack.engine_api.wording import name_some
@@ -63,10 +65,11 @@ class RestoreTests:
         )
 
     async def _verify(self, step: VerifyChecksums) -> str:
-        """Return what is damaged in the newest backup of a volume, "" if nothing is."""
+        """Return what is damaged in a backup of a volume, "" if nothing is."""
         directories = self._directories
         async with directories.locks[step.volume]:
-            [backup] = (await _newest(directories, {step.volume: step.record.generation})).values()
+            generations = {step.volume: step.record.generation}
+            [backup] = (await _tested(directories, generations, step.record.taken_at)).values()
             directory = await directories.directory(backup.volume, backup.id)
             try:
                 names = await in_thread(damaged_files, directory / FILES, directory / CHECKSUMS)
@@ -118,7 +121,8 @@ class RestoreTests:
                 for volume in sorted(order.generations):
                     await locked.enter_async_context(directories.locks[volume])
                 sources = {}
-                for volume, backup in (await _newest(directories, order.generations)).items():
+                tested = await _tested(directories, order.generations, order.taken_at)
+                for volume, backup in tested.items():
                     files = await directories.directory(volume, backup.id) / FILES
                     if backup.is_dump:  # it stays readable when a backup run replaces it
                         dump = _within(files, DUMP_FILE).open("rb")
@@ -133,10 +137,9 @@ class RestoreTests:
                     raise FailedPrecondition(
                         f"the backup of {volume} is a dump, but x-stack.restore is not set"
                     )
-                payload = exec_payload(Hook(command=order.restore[volume]))
-                code, output = await self._engine.execute(name, payload, chunks_of(dump))
+                code, said = await read_dump(self._engine, name, order.restore[volume], dump)
                 if code:
-                    raise FailedPrecondition(f"restore exited with {code}: {shown_lines(output)}")
+                    raise FailedPrecondition(f"restore exited with {code}: {said}")
         if dumps and has_check:  # it was healthy without the data
             kind, *words = (await self._engine.inspect(name))["Config"]["Healthcheck"]["Test"]
             command = ("/bin/sh", "-c", *words) if kind == "CMD-SHELL" else tuple(words)
@@ -238,14 +241,14 @@ def _harmless(mount: Mount) -> Mount | None:
     return mount
 
 
-async def _newest(
-    directories: BackupDirectories, generations: Mapping[str, int]
+async def _tested(
+    directories: BackupDirectories, generations: Mapping[str, int], at: Timestamp
 ) -> dict[str, VolumeBackup]:
-    """Return the backups of the newest moment that this node has of all these volumes."""
+    """Return the backups that show all these volumes `at` a moment; for 0, the newest ones."""
     kept = [
         one for one in await directories.list() if generations.get(one.volume) == one.generation
     ]
-    for moment in sorted({one.taken_at for one in kept}, reverse=True):
+    for moment in [at] if at else sorted({one.taken_at for one in kept}, reverse=True):
         shown = {one.volume: one for one in kept if one.same_since <= moment <= one.taken_at}
         if len(shown) == len(generations):
             return shown

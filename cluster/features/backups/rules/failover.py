@@ -19,11 +19,12 @@ from cluster.features.volumes.rules import users_on, why_not_on
 from cluster.locality.homes import homes_of
 from cluster.locality.places import VolumePlaces
 from cluster.locality.storage import Storage, storage_map
+from cluster.model.hooks import runs_of
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
-from cluster.model.volume_mounts import volumes_of
+from cluster.model.volume_mounts import mounts_of, volumes_of
 from cluster.model.volume_recovery import LeftVolume
 from cluster.store.state import ClusterState
 
@@ -75,6 +76,19 @@ def check_target(state: ClusterState, name: str, target: Node) -> None:
     ]
     if reason := next(filter(None, reasons), ""):
         raise FailedPrecondition(f"{target.shown_name} has the backup, but {reason}")
+
+
+def mounted_paths(state: ClusterState, name: str) -> tuple[str, ...]:
+    """Return the paths that a node must have to start the services of a volume."""
+    found = {
+        mount.source
+        for service in storage_map(state).group_of(Storage("volume", name)).services
+        for run in runs_of(service.spec)
+        for mount in mounts_of(run.spec.task_template)
+        if mount.type == "bind" and "{{" not in mount.source
+        if not (mount.bind_options and mount.bind_options.create_mountpoint)
+    }
+    return tuple(sorted(found))
 
 
 def fate_of(

@@ -387,3 +387,13 @@ async def test_a_failover_needs_the_other_volumes_on_the_node_with_the_backup(no
         with contextlib.suppress(FailedPrecondition):
             await world.recover(is_automatic=True)
     assert homes_of(world.store.view())["data"].node_id == {"b": "b", "c": "a"}[node]
+
+
+async def test_a_failover_has_the_node_check_the_paths_that_the_service_only_reads() -> None:
+    world, sent = World(failover_after_s=10), list[Any]()
+    mount_also(world, Mount(type="bind", source="/srv/db.conf", target="/c", read_only=True))
+    world.on_step = sent.append
+    async with world.leading():
+        await world.wait(60)
+        await world.recover(is_automatic=True)
+    assert sent[0].paths == ("/srv/db.conf",)

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition, NotFound
 from cluster.features.backups.node.checksums import list_files, write_listing
@@ -98,6 +99,15 @@ async def test_a_backup_with_one_other_byte_is_refused_and_marked(
     with pytest.raises(FailedPrecondition, match=r"is damaged \('shared'\)"):
         await take_backup(directories, STEP, tmp_path / "staged")
     assert [one.is_damaged for one in await directories.list()] == [True]
+
+
+async def test_a_backup_is_not_taken_where_a_path_of_the_service_is_missing(
+    directories: BackupDirectories, tmp_path: Path
+) -> None:
+    step = replace(STEP, paths=(str(tmp_path), str(tmp_path / "db.conf")))
+    with pytest.raises(FailedPrecondition, match=r"db\.conf, which is missing"):
+        await take_backup(directories, step, tmp_path / "staged")
+    assert not any((tmp_path / "staged").iterdir())
 
 
 async def test_setting_aside_can_be_interrupted_and_repeated(tmp_path: Path) -> None:
