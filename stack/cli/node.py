@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from copy import deepcopy
+from shlex import quote
 
 import click
 
@@ -242,7 +243,8 @@ def drain(
 
     A task stops as soon as its replacement is prepared, or with update order start-first as soon as
     it runs. Tasks that fit no other node stop as well. So do tasks whose data is in a volume of the
-    node, unless --move-volumes takes it to another one.
+    node, unless --move-volumes takes it to another one, and tasks that a writable bind mount keeps
+    there.
     """
     found = [_find(client, name) for name in names]
     if move_volumes:
@@ -251,7 +253,7 @@ def drain(
         try:
             for one in found:  # all first: no volume may move to a node that is drained next
                 _set_availability(client, one, "pause")
-            for volume in _volumes_in_use(client, found):
+            for volume in _data_on(client, found)[0]:
                 move_volume(client, volume["Name"], source=volume["NodeID"], no_mirror=no_mirror)
         except BaseException:  # also Ctrl-C: services stopped for a move continue where they were
             for one in found:
@@ -260,25 +262,34 @@ def drain(
     for one in found:
         _set_availability(client, one, "drain")
         say(node_name(one))
-    print_warnings(
-        f"{', '.join(one['Services'])} cannot leave {one['Node']}, which has volume {one['Name']}:"
-        f" stack volume move {one['Name']} NODE"
-        for one in _volumes_in_use(client, found)
-    )
+    print_warnings(_held_services(*_data_on(client, found)))
     if wait:
         from stack.deploy.rebalancing import wait_until_empty  # other commands do not need it
 
         wait_until_empty(client, found, timeout_s=timeout_s, report=say)
 
 
-def _volumes_in_use(client: EngineClient, nodes: Iterable[Node]) -> list[Json]:
-    """The volumes on some nodes that have data of services; none on a server without them."""
+def _data_on(client: EngineClient, nodes: Iterable[Node]) -> tuple[list[Json], list[Json]]:
+    """The volumes and the paths on some nodes with data of services; none on other servers."""
     ids = {one["ID"] for one in nodes}
     try:
-        volumes = client.volumes()["Volumes"]
+        listed = client.volumes()
     except NotFound:
-        return []
-    return [v for v in volumes if v["NodeID"] in ids and v["Use"] == "data" and v["Services"]]
+        return [], []
+    volumes, paths = (
+        [one for one in listed.get(kind, ()) if one["NodeID"] in ids and one["Services"]]
+        for kind in ("Volumes", "Paths")
+    )
+    return [one for one in volumes if one["Use"] == "data"], paths
+
+
+def _held_services(volumes: Iterable[Json], paths: Iterable[Json]) -> Iterator[str]:
+    for one in (*paths, *(volume for volume in volumes if not volume.get("IsIdle"))):
+        name = one["Name"]
+        reason = f"volume {name}: stack volume move {name} NODE"
+        if name.startswith("/"):
+            reason = f"path {name}: copy its files, then: stack volume use {quote(name)} NODE"
+        yield f"{', '.join(one['Services'])} cannot leave {one['Node']}, which has {reason}"
 
 
 @node.command("rebalance")

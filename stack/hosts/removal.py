@@ -11,6 +11,7 @@ from stack.deploy.poller import Poller
 from stack.deploy.rebalancing import wait_until_empty
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Node, node_name
+from stack.engine_api.spare_volumes import unused_volumes
 from stack.errors import NotFound, StackError, Unavailable, UsageError
 from stack.hosts.destination import (
     SSH_LABEL,
@@ -74,6 +75,13 @@ class Removal:
             for one in sorted({*step(host, "backups").split()} - {*self._spare[host]}):
                 needed.append(one)
                 host.say(f"its backup of volume {one} may be the last: see 'stack backup restore'")
+            for one in listed.get("Paths", ()):
+                if one["NodeID"] == node_id and one["Services"]:
+                    needed.append(one["Name"])
+                    host.say(
+                        f"path {one['Name']} has data of {', '.join(one['Services'])}, which is"
+                        " neither moved nor deleted: see 'stack volume use'"
+                    )
             lines = re.findall(r"(?m)^(\w[\w.-]*) (\d{1,15}) (\d)$", step(host, "volumes"))
             sizes = {one: int(kb) for one, kb, is_ours in lines if is_ours == "1" or one in used}
             for one, kb in sizes.items():
@@ -172,13 +180,14 @@ class Removal:
         def empty(host: Host) -> None:
             node = self._nodes[host]
             if move:
-                for name in _volumes_of(client, node, "data"):
+                for name in _data_of(client, node):
                     move(client, name, node["ID"])
             change_spec(client, node["ID"], {}, Availability="drain")
             if node["Status"]["State"] == "ready":
                 wait_until_empty(client, [node], timeout_s=self._timeout_s, report=host.say)
-            for name in _volumes_of(client, node, "copy") if move else ():
-                self._moved.setdefault(host, []).append(name)
+            for one, why_kept in unused_volumes(client.volumes()["Volumes"] if move else ()):
+                if (one["NodeID"], one["Use"], why_kept) == (node["ID"], "copy", ""):
+                    self._moved.setdefault(host, []).append(one["Name"])
 
         for host in hosts:  # all first: nothing may move to a node that goes next
             if self._nodes[host]["Spec"].get("Availability") == "active":
@@ -232,6 +241,6 @@ def _spare_backups(listed: Json, node_id: str | None) -> list[str]:
     ]
 
 
-def _volumes_of(client: EngineClient, node: Node, use: str) -> list[str]:
+def _data_of(client: EngineClient, node: Node) -> list[str]:
     volumes = client.volumes()["Volumes"]
-    return [one["Name"] for one in volumes if (one["NodeID"], one["Use"]) == (node["ID"], use)]
+    return [one["Name"] for one in volumes if (one["NodeID"], one["Use"]) == (node["ID"], "data")]

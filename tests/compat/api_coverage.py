@@ -205,6 +205,10 @@ _VOLUME_DATA = "e2e/test_volumes.py::test_a_database_keeps_its_rows_while_its_vo
 _RECOVERY = (
     "e2e/test_recovery.py::test_a_database_and_files_have_all_writes_from_before_their_backups"
 )
+_PATHS = (
+    "unit/cluster/features/volumes/test_routes.py"
+    "::test_the_node_of_a_path_is_named_listed_for_its_stack_and_forgotten"
+)
 _VOLUMES = (
     "unit/cluster/features/volumes/test_routes.py::test_volumes_are_listed_filtered_and_forgotten"
 )
@@ -282,6 +286,8 @@ OWN_OPERATIONS: dict[str, str] = {
         "test_backups_begin_with_a_deployment_survive_kills_and_stay_until_they_are_removed"
     ),
     "POST /stackyard/volumes/{name}/use": _VOLUMES,
+    "POST /stackyard/paths/use": _PATHS,
+    "DELETE /stackyard/paths": _PATHS,
     "POST /stackyard/volumes/{name}/move": _VOLUME_DATA,
     "GET /stackyard/volumes/{name}/recovery": _RECOVERY,
     "POST /stackyard/volumes/{name}/prove": "e2e/test_restore_tests.py::test_a_database_is_verified_on_a_clone_and_a_damaged_file_turns_it_red",

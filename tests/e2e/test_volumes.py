@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -79,9 +80,11 @@ def test_volumes_of_services_are_saved_in_one_pause_and_leave_a_drained_node_tog
     app = {**lean(), "volumes": ["assets:/u", "state:/d"], "healthcheck": check}
     services = {
         "app": {**app, "command": ["sh", "-c", f"trap exit TERM; rm -rf /u/new; {count}"]},
-        "worker": {**lean(), "volumes": ["assets:/u"]},
+        "worker": {**lean(), "volumes": ["assets:/u", "sockets:/s"]},
+        "front": {**lean(), "volumes": ["sockets:/s", "/tmp:/files"]},
     }
-    file = cluster.compose_file({"services": services, "volumes": {"assets": {}, "state": {}}})
+    volumes = {"assets": {}, "state": {}, "sockets": {"x-stack": {"scratch": True}}}
+    file = cluster.compose_file({"services": services, "volumes": volumes})
     cluster.stack("deploy", "-c", file, "--resolve-image", "never", "shop")
     [before], containers = cluster.wait_running("shop_app", 1), cluster.container_ids("shop_app")
     wait_for("the volumes to be reported", lambda: len(cluster.rows("volume", "ls")) >= 2)
@@ -98,9 +101,18 @@ def test_volumes_of_services_are_saved_in_one_pause_and_leave_a_drained_node_tog
 
     node = f"h{before.host}"
     try:
+        held = cluster.stack("node", "drain", "--move-volumes", node, code=1).stderr
+        assert f"path /tmp keeps shop_front on {node}" in held
+        advice = re.findall(r"`stack (volume use /tmp h\d)`", held)[0].split()
+        assert "shop_front.1 writes to path /tmp" in cluster.stack(*advice, code=1).stderr
+        cluster.stack("service", "scale", "shop_front=0")
+        cluster.stack(*advice)
         drained = cluster.stack("node", "drain", "--move-volumes", "--wait", node)
+        cluster.stack("service", "scale", "shop_front=1")
         assert drained.stdout.count("stopping the service") == 1
-        [app], [worker] = (cluster.wait_running(f"shop_{name}", 1) for name in services)
-        assert app.host == worker.host != before.host
+        hosts = {cluster.wait_running(f"shop_{name}", 1)[0].host for name in services}
+        assert [f"h{host}" for host in hosts] == advice[-1:] != [node]
+        cluster.stack("rm", "shop")
+        assert cluster.stack("volume", "rm", "/tmp").stdout.endswith("the files stay\n")
     finally:
         cluster.docker("node", "update", "--availability", "active", node)

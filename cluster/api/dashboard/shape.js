@@ -134,6 +134,7 @@ export function usageOf(usage) {
 export function volumesOf(answer) {
   const all = makeList(answer.Volumes.map((volume) => ({ id: `${volume.Name} ${volume.NodeID}`, ...volume })));
   all.backups = answer.Copies ?? [];
+  all.paths = (answer.Paths ?? []).map((one) => ({ id: `${one.Stack} ${one.Name} ${one.NodeID}`, ...one }));
   all.unreported = answer.Unreported ?? [];
   return all;
 }

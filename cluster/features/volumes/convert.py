@@ -2,25 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from itertools import count
-from typing import Any, Literal
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, Final, Literal
 
 from cluster.api.convert.objects import rfc3339
+from cluster.features.volumes.paths import kept_paths
 from cluster.locality.homes import homes_of, left_volumes
 from cluster.locality.places import VolumePlaces
+from cluster.locality.restored import doubt_about
+from cluster.locality.storage import Storage, storage_map
 from cluster.model.ids import NodeId, ServiceId
 from cluster.model.node import Node
 from cluster.model.service import Service
 from cluster.model.stack import plain_name
 from cluster.model.units import Timestamp
-from cluster.model.volume import NodeVolume, RestoreTest
-from cluster.model.volume_mounts import (
-    all_volume_names,
-    is_bound,
-    volumes_of_service,
-    volumes_of_slot,
-)
+from cluster.model.volume import NodeVolume, RestoreTest, VolumeHome
+from cluster.model.volume_mounts import all_volume_names, volumes_of_service
 from cluster.model.volume_recovery import ASIDE_LABEL
 from cluster.store.state import ClusterState
 
@@ -30,41 +28,43 @@ when that was moved, or a volume of this node alone."""
 
 Sizes = Mapping[NodeId, Mapping[str, int]]
 
+_ANY_SLOT: Final = 918273645  # stands for a slot's number in the name of a volume
+
 
 def volumes_json(state: ClusterState, now: Timestamp, sizes: Sizes) -> list[dict[str, Any]]:
     """Return one entry for each volume of each node, and for data on removed nodes."""
     places, services = VolumePlaces(state, now), _services(state)
     restorable = _restorable(state)
-    homes = homes_of(state)
-    # several tasks use these, each the one of its node
-    apart = {n for s in state.services if not is_bound(s) for n in volumes_of_service(s)}
+    homes, storages = homes_of(state), storage_map(state)
+    needed = {name for group in storages.groups for name in group.volumes}
+    apart = {  # several tasks use these, each the one of its node
+        name
+        for service in state.services
+        for needs in [storages.needs_of(service)]
+        for name in volumes_of_service(service)
+        if Storage("volume", name) not in needs
+    }
     found: list[dict[str, Any]] = []
     for node in state.nodes:
         for volume in node.volumes or ():
             use: Use = "own"
-            if volume.name not in apart:
-                home = homes.get(volume.name)
-                having = places.nodes_in_use(volume.name) if home is None else {home.node_id}
-                if node.id in having:
-                    use = "data"
-                elif home is not None and node.id in home.former_nodes:
-                    use = "copy"
+            home, is_apart = homes.get(volume.name), volume.name in apart
+            having = places.nodes_in_use(volume.name) if home is None else {home.node_id}
+            if node.id in having and (not is_apart or (home and volume.name in needed)):
+                use = "data"
+            elif home is not None and node.id in home.former_nodes and not is_apart:
+                use = "copy"
             shown = _volume(volume, node, use, services.get(volume.name, ()))
+            if home is not None and home.node_id == node.id and use != "data":
+                shown["IsHome"] = True  # a single task would run here again
             size = sizes.get(node.id, {}).get(volume.name)
             found.append(shown if size is None else {**shown, "Size": size})
     listed = {(one["Name"], one["NodeID"]) for one in found}
-    for name, home in homes.items():
-        if (name, home.node_id) not in listed:
-            found.append(
-                {
-                    "Name": name,
-                    "NodeID": home.node_id,
-                    "Node": home.node_name,
-                    "Use": "data",
-                    "IsMissing": not home.may_create or state.node(home.node_id) is None,
-                    "Services": sorted(services.get(name, ())),
-                }
-            )
+    found += (
+        _unreported(state, name, home, services.get(name, ()))
+        for name, home in homes.items()
+        if (name, home.node_id) not in listed
+    )
     left = {(one.name, node.id) for one, node in left_volumes(state)}
     for one in found:
         held = homes.get(one["Name"])
@@ -73,9 +73,42 @@ def volumes_json(state: ClusterState, now: Timestamp, sizes: Sizes) -> list[dict
         if held is not None and held.restore_test is not None and held.node_id == one["NodeID"]:
             one["Proof"] = _restore_test(held.restore_test)
         one.update(_aside(one, left))
+        if one["Use"] == "data" and one["Services"] and one["Name"] not in needed:
+            one["IsIdle"] = True  # its service was scaled, and has no task that needs it
+        if doubt_about(state, one["Name"]):
+            one["IsInDoubt"] = True
         if not one["Services"] and one["Name"] in restorable:
             one["RestorableBy"] = sorted(restorable[one["Name"]])
     return sorted(found, key=lambda one: (one["Name"], one["Use"] != "data", one["Node"]))
+
+
+def paths_json(state: ClusterState) -> Iterator[dict[str, Any]]:
+    """Yield one entry for each path and stack whose data is on a node."""
+    for one in kept_paths(state):
+        node = state.node(one.node_id)
+        yield {
+            "Name": one.path.name,
+            "Stack": one.path.stack,
+            "NodeID": one.node_id,
+            "Node": one.node_name,
+            "NodeState": node.status.state if node is not None else "removed",
+            "Services": list(one.services),
+        }
+
+
+def _unreported(
+    state: ClusterState, name: str, home: VolumeHome, services: Iterable[str]
+) -> dict[str, Any]:
+    node = state.node(home.node_id)
+    is_away = node is not None and node.status.state != "ready"  # a task may have made the volume
+    return {
+        "Name": name,
+        "NodeID": home.node_id,
+        "Node": home.node_name,
+        "Use": "data",
+        "IsMissing": not home.may_create or node is None,
+        "Services": sorted(services),
+    } | ({"NodeState": node.status.state} if node and is_away else {})
 
 
 def _restore_test(test: RestoreTest) -> dict[str, str]:
@@ -114,17 +147,17 @@ def _services(state: ClusterState) -> Mapping[str, set[str]]:
     that bind no task: scratch volumes, those of other drivers, and those named after a node.
     """
     existing = {volume.name for node in state.nodes for volume in node.volumes or ()}
+    existing |= set(homes_of(state))
     found: dict[str, set[str]] = {}
     for service in state.services:
         places = {(node.id, 0 if service.spec.is_global else 1) for node in state.nodes}
         places |= {(task.node_id, task.slot) for task in state.tasks_of_service(service.id)}
         known = [(node, slot) for node_id, slot in places if (node := state.node(node_id))]
         names = {*volumes_of_service(service), *all_volume_names(service, known)}
-        for slot in count(service.spec.replicas + 1):
-            former = {v.name for v in volumes_of_slot(service, slot) if v.is_of_slot} & existing
-            if not former:
-                break
-            names |= former
+        for name in set(all_volume_names(service, [(node, _ANY_SLOT) for node in state.nodes])):
+            if str(_ANY_SLOT) in name and not service.spec.is_global:
+                of_slots = re.compile(re.escape(name).replace(str(_ANY_SLOT), "[0-9]+"))
+                names.update(filter(of_slots.fullmatch, existing))
         for name in names:
             found.setdefault(name, set()).add(service.spec.name)
     return found

@@ -17,9 +17,10 @@ from cluster.api.request import ApiRequest
 from cluster.api.routing import NOT_AUDITED, Routes
 from cluster.commands.lookup import find_node
 from cluster.commands.name_owners import OtherStacks
-from cluster.errors import ClusterError, InvalidArgument, NotFound, Unavailable
-from cluster.features.volumes.convert import Sizes, volumes_json
+from cluster.errors import ClusterError, FailedPrecondition, InvalidArgument, NotFound, Unavailable
+from cluster.features.volumes.convert import Sizes, paths_json, volumes_json
 from cluster.features.volumes.leader.control import VolumeControl
+from cluster.features.volumes.paths import forget_path, use_path
 from cluster.locality.homes import forget_home, homes_of, load_target, use_volume
 from cluster.model.audit import Deed
 from cluster.model.node import Node
@@ -29,6 +30,7 @@ from cluster.model.volume import SaveOptions
 from cluster.store.audit_log import record_volume
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.spare_volumes import unused_volumes
 
 ROUTES = Routes()
 
@@ -57,10 +59,18 @@ async def list_volumes(api: RequestContext, request: ApiRequest) -> web.StreamRe
 
 @ROUTES.add("DELETE", "/stackyard/volumes/{name}", audit="volume rm")
 async def delete_volume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Remove a volume from one node; on a removed node only what is known of it."""
+    """Remove a volume from one node; on a removed node only what is known of it.
+
+    With ``spare`` no user has named the volume, so it is refused unless a prune may take it.
+    """
     store, name = api.store, request.parameter("name")
     home = homes_of(store.view()).get(name)
     node_text = request.query.get("node", "")
+    if lenient_flag(request.query, "spare"):
+        listed = volumes_json(store.view(), api.clock.now(), {})
+        unused = unused_volumes([one for one in listed if one["Name"] == name])
+        if not any(one["NodeID"] == node_text and not reason for one, reason in unused):
+            raise FailedPrecondition(f"volume {name} has changed meanwhile, and was not removed")
     if home is not None and home.node_id == node_text and not _has(store.view(), name, node_text):
         await store.update(lambda tx: forget_home(tx, name, home.node_id))
         await record(api, name, "removed", None)
@@ -86,6 +96,31 @@ async def choose_node(api: RequestContext, request: ApiRequest) -> web.StreamRes
     node = await api.store.update(work)
     await record(api, name, "updated", node)
     return json_response({"NodeID": node.id})
+
+
+@ROUTES.add("POST", "/stackyard/paths/use", audit="volume use")
+async def choose_node_of_path(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Let tasks use the ``path`` of a bind mount on another node, as it is there."""
+    path, stack = _path(request), request.query.get("stack")
+
+    def work(tx: Transaction) -> dict[str, Any]:
+        node = find_node(tx.state, request.query.get("node", ""))
+        paths = use_path(tx, path, node, stack)
+        record_volume(tx, api.author, api.action, path, deed="updated", node=node)
+        return {"NodeID": node.id, "Paths": paths}
+
+    return json_response(await api.store.update(work))
+
+
+@ROUTES.add("DELETE", "/stackyard/paths", audit="volume rm")
+async def delete_path(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Forget that the ``node`` with an ID has the data of a ``path``; the files stay."""
+    path, node_id = _path(request), request.query.get("node", "")
+    await api.store.update(
+        lambda tx: forget_path(tx, path, node_id, request.query.get("stack", ""))
+    )
+    await record(api, path, "removed", None)
+    return empty_response(204)
 
 
 @ROUTES.add("POST", "/stackyard/volumes/{name}/move", audit="volume move")
@@ -186,6 +221,13 @@ _MOST_ID_LETTERS = 64
 _DAY_MS = 24 * 3600 * 1000
 
 
+def _path(request: ApiRequest) -> str:
+    path = request.query.get("path", "")
+    if not path.startswith("/"):
+        raise InvalidArgument(f"invalid path {path[:200]!r}: expected an absolute one")
+    return path
+
+
 def _is_mirrored(request: ApiRequest) -> bool:
     return not lenient_flag(request.query, "no-mirror")
 
@@ -223,7 +265,8 @@ def _part(api: RequestContext, state: ClusterState, token: DeployToken) -> dict[
             rest = {key: value for key, value in one.items() if key != "RestorableBy"}
             rest["Services"] = [name for name in one["Services"] if name in own]
             shown.append({**rest, "RestorableBy": stacks} if stacks else rest)
-    return {**answer, "Volumes": shown}
+    paths = [one for one in answer.pop("Paths", ()) if token.covers(one["Stack"])]
+    return {**answer, "Volumes": shown} | ({"Paths": paths} if paths else {})
 
 
 def _answer(
@@ -234,6 +277,8 @@ def _answer(
 ) -> dict[str, Any]:
     now = api.clock.now()
     answer: dict[str, Any] = {"Volumes": volumes_json(state, now, sizes)}
+    if paths := list(paths_json(state)):
+        answer["Paths"] = paths
     for listing in api.node.part(VolumeControl).listings:
         answer |= listing(state, now, is_own)
     return answer | {"Unreported": sorted(n.shown_name for n in state.nodes if n.volumes is None)}

@@ -1,14 +1,22 @@
-"""Plans moves of volumes: which ones move together, to which node, and whether they fit there."""
+"""Plans moves of volumes: which ones move together, to which node, and whether they fit there.
+
+`cluster.locality.storage` says what belongs together. Paths are not moved, so they hold a group.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence, Set
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import accumulate
 from shlex import quote
 from typing import Final, NamedTuple
 
 from cluster.errors import FailedPrecondition, NotFound, Unavailable
+from cluster.features.volumes.paths import kept_paths
 from cluster.locality.homes import check_free, check_homes, homes_of
+from cluster.locality.paths import is_on_network
 from cluster.locality.places import VolumePlaces
+from cluster.locality.restored import check_certain
+from cluster.locality.storage import Storage, storage_map, uses_of
 from cluster.model.constraint import node_fits
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
@@ -19,7 +27,7 @@ from cluster.model.spec_struct import Labels
 from cluster.model.task import Task
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import FEATURE, Measures, is_own
-from cluster.model.volume_mounts import is_bound, volumes_of, volumes_of_service, volumes_of_slot
+from cluster.model.volume_mounts import volumes_of, volumes_of_service, volumes_of_slot
 from cluster.scheduler.filters import Pipeline
 from cluster.scheduler.node_load import NodeLoad
 from cluster.scheduler.requirements import requirements_of
@@ -71,9 +79,10 @@ def source_of(state: ClusterState, name: str, now: Timestamp) -> Node:
             node runs an older release.
         Unavailable: the node is away.
     """
+    check_certain(state, name)
     places = VolumePlaces(state, now)
     home = places.home_of(name)
-    if _is_shared(state, name):
+    if _has_other_driver(state, name):
         raise FailedPrecondition(
             f"volume {name} has a driver or device of its own, so its data is not on one node and"
             " its tasks run anywhere: copy the data where that keeps it"
@@ -121,20 +130,11 @@ def needs_of_slots(service: Service) -> Iterator[set[str]]:
 
 
 def companions(state: ClusterState, name: str) -> tuple[str, ...]:
-    """Return a volume, and all others that a task needs on the same node, or a task of those."""
-    needs = [
-        names
-        for service in state.services
-        if is_bound(service)
-        for names in needs_of_slots(service)
-        if len(names) > 1
-    ]
-    found = {name}
-    while more := [names for names in needs if names & found and not names <= found]:
-        found.update(*more)
+    """Return a volume, and then the others of its group that have data on a node."""
+    group = storage_map(state).group_of(Storage("volume", name))
     existing = {v.name for node in state.nodes for v in node.volumes or ()} | set(homes_of(state))
-    others = sorted((found & existing) - {name})
-    return (name, *(other for other in others if not _is_shared(state, other)))
+    others = (one for one in group.volumes if one != name and one in existing)
+    return (name, *(other for other in others if not _has_other_driver(state, other)))
 
 
 def plan_moves(
@@ -156,10 +156,16 @@ def plan_moves(
     parts = []
     for one in names:
         check_free(state, one)
+        _check_one_node(state, one)
+        if one != name and _unmade_on(state, one) is not None:
+            continue  # `why_held` looks at it
         source = source_of(state, one, now)
-        _check_services(state, one, _services_with(state, {one}))
         labels = next(volume.labels for volume in source.volumes or () if volume.name == one)
         parts.append(Part(one, source, labels))
+    for service in _services_of(state, names):
+        tasks = state.tasks_of_service(service.id)
+        if any(task.node_id and not task.status.state.is_terminal for task in tasks):
+            _check_restart(service)  # a job that has ended, or has not begun, loses nothing
     moves, refusals = [], []
     others = (node for node in state.nodes if node.id != parts[0].source.id)
     for node in others if target is None else [state.node(target.id) or target]:
@@ -180,17 +186,54 @@ def why_not_on(state: ClusterState, node: Node, names: Sequence[str]) -> str:
     """Return why the services of some volumes could not run on a node, "" if they could."""
     if not node.accepts_tasks:
         return "it accepts no tasks"
-    services = _services_with(state, set(names))
-    for service in services:
-        placement = service.spec.task_template.placement or Placement()
-        if not node_fits(placement.constraints, node):
-            return f"it does not meet the constraints of service {service.spec.name}"
-    return _scheduling(state, node, services, set(names))
+    services = _services_of(state, names)
+    if unfit := next((one for one in services if not _suits(one, node)), None):
+        return f"it does not meet the constraints of service {unfit.spec.name}"
+    return _scheduling(state, node, services, names)
+
+
+def why_held(state: ClusterState, names: Sequence[str], target: Node) -> str:
+    """Return what keeps the services of a group from a node and cannot be moved, "" if nothing."""
+    kept = kept_paths(state, _services_of(state, names))
+    there = {(one.path, name) for one in kept if one.node_id == target.id for name in one.services}
+    for one in kept:
+        if held := [name for name in one.services if (one.path, name) not in there]:
+            return (
+                f"{one.path} keeps {', '.join(held)} on {one.node_name}, and bind mounts are not"
+                " moved: stop what writes to it, copy the files, and run `stack volume use"
+                f" {quote(one.path.name)} {quote(target.shown_name)}` first"
+            )
+    for name in names:
+        if (node := _unmade_on(state, name)) is not None and node.id != target.id:
+            return (
+                f"volume {name} is to be made on {node.shown_name}: if it may begin empty, run"
+                f" `stack volume use {name} {quote(target.shown_name)}` first"
+            )
+    return ""
+
+
+def unmoved_paths(state: ClusterState, move: Move) -> list[str]:
+    """Return the paths that a move's services write to, and that are not known to be there."""
+    services = _services_of(state, move.names)
+    uses = (use for service in services for use in uses_of(service) if use.is_written)
+    paths = {use.storage for use in uses if use.storage.kind == "path"}
+    paths -= {one.path for one in kept_paths(state, services)}
+    return sorted(one.name for one in paths if not is_on_network(state, move.target.id, one))
+
+
+def left_behind(state: ClusterState, move: Move) -> Iterator[Task]:
+    """Yield the tasks that must follow a move because they share temporary storage."""
+    for task in _tasks_of_group(state, _services_of(state, move.names), move.names):
+        needs = storage_map(state).needs_of_task(task, state.service(task.service_id))
+        is_elsewhere = task.is_active and task.node_id not in ("", move.target.id)
+        if is_elsewhere and any(one.kind == "temporary" for one in needs):
+            yield task
 
 
 def no_way(name: str, target: Node | None, refusals: Sequence[str]) -> FailedPrecondition:
     """Return the error for a move that all nodes refuse."""
-    reasons = "; ".join(refusals)[:_SHOWN]
+    ends = accumulate(map(len, refusals))  # whole ones only, as they contain commands
+    reasons = "; ".join(refusals[: max(1, sum(end <= _SHOWN for end in ends))])
     if target is not None:
         return FailedPrecondition(f"volume {name} cannot be moved to {reasons}")
     return FailedPrecondition(
@@ -243,32 +286,65 @@ def check_pause(state: ClusterState, name: str, node_id: NodeId) -> None:
         _check_restart(service)
 
 
-def _check_services(state: ClusterState, name: str, services: Iterable[Service]) -> None:
-    for service in services:
-        if not is_bound(service):
+def _check_one_node(state: ClusterState, name: str) -> None:
+    """Check that all services with a volume run where its data is."""
+    storages = storage_map(state)
+    for service in state.services:
+        is_mounted = name in volumes_of_service(service)
+        if is_mounted and Storage("volume", name) not in storages.needs_of(service):
+            shared = "" if service.spec.is_global else "declare the volume `shared`, "
             raise FailedPrecondition(
                 f"service {service.spec.name} has several tasks, each with a volume {name} of its"
-                " node: remove it first, or give it a volume with a name of its own"
+                f" node: {shared}remove the service, or give it a volume with a name of its own"
             )
-        tasks = tuple(state.tasks_of_service(service.id))
-        if not tasks or not all(task.status.state.is_terminal for task in tasks):
-            _check_restart(service)  # a job that has ended loses nothing
+
+
+def _unmade_on(state: ClusterState, name: str) -> Node | None:
+    """Return the ready node on which the next task is to make a volume, if there is one."""
+    home = homes_of(state).get(name)
+    node = state.node(home.node_id) if home is not None and home.may_create else None
+    if node is None or node.status.state != "ready" or users_on(state, name, node.id):
+        return None
+    return node if all(volume.name != name for volume in node.volumes or ()) else None
 
 
 def _check_restart(service: Service) -> None:
     policy = service.spec.task_template.restart_policy
     if policy is not None and policy.condition == "none":
+        way_out = "wait until it has ended" if service.spec.is_job else "remove it first"
         raise FailedPrecondition(
             f"service {service.spec.name} would not start again, as its restart condition is"
-            " none: remove it first"
+            f" none: {way_out}"
         )
 
 
-def _services_with(state: ClusterState, names: Set[str]) -> list[Service]:
-    return [service for service in state.services if names & volumes_of_service(service)]
+def _services_of(state: ClusterState, names: Sequence[str]) -> list[Service]:
+    """Return the services with some volumes, and the rest of their group if a node suits all."""
+    own = [one for one in state.services if not volumes_of_service(one).isdisjoint(names)]
+    groups = (storage_map(state).group_of(Storage("volume", name)) for name in names)
+    joined = {one.id: one for one in (*own, *(s for g in groups for s in g.services))}.values()
+    is_whole = any(all(_suits(one, node) for one in joined) for node in state.nodes)
+    return list(joined) if is_whole else own
 
 
-def _is_shared(state: ClusterState, name: str) -> bool:
+def _tasks_of_group(
+    state: ClusterState, services: Iterable[Service], names: Sequence[str]
+) -> Iterator[Task]:
+    """Yield the wanted tasks of services that have some volumes, or storage of their group."""
+    storages = storage_map(state)
+    group = {one for name in names for one in storages.group_of(Storage("volume", name)).storage}
+    for service in services:
+        for task in (one for one in state.tasks_of_service(service.id) if one.is_wanted):
+            is_mounted = any(volume.name in names for volume in volumes_of(task))
+            if is_mounted or group & storages.needs_of_task(task, service):
+                yield task
+
+
+def _suits(service: Service, node: Node) -> bool:
+    return node_fits((service.spec.task_template.placement or Placement()).constraints, node)
+
+
+def _has_other_driver(state: ClusterState, name: str) -> bool:
     """Whether the nodes have a volume only with a driver or device that keeps its data."""
     found = [v for node in state.nodes for v in node.volumes or () if v.name == name]
     return bool(found) and not any(is_own(volume.driver, volume.options) for volume in found)
@@ -286,11 +362,12 @@ def _refusal(state: ClusterState, move: Move, names: Sequence[str]) -> str:
     if not node.supports(FEATURE):
         return "it has an older release of stackd: finish the upgrade first"
     other_data = (_other_data(state, node, name) for name in move.names)
-    return why_not_on(state, node, names) or next(filter(None, other_data), "")
+    reason = why_not_on(state, node, names) or next(filter(None, other_data), "")
+    return reason or why_held(state, names, node)
 
 
 def _scheduling(
-    state: ClusterState, node: Node, services: Iterable[Service], names: Set[str]
+    state: ClusterState, node: Node, services: Iterable[Service], names: Sequence[str]
 ) -> str:
     """Return why the scheduler would not put all tasks with the volumes on a node."""
     load = NodeLoad(node)
@@ -298,15 +375,13 @@ def _scheduling(
         load.hold(task)
         if task.is_wanted:
             load.count(task.service_id)
-    for service in services:
-        of_slots = {t.slot: t for t in state.tasks_of_service(service.id) if t.is_wanted}
-        for task in of_slots.values():
-            if task.node_id != node.id and any(v.name in names for v in volumes_of(task)):
-                pipeline = Pipeline(requirements_of(task, state))
-                if not pipeline.accepts(load):
-                    return f"service {service.spec.name} would find {pipeline.explain([load])}"
-                load.hold(task)
-                load.count(service.id)
+    of_slots = {(t.service_id, t.slot): t for t in _tasks_of_group(state, services, names)}
+    for task in (one for one in of_slots.values() if one.node_id != node.id):
+        pipeline = Pipeline(requirements_of(task, state))
+        if not pipeline.accepts(load):
+            return f"service {task.service_name} would find {pipeline.explain([load])}"
+        load.hold(task)
+        load.count(task.service_id)
     return ""
 
 
@@ -318,8 +393,8 @@ def _other_data(state: ClusterState, node: Node, name: str) -> str:
     if all(volume.name != name for volume in node.volumes or ()):
         return ""
     return (
-        f"it has a volume {name} with data of its own: if nobody needs that, run"
-        f" `stack volume rm --node {quote(node.shown_name)} {name}` first"
+        f"it has a volume {name} with data of its own, which may be nowhere else: choose another"
+        f" node, or give that data up with `stack volume rm --node {quote(node.shown_name)} {name}`"
     )
 
 

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable
+from urllib.parse import quote
 
 import click
 
@@ -18,9 +20,11 @@ from stack.console.output.tables import (
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
+from stack.engine_api.host_paths import normal_path
+from stack.engine_api.spare_volumes import Listed, unused_volumes
 from stack.errors import NotFound, StackError, UsageError
 from stack.features.backups.output import add_backups, backup_warnings, size_text, verified_text
-from stack.features.volumes.transfers import load, move, save
+from stack.features.volumes.transfers import is_path, load, move, save
 
 _COLUMNS = {
     "Name": "VOLUME NAME",
@@ -52,10 +56,14 @@ def ls(client: EngineClient, *, size: bool, node: str, listing: Listing) -> None
 
     STATE is 'data' where a service has its data, 'begins empty' where its next task makes the
     volume, 'old copy' where a volume was before it was moved, and empty for other volumes.
-    BACKUPS shows where its backups are and their age, and VERIFIED its last restore test.
+    BACKUPS shows where its backups are and their age, and VERIFIED its last restore test. The table
+    also has the paths of bind mounts that keep a service on a node, with the driver 'bind'.
     """
     answer = client.volumes(sizes=size)
     found = [one for one in answer["Volumes"] if node in ("", one["Node"], one["NodeID"])]
+    if listing.form in ("table", "markdown") and not listing.quiet:
+        paths = (one for one in answer.get("Paths", ()) if node in ("", one["Node"], one["NodeID"]))
+        found += ({**one, "Driver": "bind", "Use": "data"} for one in paths)
     columns = {**_COLUMNS, "Size": "SIZE"} if size else _COLUMNS
     rows = [{"ID": one["Name"], **_row(one)} for one in found]
     if any("Proof" in one for one in found):
@@ -91,7 +99,11 @@ def _state(one: Json) -> str:
     if one["Use"] == "data" and "NodeState" not in one:
         return "begins empty"
     words = {"data": "data", "copy": "old copy", "own": ""}[one["Use"]]
-    notes = [one.get("Aside", ""), one.get("Hold", "")]
+    if one.get("IsHome"):
+        words = "data when scaled to 1"
+    elif one["Use"] == "data" and (one.get("IsIdle") or not one["Services"]):
+        words = "data, unused"
+    notes = [one.get("Aside", ""), one.get("Hold", ""), "in doubt" * one.get("IsInDoubt", False)]
     if one.get("NodeState", "ready") != "ready":
         notes.append(f"node is {one['NodeState']}")
     return ", ".join(filter(None, (words, *notes)))
@@ -128,6 +140,9 @@ def rm(
     """Remove volumes with their data, from all nodes or from one.
 
     Fails if a container has the volume, except those of tasks that have ended. Its backups stay.
+
+    With the path of a bind mount that no service needs any more, the cluster forgets its node. The
+    files stay.
     """
     if backups or stale_backups:  # the former way to write `stack backup rm`
         from stack.features.backups.commands import remove_backups
@@ -137,7 +152,8 @@ def rm(
         remove_backups(client, names, only_stale=stale_backups, yes=yes)
         return
     found = [one for name in names for one in _find(client, name, node=node)]
-    confirm(f"Remove {_listed(found)} with all data?", yes=yes)
+    if volumes := [one for one in found if not is_path(one["Name"])]:
+        confirm(f"Remove {_listed(volumes)} with all data?", yes=yes)
     _remove(client, found)
 
 
@@ -148,46 +164,45 @@ def rm(
 def prune(client: EngineClient, *, everything: bool, yes: bool) -> None:
     """Remove the old copies of volumes that were moved.
 
-    An old copy stays while the data itself is missing, is being moved, or its node is away, and
-    with --all a volume that 'stack rollback' could need again.
+    An old copy stays while the data itself is missing, is being moved, or its node is away. With
+    --all, the data of removed services stays, and so does what 'stack rollback' could need again:
+    name those to 'stack volume rm'.
     """
-    volumes = client.volumes()["Volumes"]
-    there = {
-        one["Name"]
-        for one in volumes
-        if one["Use"] == "data"
-        and one.get("NodeState") == "ready"
-        and not (one.get("IsMissing") or one.get("Hold"))
-    }
-    found: list[Json] = []
-    kept: list[Json] = []
-    for one in volumes:
-        if one["Use"] == "copy" and one["Name"] in there:
-            found.append(one)
-        elif everything and not (one["Services"] or one.get("Aside")):
-            (kept if one.get("RestorableBy") else found).append(one)
-    if kept:
-        stacks = ", ".join(sorted({stack for one in kept for stack in one["RestorableBy"]}))
-        needed = f"{_listed(kept)} not removed: 'stack rollback' of {stacks} would use it again"
-        print_warnings([f"{needed}; 'stack volume rm' removes it"])
+    by_reason: defaultdict[str, list[Listed]] = defaultdict(list)
+    for one, reason in unused_volumes(client.volumes()["Volumes"]):
+        if everything or one["Use"] == "copy":
+            by_reason[reason].append(one)
+    found = by_reason.pop("", [])
+    print_warnings(f"{_listed(kept)} not removed: {why}" for why, kept in by_reason.items())
     if not found:
         say("nothing to remove")
         return
     confirm(f"Remove {_listed(found)} with all data?", yes=yes)
-    _remove(client, found)
+    _remove(client, found, is_spare=True)
 
 
 @volume.command("use")
 @click.argument("name", metavar="VOLUME")
 @click.argument("node", metavar="NODE")
+@click.option("--stack", metavar="STACK", help="For a path that several stacks have: which one.")
 @yes_option
 @pass_client
-def use(client: EngineClient, name: str, node: str, *, yes: bool) -> None:
-    """Let services use a volume on another node, as it is there.
+def use(client: EngineClient, name: str, node: str, *, stack: str | None, yes: bool) -> None:
+    """Let services use a volume or a path on another node, as it is there.
 
     Nothing is copied: without a volume of that name on NODE, services begin with an empty one. Use
     it when the node with the data is lost; otherwise use 'stack volume move'.
+
+    VOLUME may be the absolute path of a bind mount. Copy its files to NODE first.
     """
+    if is_path(name):
+        confirm(f"Go on with the files that {node} has in {name}? Nothing is copied.", yes=yes)
+        query = {"path": name, "node": node, "stack": stack}
+        for path in client.request("POST", "/stackyard/paths/use", query)["Paths"]:
+            say(path)
+        return
+    if stack is not None:
+        raise UsageError(f"--stack is for paths, and {name} is a volume: leave it out")
     there = [one for one in client.volumes()["Volumes"] if one["Name"] == name]
     if not any(node in (one["Node"], one["NodeID"]) for one in there):
         confirm(f"Begin with an empty volume {name} on {node}?", yes=yes)
@@ -196,29 +211,36 @@ def use(client: EngineClient, name: str, node: str, *, yes: bool) -> None:
 
 
 def _find(client: EngineClient, name: str, *, node: str = "", sizes: bool = False) -> list[Json]:
+    kind, name = ("path", normal_path(name)) if is_path(name) else ("volume", name)
+    answer = client.volumes(name, sizes=sizes)
     found = [
         one
-        for one in client.volumes(name, sizes=sizes)["Volumes"]
+        for one in (*answer["Volumes"], *answer.get("Paths", ()))
         if one["Name"] == name and node in ("", one["Node"], one["NodeID"])
     ]
     if not found:
-        raise NotFound(404, f"volume {name} not found{node and f' on {node}'}")
+        raise NotFound(404, f"{kind} {name} not found{node and f' on {node}'}")
     return found
 
 
-def _listed(found: Iterable[Json]) -> str:
+def _listed(found: Iterable[Listed]) -> str:
     return ", ".join(f"{one['Name']} on {one['Node']}" for one in found)
 
 
-def _remove(client: EngineClient, found: Iterable[Json]) -> None:
+def _remove(client: EngineClient, found: Iterable[Listed], *, is_spare: bool = False) -> None:
     """Remove as many as possible, and fail if some are left."""
     left = []
     for one in found:
+        name, query = one["Name"], {"node": one["NodeID"], "spare": "1" if is_spare else None}
         try:
-            client.remove_volume(one["Name"], one["NodeID"])
+            if is_path(name):
+                query |= {"path": name, "stack": one["Stack"]}
+                client.request("DELETE", "/stackyard/paths", query)
+            else:
+                client.request("DELETE", f"/stackyard/volumes/{quote(name, safe='')}", query)
         except StackError as error:
             left.append(str(error))
         else:
-            say(f"{one['Name']} on {one['Node']}")
+            say(f"{name} on {one['Node']}{': forgotten; the files stay' * is_path(name)}")
     if left:
         raise StackError("; ".join(left))

@@ -10,6 +10,7 @@ import sys
 from collections.abc import Generator, Iterable, Iterator
 from io import BufferedReader
 from pathlib import Path
+from shlex import quote
 from typing import IO, cast
 
 import click
@@ -49,7 +50,19 @@ def move(client: EngineClient, name: str, node: str, *, no_mirror: bool) -> None
     Then they stop for the rest, and start on the new node. If anything fails before that, they
     continue where they were: run the command again. The old copy stays until 'stack volume prune'.
     """
+    if is_path(name):
+        raise UsageError(
+            "the path of a bind mount is not moved: stop what writes to it, copy the files, and run"
+            f" `stack volume use {quote(name)} {quote(node)}`"
+        )
     move_volume(client, name, node, no_mirror=no_mirror)
+
+
+def is_path(name: str) -> bool:
+    """Whether an argument is the path of a bind mount; one that is not absolute is refused."""
+    if "/" in name and not name.startswith("/"):
+        raise UsageError(f"{name} is no volume or absolute path: 'stack volume ls' shows both")
+    return name.startswith("/")
 
 
 def move_volume(

@@ -13,9 +13,9 @@ export default function Volumes() {
   const rows = useMemo(() => live.isReady && rowsOf(live.volumes, sizes.byId), [live.isReady, live.volumes, sizes]);
   if (!live.isReady) return html`<${Waiting} on=${live} />`;
   const text = wanted.trim().toLowerCase();
-  const shown = rows.filter((row) =>
-    [row.Name, row.Node, ...row.Services].some((part) => part.toLowerCase().includes(text)),
-  );
+  const fits = (row) => [row.Name, row.Node, ...row.Services].some((part) => part.toLowerCase().includes(text));
+  const shown = rows.filter(fits);
+  const paths = live.volumes.paths.filter(fits);
   const names = new Set(rows.map((row) => row.Name)).size;
   const oldCopies = rows.filter((row) => row.Use === "copy").length;
   const backups = backupRows(live.volumes.backups.filter((one) => one.Name.toLowerCase().includes(text)));
@@ -51,6 +51,8 @@ export default function Volumes() {
           : html`<${Empty} title="No named volumes">Services get them from <code>volumes:</code> in their compose file.</${Empty}>`}
       />
     </${Card}>
+    ${paths.length > 0 &&
+    html`<${Card} title="Bind mounts that keep services on a node"><${Table} caption="Bind mounts" columns=${PATH_COLUMNS} rows=${paths} /></${Card}>`}
     ${backups.length > 0 &&
     html`<${Card} title="Backups"><${Table} caption="Backups" columns=${BACKUP_COLUMNS} rows=${backups} more=${troubleOf} /></${Card}>`}
     ${oldCopies > 0 &&
@@ -73,6 +75,8 @@ const COLUMNS = [
   { title: "Size", align: "end", value: (one) => one.size, format: bytes },
   { title: "Created", minor: true, cell: (one) => html`<${Ago} time=${one.CreatedAt && Date.parse(one.CreatedAt)} />`, value: (one) => one.CreatedAt ?? "" },
 ];
+
+const PATH_COLUMNS = [{ ...COLUMNS[0], title: "Path" }, COLUMNS[1], { ...COLUMNS[4], minor: false }];
 
 // a row for each backup, and one for a volume that has none
 const backupRows = (volumes) =>
@@ -113,6 +117,8 @@ function RestoreTest({ test }) {
 function Use({ volume }) {
   if (volume.Aside) return html`<${Badge} kind="warn" title="As it was when a backup was restored in its place">${volume.Aside}</${Badge}>`;
   if (volume.IsMissing) return html`<${Badge} kind="bad" title="The node had the data, and does not have the volume any more">missing</${Badge}>`;
+  if (volume.IsInDoubt) return html`<${Badge} kind="warn" title="The cluster was restored, and another node may have newer data">in doubt</${Badge}>`;
+  if (volume.IsHome) return html`<${Badge} kind="ok" title="A single task would run here again">data when scaled to 1</${Badge}>`;
   const uses = {
     data: html`<${Badge} kind="ok">data</${Badge}>`,
     copy: html`<${Badge} kind="warn" title="From before the volume was moved">old copy</${Badge}>`,

@@ -30,9 +30,12 @@ from cluster.features.volumes.rules import (
     common_source,
     companions,
     lack_of_room,
+    left_behind,
     no_way,
     plan_moves,
+    unmoved_paths,
     users_on,
+    why_held,
 )
 from cluster.locality.homes import (
     begin_transfer,
@@ -48,7 +51,9 @@ from cluster.model.ids import NewId
 from cluster.model.node import Node
 from cluster.model.node_step import NodeStep, check_release
 from cluster.model.spec_struct import Labels
+from cluster.model.task_state import TaskState
 from cluster.model.volume import Measures, SaveOptions, VolumeHold
+from cluster.orchestrator.slots import with_desired_state
 from cluster.store.transaction import ClusterStore, Transaction
 
 CLIENT_TIMEOUT_S: Final = 300.0
@@ -107,6 +112,8 @@ class VolumeTransfers:
             await self._store.update(lambda tx: _begin_move(tx, name, move, transfer_id))
             others = ", ".join(one for one in move.names if one != name)
             report(f"copying to {there}{others and f', together with {others}'}")
+            for path in unmoved_paths(self._store.view(), move):
+                report(f"path {path} is not moved: its service gets what {there} has there")
             async with AsyncExitStack() as begun:
                 for part in move.parts:
                     create = steps.Create(
@@ -310,7 +317,7 @@ class VolumeTransfers:
         for part in move.parts:
             place = steps.Place(volume=part.name, transfer_id=transfer_id, is_move=True)
             await self._carry_out(move.target, place)
-        await self._store.update(lambda tx: _settle(tx, move.names, transfer_id, move.target))
+        await self._store.update(lambda tx: _end_move(tx, move, transfer_id))
 
     async def _pass(
         self, move: Move, transfer_id: str, *, is_mirrored: bool, is_final: bool
@@ -434,11 +441,18 @@ def _begin_move(tx: Transaction, name: str, move: Move, transfer_id: str) -> Non
 
 
 def _check_whole(tx: Transaction, move: Move) -> None:
-    """Check that no service has come to need a volume that would stay behind."""
-    places = VolumePlaces(tx.state, tx.now)
-    for name in set(companions(tx.state, move.names[0])).difference(move.names):
-        if places.home_of(name) not in (None, move.target.id):
-            raise Unavailable(_CHANGED, RUN_AGAIN)
+    """Check that no service has come to need storage that would stay behind."""
+    places, names = VolumePlaces(tx.state, tx.now), companions(tx.state, move.names[0])
+    homes = {places.home_of(name) for name in names if name not in move.names}
+    if homes - {None, move.target.id} or why_held(tx.state, names, move.target):
+        raise Unavailable(_CHANGED, RUN_AGAIN)
+
+
+def _end_move(tx: Transaction, move: Move, transfer_id: str) -> None:
+    """Make the target the home of the volumes, and replace the group's tasks on other nodes."""
+    _settle(tx, move.names, transfer_id, move.target)
+    for task in list(left_behind(tx.state, move)):
+        tx.update(with_desired_state(task, TaskState.SHUTDOWN, tx.now))
 
 
 def _settle(tx: Transaction, names: Sequence[str], hold_id: str, node: Node) -> None:

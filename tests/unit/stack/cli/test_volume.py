@@ -49,6 +49,7 @@ class Volumes:
         self.archive = archive(b"tar" * 1024)
         self.error = ""
         self.backups: list[dict[str, Any]] = []
+        self.paths: list[dict[str, Any]] = []
         self.requests: list[str] = []
         self._others = cli.engine.answer
         cli.engine.answer = self.answer  # type: ignore[method-assign]
@@ -58,7 +59,8 @@ class Volumes:
         if not found:
             return self._others(method, path, query, body)
         if rest == "s":
-            return {"Volumes": self.listed, "Copies": self.backups, "Unreported": ["h9"]}
+            listed = {"Volumes": self.listed, "Paths": self.paths, "Copies": self.backups}
+            return {**listed, "Unreported": ["h9"]}
         if rest.endswith("/archive"):
             return self.archive
         if rest.startswith("-jobs"):
@@ -104,7 +106,45 @@ def test_backups_are_listed_with_their_volume_or_alone(cli: Cli, volumes: Volume
 def test_only_old_copies_are_pruned_without_all(cli: Cli, volumes: Volumes) -> None:
     assert cli("volume", "prune") == "data on h1\n"
     assert cli("volume", "prune", "--all") == "data on h1\nold on h3\n"
-    assert volumes.requests == ["DELETE s/data id-h1", "DELETE s/data id-h1", "DELETE s/old id-h3"]
+    assert volumes.requests == [*["DELETE s/data id-h1 1"] * 2, "DELETE s/old id-h3 1"]
+
+
+def test_no_prune_takes_what_may_be_the_only_data(cli: Cli, volumes: Volumes) -> None:
+    of_stack = {"com.docker.stack.namespace": "shop"}
+    volumes.listed = [
+        volume("removed", "h1", "data"),
+        volume("removed", "h2", "own"),
+        volume("away", "h1", "data", NodeState="down"),
+        volume("away", "h2", "copy"),
+        volume("restored", "h1", "data", "db", IsInDoubt=True),
+        volume("restored", "h2", "copy", "db", IsInDoubt=True),
+        volume("unknown", "h1", "own", Labels=of_stack),
+        volume("cache", "h1", "own", Labels={**of_stack, "com.stackyard.volume": "scratch"}),
+    ]
+    assert cli("volume", "prune", "--all") == "cache on h1\n"
+    assert "unknown on h1 not removed: it may be the only data of a removed service" in cli.err
+    assert cli("volume", "rm", "removed") == "removed on h1\nremoved on h2\n"
+
+
+def test_paths_are_in_the_table_only_and_hold_services_on_a_drained_node(cli, volumes) -> None:
+    here = {"NodeID": cli.engine.nodes[0]["ID"]}
+    volumes.listed = [volume("shard-3", "alpha", "data", "db", IsIdle=True) | here]
+    volumes.paths = [volume("/srv/my files", "alpha", "", "app", Stack="shop") | here]
+    assert [re.split(" {2,}", line) for line in cli("volume", "ls").splitlines()[1:]] == [
+        ["shard-3", "local", "alpha", "data, unused", "db"],
+        ["/srv/my files", "bind", "alpha", "data", "app"],
+    ]
+    assert cli("volume", "ls", "-q") == "shard-3\n"
+    assert "/srv" not in cli("volume", "ls", "--format", "json")
+    cli("node", "drain", "alpha")
+    assert cli.err == (
+        "warning: app cannot leave alpha, which has path /srv/my files: copy its files, then:"
+        " stack volume use '/srv/my files' NODE\n"
+    )
+    cli("volume", "move", "/srv/my files", "h2", code=2)
+    assert "`stack volume use '/srv/my files' h2`" in cli.err
+    cli("volume", "use", "./data", "h2", code=2)
+    assert volumes.requests == []
 
 
 def test_data_that_a_rollback_needs_is_not_pruned(cli: Cli, volumes: Volumes) -> None:

@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.model.volume import NodeVolume
+from cluster.store.formats import FORMAT_FEATURES
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.compat.memory_node import MANAGER_ID, WORKER_ID, MemoryNode
@@ -119,6 +120,53 @@ async def test_a_volume_that_binds_no_task_has_its_services_too(
     await local_node.memory.update(work)
     [listed] = (await manager("GET", "/stackyard/volumes"))[1]["Volumes"]
     assert (listed["Use"], listed["Services"]) == ("own", ["web"]), "or a prune would take it"
+
+
+async def test_the_leader_refuses_a_prune_of_what_has_become_the_data(
+    manager: Client, local_node: MemoryNode
+) -> None:
+    assert local_node.memory is not None
+
+    def work(tx: Transaction) -> None:
+        tx.update(replace(tx.state.node(MANAGER_ID), volumes=(NodeVolume(name="data"),)))
+
+    await local_node.memory.update(work)
+    await manager("POST", "/stackyard/volumes/data/use?node=one")
+    status, content = await manager("DELETE", f"/stackyard/volumes/data?node={MANAGER_ID}&spare=1")
+    assert (status, content["message"]) == (
+        400,
+        "volume data has changed meanwhile, and was not removed",
+    )
+
+
+async def test_the_node_of_a_path_is_named_listed_for_its_stack_and_forgotten(
+    manager: Client, local_node: MemoryNode
+) -> None:
+    assert local_node.memory is not None
+
+    def work(tx: Transaction) -> None:
+        node = tx.state.node(MANAGER_ID)
+        tx.update(replace(node, description=replace(node.description, features=FORMAT_FEATURES)))
+
+    await local_node.memory.update(work)
+    for stack in ("shop", "blog"):
+        mounts = [{"Type": "bind", "Source": f"/srv/{stack}", "Target": "/data"}]
+        template = {"ContainerSpec": {"Image": "busybox", "Mounts": mounts}}
+        service = {"Name": stack, "Labels": {NAMESPACE_LABEL: stack}, "TaskTemplate": template}
+        assert (await manager("POST", "/services/create", service))[0] == 201
+        answer = await manager("POST", f"/stackyard/paths/use?path=/srv/{stack}/&node=one")
+        assert answer == (200, {"NodeID": MANAGER_ID, "Paths": [f"/srv/{stack}"]})
+    assert (await manager("POST", "/stackyard/paths/use?path=srv&node=one"))[0] == 400
+    assert (await manager("POST", "/stackyard/paths/use?path=/opt&node=one"))[0] == 404
+    wanted = {"Name": "ci", "Stacks": ["shop"]}
+    token = (await manager("POST", "/stackyard/tokens/create", wanted))[1]["Token"]
+    headers = {"Authorization": f"Bearer {token}"}
+    async with manager.session.get("http://d/stackyard/volumes", headers=headers) as answer:
+        assert [one["Name"] for one in (await answer.json())["Paths"]] == ["/srv/shop"]
+    forget = f"/stackyard/paths?path=/srv/blog&stack=blog&node={MANAGER_ID}"
+    assert (await manager("DELETE", forget))[0] == 400, "its service needs it"
+    await manager("DELETE", "/services/blog")
+    assert [(await manager("DELETE", forget))[0] for _ in range(2)] == [204, 404]
 
 
 async def test_requests_for_volumes_of_the_engine_are_passed_on(with_engine: Client) -> None:

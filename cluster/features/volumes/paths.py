@@ -1,0 +1,172 @@
+"""Lists the bind mounts that keep services on a node, and changes or forgets that node for users.
+
+`cluster.locality.paths` decides where a task finds a path. Nothing here touches files.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from shlex import quote
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
+from cluster.locality.paths import nodes_of_path, path_homes
+from cluster.locality.storage import Storage, slots_of, storage_map, uses_of
+from cluster.model.ids import NodeId
+from cluster.model.node import Node
+from cluster.model.service import Service
+from cluster.model.task import Task
+from cluster.model.task_state import TaskState
+from cluster.model.units import Timestamp
+from cluster.model.volume import PathHome
+from cluster.orchestrator.slot_reconciler import new_task
+from cluster.store.state import ClusterState
+from cluster.store.transaction import Transaction
+from stack.engine_api.host_paths import normal_path, overlap
+
+
+class KeptPath(NamedTuple):
+    """A path with data on a node, and the names of the services that must run there for it."""
+
+    path: Storage
+    node_id: NodeId
+    node_name: str
+    services: tuple[str, ...]
+
+
+def kept_paths(state: ClusterState, services: Iterable[Service] | None = None) -> list[KeptPath]:
+    """Return the paths that keep some `services` on a node; without any, all that are known."""
+    names: dict[NodeId, str] = {}
+    users: defaultdict[tuple[Storage, NodeId], set[str]] = defaultdict(set)
+    for home in path_homes(state) if services is None else ():
+        names[home.node_id] = home.node_name
+        users[_path_of(home), home.node_id] = set()
+    for service, slot, path in _needs(state, state.services if services is None else services):
+        for node_id, name in nodes_of_path(state, path, _next_task(service, slot)).items():
+            names[node_id] = name
+            users[path, node_id].add(service.spec.name)
+    names |= {node.id: node.shown_name for node in map(state.node, names) if node is not None}
+    return [
+        KeptPath(path, node_id, names[node_id], tuple(sorted(users[path, node_id])))
+        for path, node_id in sorted(users)
+    ]
+
+
+def use_path(tx: Transaction, name: str, node: Node, stack: str | None = None) -> list[str]:
+    """Let services use a path as it is on a node, with the directories above and below it.
+
+    Return all those paths. `stack` is needed only if stacks have the path on different nodes.
+
+    Raises:
+        ClusterError: no service has the path, the stack is in doubt, or a task writes to it.
+    """
+    state, name = tx.state, normal_path(name)
+    needs = list(_needs(state, state.services))
+    known = {path for _, _, path in needs} | set(map(_path_of, path_homes(state)))
+    paths = {one for one in known if overlap(one.name, name) and stack in (None, one.stack)}
+    if not paths:
+        raise NotFound(f"path {name} keeps no service on a node", "see `stack volume ls`")
+    paths = _of_meant_stacks(state, name, paths)
+    while more := {one for one in known - paths if any(map(one.overlaps, paths))}:
+        paths |= more
+    users = [(service, path) for service, _, path in needs if path in paths]
+    _check_unwritten(state, {service.id: service for service, _ in users}.values(), paths, node)
+    # also those of removed services, which a rollback would take back to the older files
+    moved = {(one.service, _path_of(one)) for one in path_homes(state) if _path_of(one) in paths}
+    there = (
+        PathHome(
+            stack=path.stack,
+            service=service,
+            path=path.name,
+            node_id=node.id,
+            node_name=node.shown_name,
+            is_used=True,
+        )
+        for service, path in sorted(moved | {(one.spec.name, path) for one, path in users})
+    )
+    _write(tx, (*(one for one in path_homes(state) if _path_of(one) not in paths), *there))
+    return sorted({path.name for path in paths})
+
+
+def forget_path(tx: Transaction, name: str, node_id: str, stack: str) -> None:
+    """Forget that a node has the data of a path, so that a later service may start anywhere.
+
+    Raises:
+        NotFound: that is not recorded.
+        FailedPrecondition: a service needs the path there.
+    """
+    key = Storage("path", normal_path(name), stack), node_id
+    kept = next((one for one in kept_paths(tx.state) if (one.path, one.node_id) == key), None)
+    if kept is None:
+        raise NotFound(f"{key[0]} is not recorded on that node")
+    if kept.services:
+        raise FailedPrecondition(
+            f"{kept.path} on {kept.node_name} has the data of {', '.join(kept.services)}",
+            f"name another node with `stack volume use {quote(kept.path.name)} NODE`",
+        )
+    _write(tx, tuple(one for one in path_homes(tx.state) if (_path_of(one), one.node_id) != key))
+
+
+def _needs(
+    state: ClusterState, services: Iterable[Service]
+) -> Iterator[tuple[Service, int, Storage]]:
+    storages = storage_map(state)
+    for service in services:
+        for slot in slots_of(service):
+            needs = storages.needs_of_slot(service, slot)
+            yield from ((service, slot, one) for one in needs if one.kind == "path")
+
+
+def _next_task(service: Service, slot: int) -> Task:
+    """Return a task that stands for the one which a slot would get next."""
+    never = Timestamp(0)
+    return new_task(
+        service, slot, "", desired_state=TaskState.RUNNING, start_after=never, restarts=0, now=never
+    )
+
+
+def _of_meant_stacks(state: ClusterState, name: str, paths: set[Storage]) -> set[Storage]:
+    """Choose among stacks with one path: those that wait for a node, if it is the same one."""
+    if len({one.stack for one in paths}) == 1:
+        return paths
+    kept = [one for one in kept_paths(state) if one.path in paths]
+    kept = [one for one in kept if one.services] or kept
+    away = [one for one in kept if not ((node := state.node(one.node_id)) and node.accepts_tasks)]
+    if len({one.node_id for one in away or kept}) > 1:
+        places = sorted({f"{quote(one.path.stack)} on {one.node_name}" for one in kept})
+        raise InvalidArgument(
+            f"several stacks have path {name} ({', '.join(places)})", "name one with --stack"
+        )
+    return {one.path for one in away or kept} or paths
+
+
+def _check_unwritten(
+    state: ClusterState, services: Iterable[Service], paths: set[Storage], node: Node
+) -> None:
+    """Refuse to leave files that still change, unless it is a choice among nodes with writers."""
+    writers = {
+        there.id: (task, there)
+        for service in services
+        for task in state.tasks_of_service(service.id)
+        if task.is_active and (there := state.node(task.node_id)) and there.status.state == "ready"
+        if any(u.is_written and u.storage in paths for u in uses_of(service, task.slot, task.spec))
+    }
+    if writers and node.id not in writers:
+        task, there = writers[min(writers)]
+        raise FailedPrecondition(
+            f"{task.name} writes to {min(paths)} on {there.shown_name}",
+            f"stop it, as with `stack node drain --wait {quote(there.shown_name)}`, copy the files"
+            f" to {node.shown_name}, and run this again",
+        )
+
+
+def _path_of(home: PathHome) -> Storage:
+    return Storage("path", home.path, home.stack)
+
+
+def _write(tx: Transaction, homes: Sequence[PathHome]) -> None:
+    if (cluster := tx.state.cluster) is not None:
+        tx.update(replace(cluster, path_homes=tuple(homes)))
