@@ -5,8 +5,8 @@ That node is the volume's home. It is recorded when a task that needs the data g
 home changes when the data was moved to another node, or when a user says so. It is forgotten with
 the volume, and not when the service is scaled or removed.
 
-Managers of releases before homes would drop them when they lead, so none is recorded until every
-manager reports its volumes.
+Managers of releases before homes would drop them when they lead, so none is recorded while there is
+such a manager.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from cluster.model.node import Node
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
-from cluster.model.volume import NodeVolume, VolumeHold, VolumeHome
+from cluster.model.volume import FEATURE, NodeVolume, VolumeHold, VolumeHome
 from cluster.model.volume_recovery import LeftVolume
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
@@ -239,7 +239,7 @@ def _end_hold(homes: dict[str, VolumeHome], name: str) -> None:
 
 def has_homes(state: ClusterState) -> bool:
     """Whether every manager keeps homes."""
-    return all(n.volumes is not None for n in state.nodes if n.manager_status is not None)
+    return not _managers_without_homes(state)
 
 
 def check_homes(state: ClusterState) -> None:
@@ -248,8 +248,7 @@ def check_homes(state: ClusterState) -> None:
     Raises:
         FailedPrecondition: a manager does not report its volumes.
     """
-    old = [n for n in state.nodes if n.manager_status is not None and n.volumes is None]
-    if old:
+    if old := _managers_without_homes(state):
         names = ", ".join(sorted(node.shown_name for node in old))
         raise FailedPrecondition(
             f"managers do not report their volumes yet: {names}: upgrade stackd there, or retry in"
@@ -266,6 +265,11 @@ def check_free(state: ClusterState, name: str) -> None:
     home = homes_of(state).get(name)
     if home is not None and home.hold is not None:
         raise FailedPrecondition(f"volume {name} {home.hold.reason}: wait until that has ended")
+
+
+def _managers_without_homes(state: ClusterState) -> list[Node]:
+    managers = (node for node in state.nodes if node.manager_status is not None)
+    return [node for node in managers if node.volumes is None and not node.supports(FEATURE)]
 
 
 def _live_tasks(state: ClusterState, but: Node) -> Iterator[Task]:

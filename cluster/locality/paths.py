@@ -7,23 +7,27 @@ Nodes do not report paths, so the cluster goes by where tasks ran. A task may ru
 3. otherwise where other services of its stack have the path, such as one that it replaces;
 4. if there are none, anywhere.
 
-Two kinds of paths keep no task: those on a network file system, and those of a service that was
-stored before paths were recorded, until it is changed.
+Two kinds of paths keep no task: those on a network file system, and those of a service that an
+earlier release has stored, until it or another service with the path is changed.
 """
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Iterator, Sequence
 from shlex import quote
 
 from cluster.locality.place import Place, condition_of
-from cluster.locality.storage import Storage, storage_map, uses_of
+from cluster.locality.storage import PathIndex, Storage, mounted_by, storage_map
+from cluster.model.cluster import Cluster
 from cluster.model.ids import NodeId
 from cluster.model.service import Service
 from cluster.model.task import Task
+from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.model.volume import PathHome
 from cluster.store.state import ClusterState
+from cluster.store.table import Table
 from stack.engine_api.host_paths import is_within
 
 
@@ -34,7 +38,17 @@ def path_homes(state: ClusterState) -> Sequence[PathHome]:
 
 def homes_of_path(state: ClusterState, path: Storage) -> list[PathHome]:
     """Return the records of a path, and of the directories above and below it."""
-    return [one for one in path_homes(state) if path.overlaps(Storage("path", one.path, one.stack))]
+    return _recorded(state.clusters).find(path)
+
+
+def path_of(home: PathHome) -> Storage:
+    """Return the path of a record."""
+    return Storage("path", home.path, home.stack)
+
+
+def binds(state: ClusterState, path: Storage, service: Service) -> bool:
+    """Whether a path that a service needs keeps its tasks; see the module's docstring."""
+    return service.follows_storage or bool(homes_of_path(state, path))
 
 
 def place_of_path(state: ClusterState, path: Storage, task: Task, now: Timestamp) -> Place:
@@ -56,15 +70,16 @@ def place_of_path(state: ClusterState, path: Storage, task: Task, now: Timestamp
 def nodes_of_path(state: ClusterState, path: Storage, task: Task) -> dict[NodeId, str]:
     """Return the nodes that have the data of a path for a task, with their names."""
     service, homes = state.service(task.service_id), homes_of_path(state, path)
+    if service is None or not binds(state, path, service):
+        return {}
     own = [one for one in homes if one.service == task.service_name]
     last = last_run_with(state, path, task) if not own else None
     found: dict[NodeId, str]
     if last is not None:
-        is_as_before = not homes and last.spec_version == task.spec_version
-        found = {} if is_as_before else {last.node_id: last.node_id}
+        found = {last.node_id: last.node_id}
     else:
         found = {one.node_id: one.node_name for one in own or homes}
-        if not found and service is not None:
+        if not found:
             found = {one.node_id: one.node_id for one in other_users(state, path, service)}
     for node_id in found:
         if (node := state.node(node_id)) is not None:
@@ -75,14 +90,23 @@ def nodes_of_path(state: ClusterState, path: Storage, task: Task) -> dict[NodeId
 
 def last_run_with(state: ClusterState, path: Storage, task: Task) -> Task | None:
     """Return the task that ran last with a path, among those that a task is the successor of."""
-    service = state.service(task.service_id)
-    ran = (
-        other
-        for other in state.tasks_of_service(task.service_id)
-        if other.running_since and other.slot == task.slot and service is not None
-        if any(path.overlaps(use.storage) for use in uses_of(service, other.slot, other.spec))
-    )
-    return max(ran, key=lambda one: (one.running_since, one.id), default=None)
+    own = (one for one in state.tasks_of_service(task.service_id) if one.slot == task.slot)
+    ran = (one for one in own if has_used(one, path))
+    return max(ran, key=lambda one: (one.running_since, one.meta.created_at, one.id), default=None)
+
+
+def has_used(task: Task, storage: Storage) -> bool:
+    """Whether a task has used some storage on its node, or may do so."""
+    is_placed = TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
+    return (is_placed or has_run(task)) and any(storage.overlaps(s) for s, _ in mounted_by(task))
+
+
+def has_run(task: Task) -> bool:
+    """Whether a task has run, or may have: a node that was cut off reports only the last state."""
+    status = task.status
+    has_ended = status.state.is_terminal and status.state is not TaskState.REJECTED
+    may_have = status.state is TaskState.ORPHANED or (has_ended and status.container is not None)
+    return bool(task.running_since or status.hooks_done) or may_have
 
 
 def other_users(state: ClusterState, storage: Storage, service: Service | None) -> Iterator[Task]:
@@ -99,3 +123,8 @@ def is_on_network(state: ClusterState, node_id: NodeId, path: Storage) -> bool:
     node = state.node(node_id)
     mounts = node.description.network_mounts if node and node.description else ()
     return any(is_within(path.name, mount) for mount in mounts)
+
+
+@functools.lru_cache(maxsize=2)
+def _recorded(clusters: Table[Cluster]) -> PathIndex[PathHome]:
+    return PathIndex((path_of(home), home) for one in clusters for home in one.path_homes)

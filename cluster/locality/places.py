@@ -1,12 +1,12 @@
 """Finds the nodes on which a task has the data of its volumes.
 
-A task that must not start without a volume's data is bound to it (`cluster.model.volume_mounts`),
+A task that must not start without a volume's data is bound to it (`storage`),
 and may run only where the data is:
 
 1. on the node that `homes` records as the volume's home;
 2. without a home, where the task's slot ran last, or where a task runs that is bound to the same
    volume;
-3. otherwise on a node whose engine has a volume of that name;
+3. otherwise, once all nodes have reported their volumes, on one that has a volume of that name;
 4. if there is none, anywhere: the first task makes the volume.
 
 Other tasks only prefer nodes that have their volumes.
@@ -16,27 +16,30 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
-from functools import cached_property
+from functools import cached_property, lru_cache
 
+from cluster.errors import InvalidArgument
 from cluster.locality.place import Place, common_place, condition_of
 from cluster.locality.restored import doubt_about
-from cluster.locality.storage import uses_of
+from cluster.locality.storage import elsewhere_in, uses_of
+from cluster.model.constraint import node_fits
 from cluster.model.hooks import extensions_of, step_task
 from cluster.model.ids import NodeId, ServiceId
 from cluster.model.node import Node
-from cluster.model.service import Service
+from cluster.model.placement import Placement
+from cluster.model.service import Service, TaskSpec
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
-from cluster.model.volume import VolumeHome
+from cluster.model.volume import FEATURE, VolumeHold, VolumeHome
 from cluster.model.volume_mounts import (
-    bound_volumes,
     is_bound,
     is_shared,
     volumes_of,
     volumes_of_service,
 )
 from cluster.store.state import ClusterState, carried_key
+from cluster.store.table import Table
 
 
 class VolumePlaces:
@@ -47,27 +50,28 @@ class VolumePlaces:
         self._state = state
         self._now = now
         self._homes: Mapping[str, VolumeHome] = state.cluster.volume_homes if state.cluster else {}
-        self._holds = {name: home.hold for name, home in self._homes.items() if home.hold}
         self._placed: dict[str, NodeId] = {}
         self._runs: dict[ServiceId, defaultdict[int, list[Task]]] = {}  # by slot
+        self._ending: dict[NodeId, list[tuple[str, Task]]] = {}  # volumes of tasks that are to end
 
     def bound_volumes(self, task: Task) -> tuple[str, ...]:
         """Return the volumes that bind a task; empty if it may run without data."""
         service = self._state.service(task.service_id)
-        if service is None:
-            return ()
-        return tuple(n for n in bound_volumes(task, service.spec) if self._is_own(n))
+        uses = uses_of(service, task.slot, task.spec) if service is not None else ()
+        bound = (use.storage for use in uses if use.is_binding)
+        return tuple(one.name for one in bound if one.kind == "volume" and self._is_own(one.name))
 
     def is_bound(self, service: Service) -> bool:
         """Whether volumes bind the tasks of a service, as far as their names are known."""
         return is_bound(service) and any(map(self._is_own, volumes_of_service(service)))
 
     def has_one_writer(self, service: Service) -> bool:
-        """Whether a service has a volume that its old and new tasks must not use at one time."""
+        """Whether a service has storage that its old and new tasks must not use at one time."""
         return any(
-            use.is_binding and not is_shared(use.mount) and self._is_own(use.storage.name)
+            use.storage.kind == "volume" or (use.is_written and service.follows_storage)
             for use in uses_of(service)
-            if use.storage.kind == "volume"
+            if use.is_binding and use.storage.kind != "temporary" and not use.is_of_step
+            if not is_shared(use.mount) and not elsewhere_in(self._state).has(use.storage)
         )
 
     def note(self, task: Task) -> None:
@@ -121,7 +125,11 @@ class VolumePlaces:
         if not self._is_own(name):
             return frozenset()
         home = self.home_of(name)
-        return frozenset([home] if home else (node.id for node in self._nodes_with(name)))
+        return frozenset([home]) if home else self.reported_on(name)
+
+    def reported_on(self, name: str) -> frozenset[NodeId]:
+        """Return the nodes that report a volume."""
+        return frozenset(node.id for node in self._nodes_with(name))
 
     def nodes_in_use(self, name: str) -> frozenset[NodeId]:
         """Return the nodes of all live tasks that are bound to a volume."""
@@ -154,6 +162,14 @@ class VolumePlaces:
         node_id = self._placed.get(name) or self._node_in_use(name)
         if node_id:
             return self._on_node(name, node_id, task)
+        for node in self._unreported:
+            is_down = node.status.state == "down"
+            return Place(
+                refusal=f"{node.shown_name} may have volume {name}, but has not reported its"
+                f" volumes{' and is down' * is_down}: see `stack cluster doctor`, or choose a node"
+                f" with `stack volume use {name} NODE`",
+                is_brief=not is_down,
+            )
         nodes = self._nodes_with(name)
         if len(nodes) == 1:
             return self._on_node(name, nodes[0].id, task)
@@ -190,7 +206,9 @@ class VolumePlaces:
                 Place(refusal=_removed(name, last.node_id)) if not self._nodes_with(name) else None
             )
         is_gone = node.volumes is not None and all(v.name != name for v in node.volumes)
-        if is_gone and last.status.state.is_terminal:
+        # the report may be older than the volume, so the task leaves only for a reason
+        may_stay = node.spec.availability == "active" and suits(task.spec, node)
+        if is_gone and last.status.state.is_terminal and (self._nodes_with(name) or not may_stay):
             return None
         return self._on_node(name, node.id, task)
 
@@ -212,12 +230,7 @@ class VolumePlaces:
 
     def _is_own(self, name: str) -> bool:
         """Whether no node's engine says that the volume is shared or may begin empty."""
-        return all(
-            volume.has_own_data
-            for node in self._nodes_with(name)
-            for volume in node.volumes or ()
-            if volume.name == name
-        )
+        return name not in elsewhere_in(self._state).volumes
 
     def _last_run(self, task: Task, name: str) -> Task | None:
         """Return the task that ran last in the slot of `task` with the volume."""
@@ -250,24 +263,27 @@ class VolumePlaces:
 
         A shared volume may have several writers, but none of a service that was removed.
         """
-        may_overlap = _shares(task, name)
+        if node_id not in self._ending:
+            carried = self._state.tasks.find("load", carried_key(node_id))
+            ending = (one for one in carried if not one.is_wanted)
+            self._ending[node_id] = [(v.name, one) for one in ending for v in volumes_of(one)]
         return any(
-            name in (volume.name for volume in volumes_of(other))
-            and not (may_overlap and self._state.service(other.service_id))
-            for other in self._state.tasks.find("load", carried_key(node_id))
-            if not other.is_wanted
+            not (_shares(task, name) and self._state.service(other.service_id))
+            for used, other in self._ending[node_id]
+            if used == name
         )
 
     def _nodes_with(self, name: str) -> list[Node]:
-        return self._nodes_by_volume.get(name, [])
+        return _nodes_by_volume(self._state.nodes).get(name, [])
 
     @cached_property
-    def _nodes_by_volume(self) -> Mapping[str, list[Node]]:
-        found: defaultdict[str, list[Node]] = defaultdict(list)
-        for node in self._state.nodes:
-            for volume in node.volumes or ():
-                found[volume.name].append(node)
-        return found
+    def _holds(self) -> Mapping[str, VolumeHold]:
+        return {name: home.hold for name, home in self._homes.items() if home.hold}
+
+    @cached_property
+    def _unreported(self) -> list[Node]:
+        """The nodes whose report of volumes is missing; the first release sends none."""
+        return [one for one in self._state.nodes if one.volumes is None and one.supports(FEATURE)]
 
     @cached_property
     def _services_by_volume(self) -> Mapping[str, list[ServiceId]]:
@@ -278,6 +294,23 @@ class VolumePlaces:
                 if mount.type == "volume" and mount.source:
                     found[mount.source].append(service.id)
         return found
+
+
+def suits(spec: TaskSpec, node: Node) -> bool:
+    """Whether a node meets the constraints of a spec; invalid ones are left to the scheduler."""
+    try:
+        return node_fits((spec.placement or Placement()).constraints, node)
+    except InvalidArgument:
+        return True
+
+
+@lru_cache(maxsize=2)
+def _nodes_by_volume(nodes: Table[Node]) -> Mapping[str, list[Node]]:
+    found: defaultdict[str, list[Node]] = defaultdict(list)
+    for node in nodes:
+        for volume in node.volumes or ():
+            found[volume.name].append(node)
+    return found
 
 
 def _shares(task: Task, name: str) -> bool:

@@ -1,7 +1,7 @@
 """Answers what a service keeps on a node, and with which other services.
 
 Everything that decides about data asks here: placement, deployments, moves, backups, failover and
-the doctor. The answer follows from the services' specs alone; `places` adds where the data is.
+the doctor. The answer follows from the services' specs; `task_places` adds where the data is.
 
 | kind | mount | it keeps on one node |
 |---|---|---|
@@ -10,24 +10,30 @@ the doctor. The answer follows from the services' specs alone; `places` adds whe
 | temporary | a tmpfs or scratch volume of several services | their single tasks, on any node |
 
 Global services need no storage, and neither do several replicas with one volume name or path: each
-node has its own, as in Docker Swarm. Tasks that storage joins, also through others, form a group.
+node has its own, as in Docker Swarm. What is on a network file system is on no node. Tasks that
+storage joins, also through others, form a group.
 """
 
 from __future__ import annotations
 
 import functools
+import posixpath
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Mapping
-from typing import Literal, NamedTuple
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from itertools import count, islice
+from typing import Generic, Literal, NamedTuple, TypeVar
 
 import msgspec
 
 from cluster.model.container import Mount
 from cluster.model.ids import ServiceId
+from cluster.model.node import Node
 from cluster.model.service import Service, TaskSpec
 from cluster.model.stack import stack_of
 from cluster.model.task import Task
+from cluster.model.task_state import TaskState
 from cluster.model.volume_mounts import (
+    all_mounts,
     has_own_data,
     is_shared,
     is_single,
@@ -37,9 +43,16 @@ from cluster.model.volume_mounts import (
 )
 from cluster.store.state import ClusterState
 from cluster.store.table import Table
-from stack.engine_api.host_paths import may_hold_data, normal_path, overlap, same_paths_in
+from stack.engine_api.host_paths import (
+    is_within,
+    may_hold_data,
+    normal_path,
+    overlap,
+    same_paths_in,
+)
 
 Kind = Literal["volume", "path", "temporary"]
+T = TypeVar("T")
 
 
 class Storage(NamedTuple):
@@ -67,6 +80,7 @@ class Use(NamedTuple):
     mount: Mount
     is_binding: bool
     is_of_slot: bool
+    is_of_step: bool = False  # only a `pre_start` step has the mount
 
     @property
     def is_written(self) -> bool:
@@ -88,32 +102,46 @@ class StorageGroup(NamedTuple):
 
 def uses_of(service: Service, slot: int = 1, spec: TaskSpec | None = None) -> Iterator[Use]:
     """Yield the storage that a slot of a service mounts, with its present spec or with a task's."""
-    stack, is_one = stack_of(service.spec.labels), is_single(service.spec)
-    for mount in mounts_of(spec or service.spec.task_template):
+    spec, labels = spec or service.spec.task_template, service.spec.labels
+    own = mounts_of(spec)
+    for number, mount in enumerate(all_mounts(spec) if service.follows_storage else own):
         kind = _kind_of(mount)
         found = kind and lasting_name(
             mount.source,
             slot=slot,
             service_id=service.id,
             service_name=service.spec.name,
-            labels=service.spec.labels,
+            labels=labels,
         )
-        if not kind or not found:
+        if not kind or not found or not (storage := _storage(kind, found.name, labels)):
             continue
-        storage = Storage(kind, found.name)
-        if kind == "path":
-            storage = Storage(kind, normal_path(found.name), stack)
-            if not may_hold_data(storage.name) or normal_path(mount.source) in _same_paths(service):
-                continue
-        is_binding = is_one or found.is_of_slot or is_shared(mount)
-        yield Use(storage, mount, is_binding and not service.spec.is_global, found.is_of_slot)
+        if kind != "path" or normal_path(mount.source) not in _same_paths(service):
+            binds = is_single(service.spec) or found.is_of_slot or is_shared(mount)
+            is_binding = binds and not service.spec.is_global
+            yield Use(storage, mount, is_binding, found.is_of_slot, number >= len(own))
+
+
+def mounted_by(task: Task) -> Iterator[tuple[Storage, Mount]]:
+    """Yield all lasting storage of a task, also what does not bind it; it needs no service."""
+    for mount in all_mounts(task.spec):
+        found = lasting_name(
+            mount.source,
+            slot=task.slot,
+            service_id=task.service_id,
+            service_name=task.service_name,
+            labels=task.service_labels,
+        )
+        if found and found.name and mount.type in {"bind", "volume"} and not is_temporary(mount):
+            kind = _kind_of(mount) or "volume"
+            if storage := _storage(kind, found.name, task.service_labels):
+                yield storage, mount
 
 
 def slots_of(service: Service) -> range:
-    """Return the slots that may differ in their storage; at least the first one."""
-    has_templates = any("{{" in mount.source for mount in mounts_of(service.spec.task_template))
-    count = service.spec.replicas if has_templates and not service.spec.is_global else 1
-    return range(1, max(1, count) + 1)
+    """Return the slots that may differ in their storage, from the spec alone; at least one."""
+    has_templates = any("{{" in mount.source for mount in all_mounts(service.spec.task_template))
+    number = service.spec.replicas if has_templates and not service.spec.is_global else 1
+    return range(1, max(1, number) + 1)
 
 
 def has_storage_of_slots(service: Service) -> bool:
@@ -121,23 +149,55 @@ def has_storage_of_slots(service: Service) -> bool:
     return any(use.is_of_slot and use.is_binding for use in uses_of(service))
 
 
+class PathIndex(Generic[T]):
+    """Values by path, to find those whose paths overlap with another one."""
+
+    def __init__(self, entries: Iterable[tuple[Storage, T]]) -> None:
+        self._at: dict[tuple[str, str], list[T]] = {}
+        self._below: dict[tuple[str, str], list[T]] = {}
+        for path, value in entries:
+            self._at.setdefault((path.stack, path.name), []).append(value)
+            for parent in _parents(path):
+                self._below.setdefault(parent, []).append(value)
+
+    def find(self, path: Storage) -> list[T]:
+        """Return the values of a path, and of the directories above and below it."""
+        key = path.stack, path.name
+        above = (value for one in (key, *_parents(path)) for value in self._at.get(one, ()))
+        return [*above, *self._below.get(key, ())]
+
+
+class Elsewhere(NamedTuple):
+    """What nodes report to be on none of them: volumes, and each node's network file systems."""
+
+    volumes: frozenset[str] = frozenset()
+    mounts: frozenset[tuple[str, ...]] = frozenset()
+
+    def has(self, storage: Storage) -> bool:
+        """Whether that includes some storage."""
+        if storage.kind != "path":
+            return storage.kind == "volume" and storage.name in self.volumes
+        has_it = (any(is_within(storage.name, one) for one in mounts) for mounts in self.mounts)
+        return bool(self.mounts) and all(has_it)
+
+
+_Slots = tuple[tuple[ServiceId, tuple[int, ...]], ...]
+
+
 class StorageMap:
     """The storage of all services; `storage_map` returns that of a state."""
 
-    def __init__(self, services: Iterable[Service]) -> None:
-        """Read the specs of `services`."""
-        self._services = {one.id: one for one in services if mounts_of(one.spec.task_template)}
-        self._uses = {
-            (service.id, slot): [use for use in uses_of(service, slot) if use.is_binding]
-            for service in self._services.values()
-            for slot in slots_of(service)
-        }
-        self._written_paths: defaultdict[str, set[Storage]] = defaultdict(set)  # by stack
-        mounted = {(key[0], use.storage) for key, uses in self._uses.items() for use in uses}
-        self._services_with = Counter(storage for _, storage in mounted)
-        for use in (use for uses in self._uses.values() for use in uses):
-            if use.storage.kind == "path" and use.is_written:
-                self._written_paths[use.storage.stack].add(use.storage)
+    def __init__(
+        self, services: Iterable[Service], elsewhere: Elsewhere | None = None, slots: _Slots = ()
+    ) -> None:
+        """Read the specs of `services` when needed; `slots` are those that a spec does not tell."""
+        self._all = services
+        self._elsewhere = elsewhere or Elsewhere()
+        self._slots = dict(slots)
+
+    def slots_of(self, service: Service) -> Sequence[int]:
+        """Return the slots that may differ in their storage; earlier releases have left gaps."""
+        return self._slots.get(service.id) or slots_of(service)
 
     def needs_of_slot(self, service: Service, slot: int = 1) -> frozenset[Storage]:
         """Return the storage that must be on the node of a slot's next task."""
@@ -145,7 +205,7 @@ class StorageMap:
 
     def needs_of(self, service: Service) -> frozenset[Storage]:
         """Return the storage that any slot of a service needs."""
-        return frozenset().union(*(self.needs_of_slot(service, n) for n in slots_of(service)))
+        return frozenset().union(*(self.needs_of_slot(service, n) for n in self.slots_of(service)))
 
     def needs_of_task(self, task: Task, service: Service | None) -> frozenset[Storage]:
         """Return the storage that must be on the node of a task; none if its service is gone."""
@@ -162,14 +222,38 @@ class StorageMap:
 
     def _needs(self, uses: Iterable[Use]) -> frozenset[Storage]:
         found: set[Storage] = set()
-        for use in (use for use in uses if use.is_binding):
+        for use in self._binding(uses):
             storage = use.storage
             if storage.kind == "path":
-                found.update(filter(storage.overlaps, self._written_paths.get(storage.stack, ())))
-                found.update([storage] * use.is_written)
+                found.update(self._written_paths.find(storage), [storage] * use.is_written)
             elif storage.kind == "volume" or self._services_with[storage] > 1:
                 found.add(storage)
         return frozenset(found)
+
+    def _binding(self, uses: Iterable[Use]) -> list[Use]:
+        return [use for use in uses if use.is_binding and not self._elsewhere.has(use.storage)]
+
+    @functools.cached_property
+    def _services(self) -> Mapping[ServiceId, Service]:
+        return {one.id: one for one in self._all if all_mounts(one.spec.task_template)}
+
+    @functools.cached_property
+    def _uses(self) -> Mapping[tuple[ServiceId, int], list[Use]]:
+        return {
+            (service.id, slot): self._binding(uses_of(service, slot))
+            for service in self._services.values()
+            for slot in self.slots_of(service)
+        }
+
+    @functools.cached_property
+    def _services_with(self) -> Counter[Storage]:
+        mounted = {(key[0], use.storage) for key, uses in self._uses.items() for use in uses}
+        return Counter(storage for _, storage in mounted)
+
+    @functools.cached_property
+    def _written_paths(self) -> PathIndex[Storage]:
+        written = {use.storage for uses in self._uses.values() for use in uses if use.is_written}
+        return PathIndex((one, one) for one in written if one.kind == "path")
 
     @functools.cached_property
     def _groups(self) -> Mapping[Storage, StorageGroup]:
@@ -193,12 +277,61 @@ class StorageMap:
 
 def storage_map(state: ClusterState) -> StorageMap:
     """Return the storage of the cluster's services."""
-    return _map_of(state.services)
+    return _map_of(state.services, elsewhere_in(state), _odd_slots(state.services, state.tasks))
 
 
-@functools.lru_cache(maxsize=2)  # most changes of the state leave the services as they are
-def _map_of(services: Table[Service]) -> StorageMap:
-    return StorageMap(services)
+def elsewhere_in(state: ClusterState) -> Elsewhere:
+    """Return what the cluster's nodes report to be on none of them."""
+    return _elsewhere(state.nodes)
+
+
+# Tables are compared by identity, and most changes of the state leave most of them as they are.
+_map_of = functools.lru_cache(maxsize=2)(StorageMap)
+
+
+@functools.lru_cache(maxsize=2)
+def _elsewhere(nodes: Table[Node]) -> Elsewhere:
+    return Elsewhere(
+        frozenset(one.name for node in nodes for one in node.volumes or () if not one.has_own_data),
+        frozenset(node.description.network_mounts for node in nodes if node.description),
+    )
+
+
+@functools.lru_cache(maxsize=2)
+def _odd_slots(services: Table[Service], tasks: Table[Task]) -> _Slots:
+    """Return the slots of services whose tasks have others than 1 to the number of replicas."""
+    found = []
+    for service in _with_slots(services):
+        usual = slots_of(service)
+        own = tasks.find("service", service.id)
+        taken = {task.slot for task in own if task.desired_state < TaskState.REMOVE}
+        free = islice((n for n in count(1) if n not in taken), max(0, len(usual) - len(taken)))
+        if (slots := sorted((*taken, *free))[: len(usual)]) != list(usual):
+            found.append((service.id, tuple(slots)))
+    return tuple(found)
+
+
+@functools.lru_cache(maxsize=2)
+def _with_slots(services: Table[Service]) -> Collection[Service]:
+    return [
+        one
+        for one in services
+        if any("{{" in mount.source for mount in mounts_of(one.spec.task_template))
+        if has_storage_of_slots(one)
+    ]
+
+
+def _storage(kind: Kind, name: str, labels: Mapping[str, str]) -> Storage | None:
+    if kind != "path":
+        return Storage(kind, name)
+    path = normal_path(name)
+    return Storage(kind, path, stack_of(labels)) if may_hold_data(path) else None
+
+
+def _parents(path: Storage) -> Iterator[tuple[str, str]]:
+    name = path.name
+    while (name := posixpath.dirname(name)).strip("/"):
+        yield path.stack, name
 
 
 def _kind_of(mount: Mount) -> Kind | None:

@@ -10,8 +10,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from cluster.errors import InvalidArgument
 from cluster.locality.paths import (
+    binds,
     homes_of_path,
     is_on_network,
     nodes_of_path,
@@ -19,16 +19,13 @@ from cluster.locality.paths import (
     place_of_path,
 )
 from cluster.locality.place import Place, common_place, condition_of
-from cluster.locality.places import VolumePlaces
+from cluster.locality.places import VolumePlaces, suits
 from cluster.locality.storage import Storage, StorageGroup, storage_map
-from cluster.model.constraint import node_fits
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
-from cluster.model.placement import Placement
-from cluster.model.service import Service
 from cluster.model.task import Task
 from cluster.model.units import Timestamp
-from cluster.model.volume_mounts import mounts_of
+from cluster.model.volume_mounts import all_mounts
 from cluster.store.state import ClusterState
 
 _NAMED = 5
@@ -43,14 +40,15 @@ class TaskPlaces:
         self._state = state
         self._now = now
         self._placed: dict[Storage, NodeId] = {}
+        self._suited: dict[frozenset[Storage], list[Node]] = {}  # by group
 
     def needs_of(self, task: Task) -> list[Storage]:
         """Return the storage that must be on the node of a task, sorted."""
-        if not mounts_of(task.spec):
+        state, service = self._state, self._state.service(task.service_id)
+        if service is None or not all_mounts(task.spec):
             return []
-        needs = storage_map(self._state).needs_of_task(task, self._state.service(task.service_id))
-        volumes = self.volumes.bound_volumes(task)
-        return sorted(one for one in needs if one.kind != "volume" or one.name in volumes)
+        needs = storage_map(state).needs_of_task(task, service)
+        return sorted(one for one in needs if one.kind != "path" or binds(state, one, service))
 
     def group_of(self, task: Task) -> StorageGroup | None:
         """Return the group of a task, if that has other services."""
@@ -75,16 +73,18 @@ class TaskPlaces:
             "bring them together with `stack volume move`, or copy the path and name its node"
             " with `stack volume use PATH NODE`",
         )
-        group = self.group_of(task)
-        if own.refusal or len(own.nodes) == 1 or group is None:
-            return own
-        return self._in_group(group, task, own)
+        group = self.group_of(task) if not own.refusal and len(own.nodes) != 1 else None
+        return own if group is None else self._in_group(group, task, own)
 
     def is_misplaced(self, task: Task) -> bool:
         """Whether a task runs on another node than the recorded one of its data.
 
-        That happens when a service with several replicas is scaled back to one.
+        That happens when a service with several replicas is scaled back to one. So is a task that
+        must follow another service, with which it has nothing but temporary storage.
         """
+        service = self._state.service(task.service_id)
+        if service is None or not service.follows_storage:
+            return False
         for storage in self.needs_of(task):
             if storage.kind == "volume":
                 home = self.volumes.recorded_home(storage.name)
@@ -94,14 +94,32 @@ class TaskPlaces:
                 nodes = nodes_of_path(self._state, storage, task)
                 if nodes and task.node_id not in nodes:
                     return True
+            elif self._must_follow(task, storage_map(self._state).group_of(storage)):
+                return True
         return False
 
+    def _must_follow(self, task: Task, group: StorageGroup) -> bool:
+        """Whether a group without data cannot stay on the node of a task, but can use another."""
+        if any(storage.kind != "temporary" for storage in group.storage):
+            return False
+        nodes = self._nodes_for(group)
+        return all(one.id != task.node_id for one in nodes) and any(n.accepts_tasks for n in nodes)
+
+    def _nodes_for(self, group: StorageGroup) -> list[Node]:
+        """Return the nodes that meet the constraints of all services of a group."""
+        if group.storage not in self._suited:
+            specs = [one.spec.task_template for one in group.services]
+            nodes = (node for node in self._state.nodes if all(suits(s, node) for s in specs))
+            self._suited[group.storage] = list(nodes)
+        return self._suited[group.storage]
+
     def _in_group(self, group: StorageGroup, task: Task, own: Place) -> Place:
-        nodes = [node for node in self._state.nodes if not own.nodes or node.id in own.nodes]
-        nodes = [node for node in nodes if all(_suits(one, node) for one in group.services)]
-        for storage in sorted(group.storage):
-            if having := set(self._nodes_of(storage, task)):
-                nodes = [node for node in nodes if node.id in having]
+        nodes = [node for node in self._nodes_for(group) if not own.nodes or node.id in own.nodes]
+        for storage in sorted(group.storage, key=lambda one: (one.kind == "temporary", one)):
+            having = set(self._nodes_of(storage, task))
+            there = [node for node in nodes if node.id in having]
+            if there or (having and storage.kind != "temporary"):
+                nodes = there
         if not nodes or len(nodes) == len(self._state.nodes):
             return own
         others = [one.spec.name for one in group.services if one.id != task.service_id]
@@ -126,10 +144,3 @@ class TaskPlaces:
             for user in other_users(state, storage, state.service(task.service_id)):
                 if (node := state.node(user.node_id)) is not None and node.keeps_tasks:
                     yield node.id
-
-
-def _suits(service: Service, node: Node) -> bool:
-    try:
-        return node_fits((service.spec.task_template.placement or Placement()).constraints, node)
-    except InvalidArgument:  # its own tasks say so
-        return True

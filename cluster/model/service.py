@@ -253,7 +253,8 @@ class Service(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="service", 
     when it rolls back; `update_status` the rolling update, and the command that begins a
     rollback; `job_iteration` and `job_began_at` the commands; the credentials as the specs they
     belong to; `endpoint` the commands for ports, the allocator for addresses; `timetable` the
-    commands and the reconciler of schedules, which also counts the iterations of such a service.
+    commands and the reconciler of schedules, which also counts the iterations of such a service;
+    `follows_storage` the transaction that stores a spec with mounts.
     """
 
     id: ServiceId
@@ -268,6 +269,7 @@ class Service(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="service", 
     previous_registry_auth: RegistryAuth | None = None  # those of `previous_spec`
     endpoint: ServiceEndpoint = ServiceEndpoint()
     timetable: Timetable | None = None  # while the cluster follows its schedule
+    follows_storage: bool = False  # False for a spec of a release that knew only named volumes
 
 
 def task_extensions(

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 from collections.abc import Collection, Iterator, Mapping
 from typing import Final, NamedTuple
 
 from cluster.errors import InvalidArgument
 from cluster.model.container import ContainerSpec, Mount
-from cluster.model.hooks import runs_of
+from cluster.model.hooks import runs_of, step_spec
 from cluster.model.node import Node, NodeDescription
 from cluster.model.service import Service, ServiceSpec, TaskSpec
 from cluster.model.spec_struct import Labels
@@ -72,19 +73,6 @@ def _other_name(source: str, values: Mapping[str, str], labels: Labels) -> Mount
     return MountedVolume(names[0], is_of_slot=names[0] != names[2])
 
 
-def bound_volumes(task: Task, service: ServiceSpec) -> tuple[str, ...]:
-    """Return the volumes without whose data a task must not start.
-
-    Those of a service with one task, those that belong to the task's slot, and shared ones. Other
-    tasks of services with several, and of global ones, have a volume on each node, as in Docker
-    Swarm.
-    """
-    if not mounts_of(task.spec) or service.is_global:
-        return ()
-    is_one = is_single(service)
-    return tuple(v.name for v in volumes_of(task) if is_one or v.is_of_slot or v.is_shared)
-
-
 def has_volumes(task: Task) -> bool:
     """Whether a task may have named volumes."""
     container = task.spec.container_spec
@@ -105,7 +93,7 @@ def volumes_of(task: Task, only: Mount | None = None) -> Iterator[MountedVolume]
 
 
 def is_bound(service: Service) -> bool:
-    """Whether the tasks of a service are bound to volumes, as `bound_volumes` says."""
+    """Whether the tasks of a service are bound to volumes."""
     if service.spec.is_global:
         return False
     is_one = is_single(service.spec)
@@ -175,6 +163,16 @@ def is_single(service: ServiceSpec) -> bool:
 def mounts_of(spec: TaskSpec) -> tuple[Mount, ...]:
     """Return the mounts of a task's container."""
     return spec.container_spec.mounts if spec.container_spec is not None else ()
+
+
+def all_mounts(spec: TaskSpec) -> tuple[Mount, ...]:
+    """Return the mounts of a task's container, then those that only its `pre_start` steps have."""
+    found = mounts_of(spec)
+    for step in spec.extensions.pre_start if spec.extensions is not None else ():
+        with contextlib.suppress(InvalidArgument):  # the executor reports it
+            known = {mount.source for mount in found}
+            found += tuple(m for m in mounts_of(step_spec(spec, step)) if m.source not in known)
+    return found
 
 
 def has_own_data(mount: Mount) -> bool:

@@ -19,10 +19,11 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
+from cluster.locality.storage import storage_map, uses_of
 from cluster.locality.task_places import TaskPlaces
 from cluster.model.constraint import node_fits
 from cluster.model.generic_resources import GenericPool, amounts_of
-from cluster.model.ids import NewId, NodeId
+from cluster.model.ids import NewId, NodeId, ServiceId
 from cluster.model.node import Node
 from cluster.model.placement import Placement
 from cluster.model.resources import Resources
@@ -51,7 +52,8 @@ class ConstraintEnforcer:
             case Node() as node:
                 return (node.id,)
             case Service() as service:
-                tasks = state.tasks_of_service(service.id)
+                ids = _with_group(state, service)
+                tasks = [task for one in ids for task in state.tasks_of_service(one)]
                 return sorted({task.node_id for task in tasks if task.node_id})
             case _:
                 return ()
@@ -80,6 +82,13 @@ class ConstraintEnforcer:
             if task.id not in rejected and places.is_misplaced(task):
                 rejected[task.id] = _rejected(task, now, NOT_WITH_ITS_DATA)
         return Plan(update=tuple(rejected.values()))
+
+
+def _with_group(state: ClusterState, service: Service) -> set[ServiceId]:
+    """Return a service, and those that must follow it to keep their temporary storage together."""
+    temporary = (use.storage for use in uses_of(service) if use.storage.kind == "temporary")
+    groups = (storage_map(state).group_of(one) for one in temporary)
+    return {service.id, *(one.id for group in groups for one in group.services)}
 
 
 def _breaks_constraints(task: Task, node: Node, state: ClusterState) -> bool:

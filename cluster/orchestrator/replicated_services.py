@@ -95,7 +95,7 @@ def _surplus(
     if len(slots) <= service.spec.replicas:
         return []
     if has_storage_of_slots(service):
-        return [slot for slot in slots if int(slot.key) > service.spec.replicas]
+        return list(slots[service.spec.replicas :])
     if service.spec.replicas == 1:
         places = TaskPlaces(state, Timestamp(0))
         at_home = [s for s in slots if s.running and not places.is_misplaced(s.running)]

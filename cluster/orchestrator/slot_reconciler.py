@@ -12,7 +12,8 @@ drain or an update:
     old task, order start-first   create the replacement desired RUNNING; once it runs, shut the old
                                   task down
 
-Services that are bound to volumes are always updated stop-first, unless the volumes are shared.
+A task with a volume or a writable path of its own is always replaced stop-first, unless the volume
+is shared.
 
 So an image that cannot be pulled never costs a running task. A task on a drained node is shut down
 even if its replacement failed or finds no node, as the node is to be emptied. While an update is
@@ -27,7 +28,7 @@ from __future__ import annotations
 import functools
 from collections.abc import Iterable
 
-from cluster.locality.places import VolumePlaces
+from cluster.locality.task_places import TaskPlaces
 from cluster.model.hooks import PRE_STOP_TIMEOUT_NS, extensions_of
 from cluster.model.ids import NewId, NodeId, TaskId
 from cluster.model.meta import Meta
@@ -73,11 +74,9 @@ class SlotReconciler:
         self._service = service
         self._now = now
         self._new_id = new_id
-        # two tasks must not write to one volume
-        is_start_first = policy_in_force(service).order == "start-first"
-        self._is_start_first = is_start_first and not VolumePlaces(state, now).has_one_writer(
-            service
-        )
+        self._places = TaskPlaces(state, now)
+        is_asked = policy_in_force(service).order == "start-first"
+        self._is_start_first = is_asked and not self._places.volumes.has_one_writer(service)
         self._goal = TaskState.COMPLETE if service.spec.is_job else TaskState.RUNNING
         self.only_prepares = only_prepares
 
@@ -306,10 +305,11 @@ class SlotReconciler:
         state = replacement.status.state
         if state is TaskState.RUNNING or old.status.state is not TaskState.RUNNING:
             return True
+        if self.is_on_drained_node(old) and state is TaskState.PENDING and replacement.status.error:
+            # all tasks that storage keeps on the node stop, whatever their order
+            return not self._is_start_first or bool(self._places.needs_of(old))
         if self._is_start_first:
             return False
-        if self.is_on_drained_node(old) and state is TaskState.PENDING and replacement.status.error:
-            return True
         return state >= TaskState.READY and replacement.start_after <= self._now
 
     def _stop_deadline(self, slot: Slot, task: Task) -> Timestamp:

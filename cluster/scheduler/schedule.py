@@ -15,6 +15,7 @@ A pass decides in this order, and each decision counts for the following ones:
 2. All others in groups of one service and spec version, the oldest group first. The tasks of a
    group have the same requirements. Those with storage go where their data is, as
    `cluster.locality.task_places` finds it, and the same plan records that node for new storage.
+   One that takes over storage waits until the former writer has ended, which the plan shuts down.
 
 For a group `requirements` holds what its tasks need, `filters` exclude nodes, `preferences` spread
 the tasks over labels, and `ranking` picks the node with the fewest tasks of the service. `node_set`
@@ -41,15 +42,17 @@ from msgspec.structs import replace
 
 from cluster.errors import InvalidArgument
 from cluster.locality.claims import with_claims
+from cluster.locality.former_writers import FormerWriters
 from cluster.locality.place import Place
 from cluster.locality.task_places import TaskPlaces
 from cluster.model.cluster import Cluster
 from cluster.model.ids import NewId, NodeId, ServiceId
 from cluster.model.node import Node
+from cluster.model.service import Service
 from cluster.model.task import Task, TaskStatus
 from cluster.model.task_state import TaskState, Writer, may_move
 from cluster.model.units import Timestamp
-from cluster.model.volume_mounts import mounts_of
+from cluster.model.volume_mounts import all_mounts
 from cluster.scheduler.filters import (
     NO_ALLOWANCE,
     NO_SUITABLE_NODE,
@@ -83,7 +86,7 @@ class Scheduler:
     name = "scheduler"
     writes = frozenset(
         {"Task.assigned_generic_resources", "Task.node_id", "Task.status"}
-        | {"Cluster.volume_homes", "Cluster.path_homes"}
+        | {"Task.desired_state", "Cluster.volume_homes", "Cluster.path_homes"}
     )
 
     def __init__(self, offers: Sequence[FindOffer] = ()) -> None:
@@ -100,6 +103,8 @@ class Scheduler:
                 )
             case Node() | Cluster():  # the latter has the homes of volumes
                 may_help = True
+            case Service() as service:  # its constraints count for its storage group
+                may_help = bool(all_mounts(service.spec.task_template))
             case _:
                 may_help = False
         waits = may_help and state.tasks.count("state", TaskState.PENDING.name) > 0
@@ -124,7 +129,7 @@ class Scheduler:
             for group, pipeline in scheduling.groups(tasks):
                 scheduling.confirm(group, pipeline.at_home)
         for group, pipeline in scheduling.groups(t for t in pending if not t.node_id):
-            if mounts_of(group[0].spec):
+            if all_mounts(group[0].spec):
                 scheduling.assign_to_data(group, pipeline, places)
             else:
                 scheduling.assign(group, pipeline)
@@ -132,7 +137,8 @@ class Scheduler:
         placed = (task for task in scheduling.updated if task.status.state is TaskState.ASSIGNED)
         claims = filter(None, [with_claims(state, placed, places)])
         wake_at = min(scheduling.ages, default=None)
-        return Plan(update=(*scheduling.updated, *claims), wake_at=wake_at)
+        stopped = scheduling.stopped.values()
+        return Plan(update=(*scheduling.updated, *stopped, *claims), wake_at=wake_at)
 
 
 def _groups(tasks: Iterable[Task]) -> list[list[Task]]:
@@ -157,6 +163,8 @@ class _Pass:
     ) -> None:
         self._offers = offers
         self.updated: list[Task] = []
+        self.stopped: dict[str, Task] = {}  # former writers, by ID
+        self._former_writers = FormerWriters(state)
         self.ages: list[Timestamp] = []  # when a reason names another age of a backup
         self._state = state
         self._now = now
@@ -247,7 +255,7 @@ class _Pass:
         for task in group:
             first = len(self.updated)
             is_bound = bool(places.volumes.bound_volumes(task))
-            place = places.place_of(task)
+            place = self._after_former_writers(task, places.place_of(task))
             if not place.refusal and len(place.nodes) != 1:
                 place = self._with_room_for_group(task, place, places)
             if place.refusal:
@@ -276,6 +284,17 @@ class _Pass:
         if free:
             self.assign(free, pipeline)
 
+    def _after_former_writers(self, task: Task, place: Place) -> Place:
+        """Refuse a place while there are former writers, and stop them.
+
+        Their own update may wait for this task, as with `depends_on`.
+        """
+        for other, storage in self._former_writers.of(task) if not place.refusal else ():
+            if other.is_wanted:
+                self.stopped[other.id] = replace(other, desired_state=TaskState.SHUTDOWN)
+            place = Place(refusal=f"{other.name} still writes to {storage}", is_brief=True)
+        return place
+
     def _with_room_for_group(self, task: Task, place: Place, places: TaskPlaces) -> Place:
         """Narrow a place down to the nodes that take the task's whole group, if there are such."""
         group = places.group_of(task)
@@ -298,8 +317,10 @@ class _Pass:
         found = [load for node_id in nodes if (load := self._nodes.nodes.get(node_id))]
         if is_alone:
             found = [load for load in found if not load.tasks_of_service.get(service_id)]
-        else:
+        elif found[1:]:
             found.sort(key=lambda n: (n.tasks_of_service.get(service_id, 0), n.tasks, n.id))
+            failures = self._failures.of(service_id, pipeline.requirements.spec_version)
+            found.sort(key=lambda n: failures.get(n.id, 0))
         for load in found:
             allowance = allowance_on(load.id, task, replaced)
             if pipeline.at_home.accepts(load, allowance):
@@ -309,7 +330,8 @@ class _Pass:
 
     def _explain_place(self, task: Task, place: Place, pipeline: Pipeline) -> None:
         loads = [self._nodes.nodes[node_id] for node_id in sorted(place.nodes)]
-        self._refuse([task], f"{pipeline.at_home.explain(loads)[:-1]}; {place.reason})")
+        reason = place.reason or "it shares storage with other services"
+        self._refuse([task], f"{pipeline.at_home.explain(loads)[:-1]}; {reason})")
 
     def explain_refusals(self) -> None:
         """Write why tasks got no node, with all assignments of the pass counted."""

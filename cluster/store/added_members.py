@@ -48,6 +48,7 @@ PASSED_OVER: Final = frozenset(
         "PlainEndpoint.address6",
         "PortExtensions.allow",
         "PortExtensions.allow_at",
+        "Service.follows_storage",  # without it, a service is placed as that manager would
         "VolumeHome.doubt",
     }
 )

@@ -52,6 +52,7 @@ from cluster.model.stack import Stack, StackRevision
 from cluster.model.task import Task
 from cluster.model.token import DeployToken
 from cluster.model.units import Timestamp
+from cluster.model.volume_mounts import all_mounts
 from cluster.store.added_members import additions_in
 from cluster.store.admission import Leaving
 from cluster.store.change import Change, Created, Deleted, Plan, StoredObject, Updated
@@ -100,7 +101,7 @@ class Transaction:
             raise AlreadyExists(f"object {item.id} already exists")
         self._check_name(item)
         if isinstance(item, Service):
-            self.admit(item.spec, None)
+            item = self._admitted(item)
         item = self._in_format(item)
         meta = Meta(version=self.revision, created_at=self.now, updated_at=self.now)
         self._record(Created(msgspec.structs.replace(item, meta=meta)))
@@ -121,7 +122,7 @@ class Transaction:
         if expected_version is not None and old.meta.version != expected_version:
             raise OutOfSequence
         if isinstance(item, Service) and item.spec is not old.spec and item.spec != old.spec:
-            self.admit(item.spec, None)
+            item = self._admitted(item)
         item = self._in_format(item)
         is_users = expected_version is not None
         if not is_users and msgspec.structs.replace(item, meta=old.meta) == old:
@@ -158,6 +159,11 @@ class Transaction:
             self.update(item)
         for item in plan.create:
             self.create(item)
+
+    def _admitted(self, service: Service) -> Service:
+        self.admit(service.spec, None)
+        has_mounts = bool(all_mounts(service.spec.task_template))
+        return msgspec.structs.replace(service, follows_storage=has_mounts)
 
     def _stored(self, item: StoredObject) -> Any:
         found = self._state.table_of(item).get(item.id)

@@ -1,0 +1,68 @@
+"""Finds the tasks that still write to storage which another service takes over.
+
+A former writer belongs to a removed service, or to a single-task service whose spec no longer
+writes there. The scheduler lets the successor wait for its end, on whichever node it runs. Nobody
+waits for a node that is down: local data keeps the successor on that node anyway, where
+`cluster.agent.other_writers` guards the start.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import cached_property
+
+from msgspec.structs import replace
+
+from cluster.locality.storage import Storage, mounted_by
+from cluster.model.task import Task
+from cluster.model.volume_mounts import is_shared, is_single
+from cluster.store.state import ClusterState, carried_key, place_key
+
+
+class FormerWriters:
+    """The former writers in one state."""
+
+    def __init__(self, state: ClusterState) -> None:
+        self._state = state
+
+    def of(self, task: Task) -> Iterator[tuple[Task, Storage]]:
+        """Yield the tasks that must end before a task starts, each with the storage."""
+        for storage in _written_by(task):
+            for other, written in self._all.get(_key(storage), ()):
+                is_other = other.service_id != task.service_id and storage.overlaps(written)
+                if is_other and not self._writes_already(task, storage):
+                    yield other, storage
+
+    def _writes_already(self, task: Task, storage: Storage) -> bool:
+        """Whether the task replaces one that writes there, so that nothing is taken over."""
+        live = self._state.tasks.find("load", place_key(task.service_id, task.place))
+        return any(storage in _written_by(one) for one in live)
+
+    @cached_property
+    def _all(self) -> dict[str, list[tuple[Task, Storage]]]:
+        found: dict[str, list[tuple[Task, Storage]]] = {}
+        for node in (one for one in self._state.nodes if one.status.state != "down"):
+            for task in self._state.tasks.find("load", carried_key(node.id)):
+                for storage in self._given_up(task):
+                    found.setdefault(_key(storage), []).append((task, storage))
+        return found
+
+    def _given_up(self, task: Task) -> list[Storage]:
+        service = self._state.service(task.service_id)
+        if service is None:
+            return _written_by(task)
+        spec = service.spec
+        if task.spec_version == service.spec_version or spec.is_global or not is_single(spec):
+            return []
+        kept = _written_by(replace(task, spec=spec.task_template))
+        alone = (s for s, mount in mounted_by(task) if not (mount.read_only or is_shared(mount)))
+        return [storage for storage in alone if not any(map(storage.overlaps, kept))]
+
+
+def _written_by(task: Task) -> list[Storage]:
+    return [storage for storage, mount in mounted_by(task) if not mount.read_only]
+
+
+def _key(storage: Storage) -> str:
+    """Return what all storage has in common that overlaps with this."""
+    return f"/{storage.stack}" if storage.kind == "path" else storage.name
