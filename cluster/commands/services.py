@@ -21,6 +21,7 @@ from cluster.commands.service_warnings import failure_warnings, service_warnings
 from cluster.commands.stack_revisions import archive_if_empty
 from cluster.commands.storage_warnings import change_warnings
 from cluster.errors import ClusterError, FailedPrecondition, Unimplemented
+from cluster.locality.claims import remember_paths
 from cluster.locality.mount_conflicts import asked_by, other_options
 from cluster.model.ids import NewId, ServiceId
 from cluster.model.meta import Meta
@@ -197,6 +198,7 @@ def remove_service(tx: Transaction, service_text: str) -> ServiceId:
 
 def drop_service(tx: Transaction, service: Service) -> None:
     """Remove a service but keep its stack, even if no service is left in it."""
+    remember_paths(tx, service)
     for task in tx.state.tasks_of_service(service.id):
         tx.update(replace(task, desired_state=TaskState.REMOVE))
     tx.delete(service)
@@ -212,6 +214,8 @@ def hand_over_ports(tx: Transaction, stack: str) -> None:
 
 def with_spec(tx: Transaction, service: Service, spec: ServiceSpec) -> Service:
     """Return the service with another valid spec; an update in progress ends."""
+    if spec != service.spec:
+        remember_paths(tx, service, spec)
     changed = replace(
         service,
         spec=spec,

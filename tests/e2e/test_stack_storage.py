@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import tempfile
+from pathlib import Path
 from typing import Any
 
 from tests.support.probe_service import PORT, load, probe, server
@@ -61,6 +63,25 @@ def test_a_renamed_database_starts_after_the_old_one_has_stopped(cluster: Cluste
     assert "set `name: shop_rows` at the volume" in said
     as_advised = {**database("db", "data"), "volumes": {"data": {"name": "shop_rows"}}}
     deploy(cluster, as_advised, "--dry-run")  # nothing changes
+
+
+def test_a_database_on_a_bind_mount_is_renamed_and_comes_back_if_that_fails(
+    cluster: Cluster,
+) -> None:
+    def on_path(name: str, **changed: Any) -> dict[str, Any]:
+        service = database(name)["services"][name]
+        return {"services": {name: {**service, "volumes": [f"{path}:/data"], **changed}}}
+
+    path = tempfile.mkdtemp(dir=cluster.docker_config)
+    assert f"its data (path {path})" in deploy(cluster, on_path("db"))
+    assert starts(cluster, "db") == ["db"]
+    deploy(cluster, on_path("pg"), code=1)
+    deploy(cluster, on_path("pg"), "--prune", "--atomic")
+    assert starts(cluster, "pg") == ["db", "pg"]
+    deploy(cluster, on_path("bad", entrypoint="/missing"), "--prune", "--atomic", code=3)
+    assert starts(cluster, "pg")[:2] == ["db", "pg"]
+    assert cluster.service_names() == {"shop_pg"}
+    assert "beside" not in Path(path, "starts").read_text()
 
 
 def test_replicas_share_a_volume_with_backups_and_are_updated_without_a_gap(

@@ -41,7 +41,13 @@ def test_replicas_on_one_node_and_global_services_get_no_warning() -> None:
 
 @pytest.mark.parametrize(
     ("mount", "warns"),
-    [(volume(), True), (volume(role="shared"), False), (volume("tmp", role="scratch"), False)],
+    [
+        (volume(), True),
+        (bind("/srv/db"), True),
+        (bind("/var/run/docker.sock"), False),
+        (volume(role="shared"), False),
+        (volume("tmp", role="scratch"), False),
+    ],
 )
 def test_start_first_that_is_overridden(mount: Mount, warns: bool) -> None:
     said = Shop().files(mounting("web", mount, update_config=START_FIRST))

@@ -341,6 +341,25 @@ async def test_a_port_of_a_service_that_is_pruned_is_free(shop: Shop) -> None:
     assert await shop(*DRY_RUN, "--prune", code=10) == ""
 
 
+@pytest.mark.parametrize("has_token", [False, True])
+async def test_a_renamed_writer_needs_prune_also_in_a_plan(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch, has_token: bool
+) -> None:
+    if has_token:
+        monkeypatch.setenv("STACK_TOKEN", await shop.token())
+    old = "services:\n  db:\n    image: i\n    volumes: [data:/data]\nvolumes: {data: }\n"
+    await shop(*DEPLOY, file=old)
+    refusal = ":4: services.pg.volumes: service shop_db, which the files do not name"
+    for command in (DEPLOY, DRY_RUN):
+        assert refusal in await shop(*command, code=1, file=old.replace("db", "pg"))
+    diff = ("diff", "--resolve-image", "never")
+    assert refusal in await shop(*diff, code=10)
+    for command in ((*diff, "--prune", "-o", "plan.json"), (*DRY_RUN, "--plan", "plan.json")):
+        assert "so shop_db is removed first" in await shop(*command, code=10)
+    assert "so shop_db is removed first" in await shop(*DEPLOY, "--plan", "plan.json")
+    assert [one.spec.name for one in shop.state.services] == ["shop_pg"]
+
+
 async def test_a_subnet_of_the_files_is_not_given_to_another_network(shop: Shop) -> None:
     top = "networks: {a: , b: {ipam: {config: [{subnet: 10.0.0.0/24}]}}}"
     await shop(*DEPLOY, file=web("", "", f"networks: [a, b]\n--\n{top}").file)
@@ -482,7 +501,7 @@ NOT_FROM_FILES = {
     "the loader refuses it": tuple(NOT_LOADED),
     "of other requests than a deployment": (
         "address_pools:", "remove_network:", "remove_file:", "update_file:", "_new_version:", "restored:",
-        "roll_back_service:", "_auth_for:", "find_revision:", "_restore_service:", "renaming services",
+        "roll_back_service:", "roll_back_stack:", "_auth_for:", "find_revision:", "_restore_service:", "renaming services",
     ),
     "the client never sends such a request": (
         "is already present: remove it first", "malformed {kind} reference", "named_before(number, attachment.target).error",
