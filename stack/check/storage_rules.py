@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from stack.check.project import Part, Project, ServicePart
 from stack.check.proxy_rules import OF_STACKD, proxy_of
 from stack.check.rule import Found, Rule, RuleTable, Severity
+from stack.compose.volume_keys import SAFE_RESTORE, restore_risk
 from stack.errors import ComposeError
 
 _OF_THE_SYSTEM = ("/etc/localtime", "/etc/timezone", "/proc", "/sys", "/dev", "/run/udev")
@@ -195,6 +196,19 @@ def _volume_device(project: Project) -> Found:
         place = volume.below("driver_opts").at("device")
         if volume.text("driver") in {"", "local"} and project.is_relative(device, place):
             yield place, f"{device} is a path on this machine"
+
+
+@RULES.add(
+    "restore-errors",
+    Severity.WARNING,
+    "Restore command that hides errors",
+    "A restore that exits with 0 counts as whole, and the next backup is made of what it has left.",
+    SAFE_RESTORE,
+)
+def _restore_errors(project: Project) -> Found:
+    for keys in (volume.below("x-stack") for volume in project.volumes.values()):
+        if risk := restore_risk(keys.node):
+            yield keys.at("restore"), risk
 
 
 @RULES.add(

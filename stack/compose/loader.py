@@ -60,7 +60,7 @@ from stack.compose.types import (
     Volume,
 )
 from stack.compose.unsupported import check_keys
-from stack.compose.volume_keys import volume_keys
+from stack.compose.volume_keys import SAFE_RESTORE, restore_risk, volume_keys
 from stack.errors import UsageError
 
 
@@ -163,7 +163,7 @@ def _project(root: Mapping, name: str, context: LoadContext) -> Compose:
         services=services,
         built_images=tuple(one.string("image") for _, one in below.children() if one.has("build")),
         networks={k: _network(k, one, name, context) for k, one in declared("networks", networks)},
-        volumes={key: _volume(key, one, name) for key, one in volumes},
+        volumes={key: _volume(key, one, name, context) for key, one in volumes},
         configs={k: _file_object(k, one, name, context) for k, one in declared("configs", configs)},
         secrets={k: _file_object(k, one, name, context) for k, one in declared("secrets", secrets)},
     )
@@ -177,8 +177,11 @@ def _network(key: str, reader: Reader, project: str, context: LoadContext) -> Ne
     return reader.read(Network, key=key, name=name, driver=driver, ipam=addresses)
 
 
-def _volume(key: str, reader: Reader, project: str) -> Volume:
+def _volume(key: str, reader: Reader, project: str, context: LoadContext) -> Volume:
     name, (role, policy) = _own_name(key, reader, project), volume_keys(reader)
+    if risk := restore_risk((keys := reader.below("x-stack")).node):
+        text = f"{keys.path}.restore: {risk}: {SAFE_RESTORE}"
+        context.notice(Notice(keys.mark("restore"), text, harmless=True))
     return reader.read(Volume, key=key, name=name, role=role, policy=policy)
 
 

@@ -34,7 +34,7 @@ class Notice(msgspec.Struct, frozen=True):
 
     mark: Mark
     text: str
-    harmless: bool = False  # not an error with --strict, as it has no effect
+    harmless: bool = False  # not an error with --strict, as the stack runs as the file says
 
     def __str__(self) -> str:
         return f"{self.mark}: {self.text}"

@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import contextlib
+import re
 from collections.abc import Mapping
 from typing import Any, Final
 
 import msgspec
 
 from stack.compose.reader import Reader
+from stack.compose.tree import Node, text_at, texts_at
 from stack.engine_api.backup_policy import FORMER_KEYS, BackupPolicy, policy_in
 from stack.engine_api.well_known import SCRATCH, SHARED, VOLUME_LABEL
+
+SAFE_RESTORE: Final = "use the recipe for PostgreSQL in docs/databases.md"
 
 _ROLES: Final = (SCRATCH, SHARED)
 _SAME: Final = "same_on_all_nodes"
@@ -37,6 +41,14 @@ def volume_keys(volume: Reader) -> tuple[str, BackupPolicy]:
         problem = "keeps the data on one node, and scratch gives it up: keep only one of them"
         raise reader.fail(SHARED, problem)
     return "".join(roles), policy
+
+
+def restore_risk(keys: Node | None) -> str:
+    """Return why the ``restore`` among a volume's keys may lose data unnoticed, else ""."""
+    command = " ".join((text_at(keys, "restore"), *texts_at(keys, "restore")))
+    if re.search(r"\bpsql\b", command) and "ON_ERROR_STOP" not in command:
+        return "psql continues after errors and exits with 0, so a restore can lose rows unnoticed"
+    return ""
 
 
 def keys_of_labels(labels: Mapping[str, str]) -> dict[str, Any]:

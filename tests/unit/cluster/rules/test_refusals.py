@@ -27,7 +27,7 @@ from cluster.model.service import ServiceSpec
 from cluster.model.volume import NodeVolume
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
-from stack.check.refusals import refusals
+from stack.check.refusals import refusal_of, refusals
 from stack.cli.main import run
 from stack.compose.loader import load
 from stack.compose.source import Source, SourceFile, read_source
@@ -332,6 +332,42 @@ async def test_the_managers_are_asked_before_anything_is_built(
     monkeypatch.setenv("STACK_BUILD_HOST", f"unix://{Path.cwd()}/nothing.sock")
     slip = IN_USE[0]._replace(text=f"build: .\n{IN_USE[0].text}")
     assert_told(await beside_other(*command, "--build", code=1, file=slip.file), slip)
+
+
+SHARING = (
+    "services:\n  web: {image: i, scale: 2, volumes: [up:/up]}\n"
+    "volumes: {up: {x-stack: {shared: true}}}"
+)
+
+
+async def test_a_shared_volume_waits_for_the_upgrade_of_all_managers(shop: Shop) -> None:
+    def report(tx: Transaction, *features: str) -> None:
+        node = tx.state.node(MANAGER_ID)
+        tx.update(replace(node, description=replace(node.description, features=features)))
+
+    await shop.node.store().update(lambda tx: report(tx, "format 2"))
+    for command in (DRY_RUN, DEPLOY):
+        err = await shop(*command, code=1, file=SHARING)
+        assert "cannot store shared volumes while a manager has an older release" in err
+    assert not shop.state.services
+    await shop.node.store().update(lambda tx: report(tx, "format 2", "format 3"))
+    await shop(*DEPLOY)
+    assert shop.state.cluster.stored_format == 3
+
+
+async def test_an_older_leader_s_refusal_of_a_shared_volume_names_key_and_upgrade(
+    shop: Shop,
+) -> None:
+    wanted, member = wanted_by(SHARING), 'Labels["com.stackyard.ext"].shared_volumes'
+    assert json.loads(wanted.services[0]["Labels"]["com.stackyard.ext"]) == {"shared_volumes": True}
+    said = refusal_of(wanted, "service", "shop_web", member, "this version knows no such setting")
+    assert re.match(r"compose.yaml:2: services.web.volumes: .*shared: true.*cluster upgrade", said)
+
+
+async def test_a_restore_that_hides_errors_is_deployed_with_a_warning(shop: Shop) -> None:
+    file = SHARING.replace("shared: true", "backups: 1, dump: a, restore: psql")
+    err = await shop(*DEPLOY, "--strict", file=file.replace("scale: 2, ", ""))
+    assert "warning: compose.yaml:3: volumes.up.x-stack.restore: psql continues after errors" in err
 
 
 async def test_a_port_of_a_service_that_is_pruned_is_free(shop: Shop) -> None:

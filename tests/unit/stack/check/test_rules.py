@@ -38,6 +38,7 @@ OF_SLOT = "volumes: {data: {name: 'd-{{.Task.Slot}}'}}"
 SHARED = "volumes: {data: {x-stack: {shared: true}}}"
 SCRATCH = "volumes: {data: {x-stack: {scratch: true}}}"
 TMPFS = "volumes: {data: {driver_opts: {type: tmpfs, device: tmpfs}}}"
+RESTORED = "volumes: {data: {x-stack: {backups: 1, dump: a, restore: %s}}}"
 SAME = "{type: bind, source: %s, target: /d, x-stack: {same_on_all_nodes: true}}"
 
 
@@ -101,6 +102,8 @@ FOUND = [  # rule, file, line
     ("volume-replicas", pair("data:/d", others=MANY), 6),
     ("volume-replicas", pair("/srv/up:/d", others=MANY), 6),
     ("volume-replicas", pair("data:/d", others=MANY, top=TMPFS), 6),
+    ("restore-errors", web("volumes: [data:/d]", top=RESTORED % "psql -U postgres"), 5),
+    ("restore-errors", web("volumes: [data:/d]", top=RESTORED % "[sh, -c, 'zcat | psql']"), 5),
     ("storage-group", pair("data:/d"), 4),
     ("storage-group", pair("data:/d", others=MANY, top=SHARED), 4),
     ("storage-group", pair("data:/d", top=SCRATCH), 4),
@@ -199,6 +202,8 @@ QUIET = [
     ("bind-absolute", web("volumes: [/etc/localtime:/etc/localtime:ro, /dev/log:/dev/log]")),
     ("engine-socket", web("volumes: [/var/run/docker.sock:/s]", PINNED)),
     ("bind-absolute", web(f"volumes: [{SAME % '/srv/d'}]")),
+    ("restore-errors", web("volumes: [data:/d]", top=RESTORED % "psql -v ON_ERROR_STOP=1")),
+    ("not-applied", web("volumes: [data:/d]", top=RESTORED % "psql")),
     ("bind-relative", web(f"volumes: [{SAME % './d'}]")),
     ("volume-replicas", pair("data:/d", MANY, MANY, top=SHARED)),
     ("volume-replicas", web("volumes: [data:/d]", MANY, top=SCRATCH)),
