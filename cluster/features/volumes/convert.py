@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final, Literal
 
@@ -10,7 +11,7 @@ from cluster.api.convert.objects import rfc3339
 from cluster.features.volumes.paths import kept_paths
 from cluster.locality.homes import homes_of, left_volumes
 from cluster.locality.places import VolumePlaces
-from cluster.locality.restored import doubt_about
+from cluster.locality.restored import doubt_about, unreported_nodes
 from cluster.locality.storage import Storage, storage_map
 from cluster.model.ids import NodeId, ServiceId
 from cluster.model.node import Node
@@ -66,6 +67,7 @@ def volumes_json(state: ClusterState, now: Timestamp, sizes: Sizes) -> list[dict
         if (name, home.node_id) not in listed
     )
     left = {(one.name, node.id) for one, node in left_volumes(state)}
+    doubted = _in_doubt(state, Counter(one["Name"] for one in found))
     for one in found:
         held = homes.get(one["Name"])
         if held is not None and held.hold is not None and held.node_id == one["NodeID"]:
@@ -75,7 +77,7 @@ def volumes_json(state: ClusterState, now: Timestamp, sizes: Sizes) -> list[dict
         one.update(_aside(one, left))
         if one["Use"] == "data" and one["Services"] and one["Name"] not in needed:
             one["IsIdle"] = True  # its service was scaled, and has no task that needs it
-        if doubt_about(state, one["Name"]):
+        if one["Name"] in doubted:
             one["IsInDoubt"] = True
         if not one["Services"] and one["Name"] in restorable:
             one["RestorableBy"] = sorted(restorable[one["Name"]])
@@ -109,6 +111,13 @@ def _unreported(
         "IsMissing": not home.may_create or node is None,
         "Services": sorted(services),
     } | ({"NodeState": node.status.state} if node and is_away else {})
+
+
+def _in_doubt(state: ClusterState, nodes_with: Mapping[str, int]) -> set[str]:
+    """Return the volumes of which a restored cluster does not know the newest data."""
+    is_complete = not unreported_nodes(state)  # then a volume on one node needs no search
+    asked = (name for name, nodes in nodes_with.items() if nodes > 1 or not is_complete)
+    return {name for name in asked if doubt_about(state, name)}
 
 
 def _restore_test(test: RestoreTest) -> dict[str, str]:

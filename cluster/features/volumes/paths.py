@@ -13,8 +13,8 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
-from cluster.locality.paths import nodes_of_path, path_homes
-from cluster.locality.storage import Storage, slots_of, storage_map, uses_of
+from cluster.locality.paths import nodes_of_path, path_homes, path_of
+from cluster.locality.storage import Storage, storage_map, uses_of
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.service import Service
@@ -43,7 +43,7 @@ def kept_paths(state: ClusterState, services: Iterable[Service] | None = None) -
     users: defaultdict[tuple[Storage, NodeId], set[str]] = defaultdict(set)
     for home in path_homes(state) if services is None else ():
         names[home.node_id] = home.node_name
-        users[_path_of(home), home.node_id] = set()
+        users[path_of(home), home.node_id] = set()
     for service, slot, path in _needs(state, state.services if services is None else services):
         for node_id, name in nodes_of_path(state, path, _next_task(service, slot)).items():
             names[node_id] = name
@@ -65,7 +65,7 @@ def use_path(tx: Transaction, name: str, node: Node, stack: str | None = None) -
     """
     state, name = tx.state, normal_path(name)
     needs = list(_needs(state, state.services))
-    known = {path for _, _, path in needs} | set(map(_path_of, path_homes(state)))
+    known = {path for _, _, path in needs} | set(map(path_of, path_homes(state)))
     paths = {one for one in known if overlap(one.name, name) and stack in (None, one.stack)}
     if not paths:
         raise NotFound(f"path {name} keeps no service on a node", "see `stack volume ls`")
@@ -75,7 +75,7 @@ def use_path(tx: Transaction, name: str, node: Node, stack: str | None = None) -
     users = [(service, path) for service, _, path in needs if path in paths]
     _check_unwritten(state, {service.id: service for service, _ in users}.values(), paths, node)
     # also those of removed services, which a rollback would take back to the older files
-    moved = {(one.service, _path_of(one)) for one in path_homes(state) if _path_of(one) in paths}
+    moved = {(one.service, path_of(one)) for one in path_homes(state) if path_of(one) in paths}
     there = (
         PathHome(
             stack=path.stack,
@@ -87,7 +87,7 @@ def use_path(tx: Transaction, name: str, node: Node, stack: str | None = None) -
         )
         for service, path in sorted(moved | {(one.spec.name, path) for one, path in users})
     )
-    _write(tx, (*(one for one in path_homes(state) if _path_of(one) not in paths), *there))
+    _write(tx, (*(one for one in path_homes(state) if path_of(one) not in paths), *there))
     return sorted({path.name for path in paths})
 
 
@@ -107,7 +107,7 @@ def forget_path(tx: Transaction, name: str, node_id: str, stack: str) -> None:
             f"{kept.path} on {kept.node_name} has the data of {', '.join(kept.services)}",
             f"name another node with `stack volume use {quote(kept.path.name)} NODE`",
         )
-    _write(tx, tuple(one for one in path_homes(tx.state) if (_path_of(one), one.node_id) != key))
+    _write(tx, tuple(one for one in path_homes(tx.state) if (path_of(one), one.node_id) != key))
 
 
 def _needs(
@@ -115,7 +115,7 @@ def _needs(
 ) -> Iterator[tuple[Service, int, Storage]]:
     storages = storage_map(state)
     for service in services:
-        for slot in slots_of(service):
+        for slot in storages.slots_of(service):
             needs = storages.needs_of_slot(service, slot)
             yield from ((service, slot, one) for one in needs if one.kind == "path")
 
@@ -161,10 +161,6 @@ def _check_unwritten(
             f"stop it, as with `stack node drain --wait {quote(there.shown_name)}`, copy the files"
             f" to {node.shown_name}, and run this again",
         )
-
-
-def _path_of(home: PathHome) -> Storage:
-    return Storage("path", home.path, home.stack)
 
 
 def _write(tx: Transaction, homes: Sequence[PathHome]) -> None:

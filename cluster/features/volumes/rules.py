@@ -156,10 +156,10 @@ def plan_moves(
     parts = []
     for one in names:
         check_free(state, one)
-        _check_one_node(state, one)
         if one != name and _unmade_on(state, one) is not None:
             continue  # `why_held` looks at it
         source = source_of(state, one, now)
+        _check_one_node(state, one)
         labels = next(volume.labels for volume in source.volumes or () if volume.name == one)
         parts.append(Part(one, source, labels))
     for service in _services_of(state, names):
@@ -303,9 +303,10 @@ def _unmade_on(state: ClusterState, name: str) -> Node | None:
     """Return the ready node on which the next task is to make a volume, if there is one."""
     home = homes_of(state).get(name)
     node = state.node(home.node_id) if home is not None and home.may_create else None
-    if node is None or node.status.state != "ready" or users_on(state, name, node.id):
+    if node is None or node.status.state != "ready" or node.volumes is None:
         return None
-    return node if all(volume.name != name for volume in node.volumes or ()) else None
+    is_made = any(one.name == name for one in node.volumes) or users_on(state, name, node.id)
+    return None if is_made else node
 
 
 def _check_restart(service: Service) -> None:
