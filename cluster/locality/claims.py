@@ -7,7 +7,7 @@ node reports that the task has ended without having run, and nothing else has us
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from msgspec.structs import replace
@@ -20,6 +20,8 @@ from cluster.locality.paths import (
     is_on_network,
     last_run_with,
     other_users,
+    path_homes,
+    path_of,
 )
 from cluster.locality.storage import Storage, mounted_by, storage_map
 from cluster.locality.task_places import TaskPlaces
@@ -36,9 +38,16 @@ MOST_PATH_HOMES: Final = 5000
 """Beyond these, the oldest records of services that no longer exist are forgotten."""
 
 
-def with_claims(state: ClusterState, placed: Iterable[Task], places: TaskPlaces) -> Cluster | None:
+def with_claims(state: ClusterState, placed: Sequence[Task], places: TaskPlaces) -> Cluster | None:
     """Return the cluster with the claims of tasks that have just got a node, if there are any."""
     volumes: dict[str, VolumeHome] = {}
+    for task in placed:
+        for storage, mount in mounted_by(task):
+            home = volumes.get(storage.name) or homes_of(state).get(storage.name)
+            if home is not None and task.node_id in home.former_nodes and not mount.read_only:
+                # one of several replicas writes there, so it is no old copy that may be removed
+                former_nodes = tuple(one for one in home.former_nodes if one != task.node_id)
+                volumes[storage.name] = replace(home, former_nodes=former_nodes)
     needs = [(task, storage) for task in placed for storage in places.needs_of(task)]
     for task, storage in needs if needs and has_homes(state) else ():
         node = state.node(task.node_id)
@@ -83,8 +92,10 @@ def observe(tx: Transaction, task: Task, status: TaskStatus) -> None:
     mounted = [storage for storage, _ in mounted_by(task)]
     if has_run(observed):
         if paths := _claimed_paths(state, mounted, task):
-            used = (replace(h, is_used=True) if h in paths else h for h in cluster.path_homes)
-            tx.update(replace(cluster, path_homes=tuple(used)))
+            records = list(cluster.path_homes)
+            for one in paths:
+                records[records.index(one)] = replace(one, is_used=True)
+            tx.update(replace(cluster, path_homes=tuple(records)))
         return
     own = state.tasks_of_service(task.service_id) if mounted else []
     unused = [storage for storage in mounted if not any(has_used(one, storage) for one in own)]
@@ -132,11 +143,12 @@ def _with_paths(state: ClusterState, needs: Iterable[tuple[Task, Storage]]) -> C
     return replace(cluster, path_homes=homes)
 
 
-def _claimed_paths(state: ClusterState, mounted: Iterable[Storage], task: Task) -> set[PathHome]:
+def _claimed_paths(state: ClusterState, mounted: Iterable[Storage], task: Task) -> list[PathHome]:
     """Return the records of a task's paths on its node that no task has used yet."""
-    homes = (home for one in mounted if one.kind == "path" for home in homes_of_path(state, one))
-    own = (one for one in homes if (one.service, one.node_id) == (task.service_name, task.node_id))
-    return {home for home in own if not home.is_used}
+    paths = [one for one in mounted if one.kind == "path"]
+    own = [one for one in path_homes(state) if one.service == task.service_name] if paths else []
+    unused = (one for one in own if one.node_id == task.node_id and not one.is_used)
+    return [one for one in unused if any(map(path_of(one).overlaps, paths))]
 
 
 def _is_claimed_volume(state: ClusterState, volume: Storage, task: Task) -> bool:

@@ -134,7 +134,7 @@ class Scheduler:
             else:
                 scheduling.assign(group, pipeline)
         scheduling.explain_refusals()
-        placed = (task for task in scheduling.updated if task.status.state is TaskState.ASSIGNED)
+        placed = [task for task in scheduling.updated if task.status.state is TaskState.ASSIGNED]
         claims = filter(None, [with_claims(state, placed, places)])
         wake_at = min(scheduling.ages, default=None)
         stopped = scheduling.stopped.values()
@@ -289,7 +289,9 @@ class _Pass:
 
         Their own update may wait for this task, as with `depends_on`.
         """
-        for other, storage in self._former_writers.of(task) if not place.refusal else ():
+        if place.refusal and not place.is_brief:
+            return place
+        for other, storage in self._former_writers.of(task):
             if other.is_wanted:
                 self.stopped[other.id] = replace(other, desired_state=TaskState.SHUTDOWN)
             place = Place(refusal=f"{other.name} still writes to {storage}", is_brief=True)
