@@ -54,7 +54,9 @@ class Rollouts:
     name = "stack rollouts"
     writes = frozenset(
         {
+            "Cluster.path_homes",
             "Service.endpoint",
+            "Service.follows_storage",
             "Service.job_began_at",
             "Service.job_iteration",
             "Service.previous_registry_auth",

@@ -132,4 +132,4 @@ def _has_ended(state: ClusterState, service: Service) -> bool:
 
 def _with(spec: ServiceSpec, present: Service | None = None) -> Service:
     service_id = present.id if present is not None else ServiceId("new")
-    return Service(id=service_id, meta=Meta(), spec=spec, spec_version=0)
+    return Service(id=service_id, meta=Meta(), spec=spec, spec_version=0, follows_storage=True)

@@ -140,7 +140,10 @@ def _program(service: Service) -> object:
 
 
 def _by_target(service: Service) -> Mapping[str, Use]:
-    return {use.mount.target: use for use in uses_of(service) if use.storage.kind != "temporary"}
+    """Return the lasting storage of the service's own container, without that of its steps."""
+    own = mounts_of(service.spec.task_template)
+    uses = (use for use in uses_of(service) if use.storage.kind != "temporary")
+    return {use.mount.target: use for use in uses if use.mount in own}
 
 
 def _anonymous_targets(service: Service | None) -> list[str]:
