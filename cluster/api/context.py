@@ -45,6 +45,7 @@ from cluster.model.audit import Author
 from cluster.model.ids import NewId, TokenId
 from cluster.model.spec_struct import Labels
 from cluster.model.token import DeployToken
+from cluster.model.volume import VolumeJob
 from cluster.rpc.write_limit import WriteLimit
 from cluster.store.audit_log import may_record_read, may_record_refusal, record_read, record_refusal
 from cluster.store.change import StoredObject
@@ -61,7 +62,8 @@ _KEPT_PARTS: Final = 4
 class RequestContext(msgspec.Struct, frozen=True, kw_only=True):
     """The parts of the server, and the caller of one request.
 
-    `own_containers` has IDs of containers that only this node's engine knows.
+    `own_containers` has IDs of containers that only this node's engine knows, and `jobs` the
+    work of a node that is in no cluster yet.
     `group` runs what outlives the request. `json_cache` and `throttle` remember earlier responses.
     A caller with a deploy token gets new ones, since those of others may show more than it may see.
     `scrapes` does so for metrics, which only callers see who may see them all, and `viewers` knows
@@ -84,6 +86,7 @@ class RequestContext(msgspec.Struct, frozen=True, kw_only=True):
         default_factory=lambda: functools.lru_cache(maxsize=_KEPT_PARTS)(visible)
     )
     own_containers: dict[str, None] = msgspec.field(default_factory=dict)
+    jobs: dict[str, VolumeJob] = msgspec.field(default_factory=dict)
     caller: Caller = Caller("the node itself")
     action: str = ""
 

@@ -58,7 +58,10 @@ def doubt_about(state: ClusterState, name: str) -> Place | None:
     choices = " or ".join(
         f"`stack volume use {name} {name_for_commands(state, node)}`" for node in having[:_NAMED]
     )
-    knew = f"its data was on {home.node_name} at the time of the backup" if home else ""
+    knew = f"the restored cluster has its data on {home.node_name}" if home else ""
+    if users := _users_at_home(state, name, home) if home else ():
+        stop = " ".join(f"{one}=0" for one in users)
+        choices += f"; to change its node, first run `stack service scale {stop}`"
     return Place(
         refusal=f"volume {name} is on {_listed(having)}, and {knew or 'the backup did not know it'}"
         f": choose the newest data with {choices}"
@@ -84,7 +87,7 @@ def settle_homes(tx: Transaction) -> None:
     for name, home in cluster.volume_homes.items():
         if (doubt := home.doubt) is None:
             continue
-        if not doubt.is_confirmed and _runs_at_home(state, name, home):
+        if not doubt.is_confirmed and _users_at_home(state, name, home):
             former_nodes = tuple(dict.fromkeys((*home.former_nodes, *doubt.old_copies)))
             homes[name] = replace(
                 home, former_nodes=former_nodes, doubt=HomeDoubt(is_confirmed=True)
@@ -92,6 +95,14 @@ def settle_homes(tx: Transaction) -> None:
         if is_complete and all(n.id == home.node_id for n in _nodes_with(state, name, homes[name])):
             homes[name] = replace(homes[name], doubt=None)
     tx.update(replace(cluster, volume_homes=homes))
+
+
+def await_reports(tx: Transaction, names: Sequence[str]) -> None:
+    """Let tasks use volumes that a user has restored, but doubt them if a late node has one."""
+    if (cluster := tx.state.cluster) is not None and unreported_nodes(tx.state):
+        doubt, homes = HomeDoubt(is_confirmed=True), cluster.volume_homes
+        changed = {name: replace(homes[name], doubt=doubt) for name in names if name in homes}
+        tx.update(replace(cluster, volume_homes={**homes, **changed}))
 
 
 def unreported_nodes(state: ClusterState) -> list[Node]:
@@ -102,8 +113,10 @@ def unreported_nodes(state: ClusterState) -> list[Node]:
 def way_to_reports(state: ClusterState, missing: Sequence[Node]) -> str:
     """Return what a user can do about nodes that are down and unreported."""
     names = " ".join(name_for_commands(state, node) for node in missing[:_NAMED])
-    they, their = ("it", "its") if len(missing) == 1 else ("them", "their")
-    return f"let {they} join again, or give {their} data up with `stack node rm {names}`"
+    their = "its" if len(missing) == 1 else "their"
+    return (
+        f"let {_listed(missing)} join again, or give {their} data up with `stack node rm {names}`"
+    )
 
 
 def name_for_commands(state: ClusterState, node: Node) -> str:
@@ -124,13 +137,16 @@ def _nodes_with(state: ClusterState, name: str, home: VolumeHome | None) -> list
     return sorted(found, key=_order)
 
 
-def _runs_at_home(state: ClusterState, name: str, home: VolumeHome) -> bool:
-    return any(
-        Storage("volume", name) in storage_map(state).needs_of_task(task, service)
+def _users_at_home(state: ClusterState, name: str, home: VolumeHome) -> list[str]:
+    """Return the services whose tasks run at the home of a volume, and need it."""
+    volume, needs_of = Storage("volume", name), storage_map(state).needs_of_task
+    users = {
+        task.service_name
         for task in (state.tasks_of_node(home.node_id) if home.node_id else ())
         if task.is_active and task.status.state >= TaskState.ASSIGNED
-        for service in [state.service(task.service_id)]
-    )
+        if volume in needs_of(task, state.service(task.service_id))
+    }
+    return sorted(users)
 
 
 def _has_run_with(state: ClusterState, name: str) -> bool:

@@ -21,6 +21,7 @@ from stack.console.confirmation import confirm, yes_option
 from stack.console.files import read_text
 from stack.console.node_options import node_options, print_address_warnings
 from stack.console.output.tables import object_format_option, show_objects
+from stack.console.remembered_manager import use_manager
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.daemon_start import wait_for_daemon
@@ -30,6 +31,7 @@ from stack.engine_api.well_known import DEFAULT_ENCRYPTION_PORT
 from stack.errors import StackError, UsageError
 from stack.features.backups.cluster import create, restore
 from stack.features.doctor.commands import doctor
+from stack.hosts.destination import parse_destination
 
 _FORCE_QUESTION = (
     "This manager becomes the only one, with the state it has. Other managers become workers if"
@@ -44,6 +46,20 @@ def cluster() -> None:
 
 
 cluster.add_command(create, "backup")
+
+
+@cluster.command("use")
+@click.argument("host", metavar="[USER@]HOST[:PORT]")
+def use(host: str) -> None:
+    """Send later commands on this machine to a manager, through ssh.
+
+    Use it when the manager that 'stack node add' has chosen is lost, or on another machine. -H,
+    DOCKER_HOST, --context and a stackd on this machine still come first.
+    """
+    url = parse_destination(host).endpoint.url
+    with EngineClient.at(url) as client:
+        client.cluster()  # refuses workers
+    use_manager(url)
 
 
 @cluster.command("init")

@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 _OF_WORKERS = "Worker nodes can't be used"
 """What only workers say, in the words of Docker."""
 
+_NO_MANAGER = "is not a swarm manager"
+
 
 def api_client(ctx: click.Context) -> EngineClient:
     """Connect to the API that the user has chosen; the command closes the client.
@@ -85,10 +87,10 @@ def add_server_notes(error: StackError, ctx: click.Context) -> None:
 
     add_context_note(error, context_of(ctx))
     is_remembered = remembered_host(given_host(ctx), os.environ, given_context(ctx))
-    if is_remembered and not isinstance(error, NotFound):
+    if is_remembered and (isinstance(error, EngineUnreachable) or _NO_MANAGER in str(error)):
         error.add_note(
-            f"{cluster_file(os.environ)} names this manager: choose another with -H, or remove"
-            " the file if the cluster is gone"
+            f"{cluster_file(os.environ)} names this manager: if another host manages the cluster"
+            " now, run `stack cluster use USER@HOST`; if the cluster is gone, remove the file"
         )
 
 

@@ -8,15 +8,15 @@ from stack.engine.client import EngineClient
 from stack.errors import StackError
 
 
-def follow_job(client: EngineClient, name: str, job_id: str) -> None:
-    """Print the steps of a job until it is done.
+def follow_job(client: EngineClient, name: str, job_id: str, path: str = "") -> None:
+    """Print the steps of a job until it is done; `path` is that of jobs which no leader runs.
 
     Raises:
         StackError: it failed.
     """
     poller, shown = Poller(), 0
     while True:
-        job = client.volume_job(job_id)
+        job = client.request("GET", f"{path}/{job_id}") if path else client.volume_job(job_id)
         for step in job["Steps"][shown:]:
             say(f"{name}: {step}")
         shown = len(job["Steps"])

@@ -17,7 +17,7 @@ from urllib.parse import quote, urlencode
 
 from stack.engine.endpoint import DOCKER_SOCKET, STACKD_SOCKET, Endpoint, find_endpoint
 from stack.engine.http_connection import HttpError, Response, exchange
-from stack.engine.transport import open_socket
+from stack.engine.transport import TIMEOUT_S, open_socket
 from stack.errors import (
     Conflict,
     EngineError,
@@ -62,6 +62,7 @@ class Connection:
         self._date_at_s = 0.0  # when that arrived, by this process's monotonic clock
         self._socket: socket | None = None
         self.default_headers: Mapping[str, str] = {}
+        self.timeout_s = TIMEOUT_S  # for the response to a `request`
 
     @classmethod
     def at(cls, host: str | None, token: str = "", context: str = "") -> Self:
@@ -270,6 +271,7 @@ class Connection:
         try:
             if self._socket is None:
                 self._socket = open_socket(self.endpoint)
+            self._socket.settimeout(self.timeout_s)
             response = exchange(self._socket, method, target, headers, payload)
             data = response.read()
         except BaseException:

@@ -13,7 +13,7 @@ from stack.errors import UsageError
 if TYPE_CHECKING:  # slow to import, and most connections have no TLS
     import ssl
 
-_TIMEOUT_S = 60.0
+TIMEOUT_S = 60.0
 
 
 def open_socket(endpoint: Endpoint) -> socket.socket:
@@ -36,10 +36,10 @@ def open_socket(endpoint: Endpoint) -> socket.socket:
         from stack.engine.ssh import open_ssh  # imports `subprocess`
 
         opened: socket.socket = open_ssh(endpoint)
-        opened.settimeout(_TIMEOUT_S)
+        opened.settimeout(TIMEOUT_S)
         return opened
     context = tls_context(endpoint) if endpoint.tls else None
-    opened = socket.create_connection((endpoint.address, endpoint.port), _TIMEOUT_S)
+    opened = socket.create_connection((endpoint.address, endpoint.port), TIMEOUT_S)
     opened.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     # `wrap_socket` takes the socket over, and closes it if the handshake fails.
     return context.wrap_socket(opened, server_hostname=endpoint.address) if context else opened
@@ -48,7 +48,7 @@ def open_socket(endpoint: Endpoint) -> socket.socket:
 def _unix_socket(path: str) -> socket.socket:
     opened = socket.socket(socket.AF_UNIX)
     try:
-        opened.settimeout(_TIMEOUT_S)
+        opened.settimeout(TIMEOUT_S)
         opened.connect(path)
     except OSError:
         opened.close()

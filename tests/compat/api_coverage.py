@@ -315,6 +315,7 @@ OWN_OPERATIONS: dict[str, str] = {
     "POST /stackyard/elsewhere/pause": _ELSEWHERE,
     "POST /stackyard/elsewhere/restore": _ELSEWHERE,
     "POST /stackyard/elsewhere/restore-cluster": _ELSEWHERE,
+    "GET /stackyard/elsewhere/restore-cluster/{id}": _ELSEWHERE,
     "POST /stackyard/elsewhere/resume": _ELSEWHERE,
     "POST /stackyard/elsewhere/save": _ELSEWHERE,
     "GET /stackyard/networks/{id}/counters": "e2e/network/test_doctor.py::test_counters_of_a_network_come_from_all_its_nodes",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import shlex
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -12,10 +13,12 @@ import pytest
 
 from cluster.features.backups.rules.offsite import the_offsite
 from cluster.replication.backup_file import decrypt_backup
+from stack.hosts.destination import SSH_LABEL
 from tests.support.restic_keys import create_repository
 from tests.support.small_image import SMALL, import_small
+from tests.support.ssh_server import ssh_server
 from tools.lab.cluster import Cluster, wait_for
-from tools.lab.host import environment
+from tools.lab.host import ROOT, environment
 from tools.lab.lab import Lab
 from tools.lab.programs import tool
 from tools.lab.warm_start import WarmStarts
@@ -203,3 +206,117 @@ def test_a_destroyed_cluster_comes_back_on_other_hosts(
         assert (
             subprocess.run(["grep", "-rlF", "-Dskip", secret, *places], check=False).returncode == 1
         )
+
+
+SURVIVING = """
+x-service: &service
+  image: stackyard/small:1
+  network_mode: host
+  stop_grace_period: 1s
+  command: [sh, -c, 'sleep 100000 & wait']
+  deploy: {placement: {constraints: [node.hostname != h1]}}
+services:
+  db: {<<: *service, volumes: [rows:/data]}
+  web:
+    <<: *service
+    volumes: [uploads:/data, pages:/pages]
+    deploy: {placement: {constraints: [node.labels.web == yes]}}
+  migrate:
+    <<: *service
+    deploy: {restart_policy: {condition: none}, placement: {constraints: [node.role == manager]}}
+volumes:
+  rows: {}
+  uploads: {x-stack: {offsite: true}}
+  pages: {x-stack: {offsite: true}}
+"""
+
+
+def test_each_remedy_works_after_a_restore_on_a_surviving_worker(
+    hosts_with_bucket: Cluster, tmp_path: Path
+) -> None:
+    cluster, lab, survivor = hosts_with_bucket, hosts_with_bucket.lab, NEW_MANAGER
+    url = f"s3:http://{cluster.address(STORAGE)}:9000/bucket/shop"
+    cluster.hosts = (OLD_MANAGER, OLD_WORKER, survivor)
+
+    def stack(line: str, code: int | None = 0, host: int | None = None) -> str:
+        done = cluster.stack(*shlex.split(line), code=code, host=host, env=SECRETS)
+        return done.stdout + done.stderr
+
+    @contextlib.contextmanager
+    def ssh_to(host: int) -> Iterator[str]:
+        socket = f"unix://{lab.host(host).stackd_socket}"
+        remote = {"PATH": f"{ROOT}/.venv/bin:/usr/bin:/bin", "DOCKER_HOST": socket}
+        with ssh_server(tmp_path / f"ssh{host}", remote) as login:
+            yield login
+
+    def laptop(host: int, line: str, code: int = 0) -> str:
+        """Run a command without -H, with the key for a host."""
+        path = f"{tmp_path}/ssh{host}/bin:{ROOT}/.venv/bin:/usr/bin:/bin"
+        env = {"PATH": path, "DOCKER_CONFIG": str(tmp_path), **SECRETS}
+        words = ["stack", *shlex.split(line)]
+        done = subprocess.run(words, env=env, capture_output=True, text=True, check=False)
+        assert done.returncode == code, done.stdout + done.stderr
+        return done.stdout + done.stderr
+
+    def join(host: int) -> None:
+        token, manager = cluster.token(host=cluster.asked), cluster.address(cluster.asked)
+        stack(f"cluster join --token {token} {manager}", host=host)
+
+    def follow(remedy: str) -> str:
+        """Wait until the doctor advises a command, and run it; return all that it has said."""
+        said = wait_for(
+            remedy, lambda: remedy in (text := stack("cluster doctor", None)) and text, pause_s=2
+        )
+        print("DEBUG", said, remedy, stack(remedy.removeprefix("stack ")), sep="\n")
+        return str(said)
+
+    stack(f"cluster init --advertise-addr {cluster.address(OLD_MANAGER)}")
+    cluster.docker("swarm", "update", "--dispatcher-heartbeat", "5s")
+    for host in cluster.hosts:
+        import_small(lab, host)
+    join(OLD_WORKER)
+    with ssh_to(OLD_MANAGER) as login:
+        laptop(OLD_MANAGER, f"cluster use {login}")
+        stack(f"node update --label-add {SSH_LABEL}={login} h1")  # as `node add` does
+    stack(f"backup offsite set {url}")
+    create_cheap_repositories(cluster, tmp_path / "s3/bucket/shop", "shop_uploads", "shop_pages")
+    stack(f"deploy -c {cluster.compose_file(SURVIVING)} --resolve-image never --detach shop")
+    cluster.wait_running("shop_db", 1)
+    join(survivor)
+    stack("node update --label-add web=yes h3")
+    cluster.wait_running("shop_web", 1)
+    stack("exec shop_web sh -c 'echo saved | tee /data/file /pages/file'")
+    assert "uploading the cluster's state" in stack("backup offsite run")
+    stack("backup offsite pause")
+    stack("volume move shop_rows h3")
+    cluster.wait_running("shop_db", 1)
+    stack("exec shop_db sh -c 'echo newer > /data/file'")
+    stack("exec shop_web sh -c 'echo newer | tee /data/file /pages/file'")
+
+    lab.poweroff(OLD_MANAGER)
+    cluster.asked = survivor
+    for host in (survivor, OLD_WORKER):
+        stack("cluster leave --force", host=host)
+    with ssh_to(survivor) as login:
+        assert "run `stack cluster use USER@HOST`" in laptop(survivor, "ls", 1)
+        restore = f"cluster restore --from {url} --advertise-addr {cluster.address(survivor)}"
+        said = laptop(survivor, f"-H {login} {restore}", 1)
+        assert "shop" in laptop(survivor, "ls")
+    print("DEBUG", said)
+    assert "cluster: fetching the images" in said
+    assert "`stack volume use shop_pages h3`" in said
+    assert "a TCP port" in said
+    join(OLD_WORKER)
+    assert "was removed" not in follow("stack volume use shop_pages h3")
+    follow("stack backup restore --offsite shop_uploads --node h3")
+    cluster.wait_running("shop_web", 1)
+    assert stack("exec shop_web cat /pages/file /data/file") == "newer\nsaved\n"
+    assert "may have newer data on h1" in follow("stack node rm h1")
+    assert not cluster.containers("shop_db"), "h2 has the old copy"
+    follow("stack volume use shop_rows h3")
+    cluster.wait_running("shop_db", 1)
+    assert stack("exec shop_db cat /data/file") == "newer\n"
+    follow("stack service update --force shop_migrate")
+    follow("stack backup offsite resume")
+    assert sorted(one["Hostname"] for one in cluster.rows("node", "ls")) == ["h2", "h3"]
+    assert "backup knew" not in stack("cluster doctor")

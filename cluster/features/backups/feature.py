@@ -14,6 +14,7 @@ from cluster.features.backups.node.fences import ASK_TIMEOUT_S
 from cluster.features.backups.node.hooks import BackupHooks
 from cluster.features.backups.node.restore_tests import RestoreTests
 from cluster.features.backups.node.steps import BackupSteps
+from cluster.features.backups.restored_findings import restored_findings
 from cluster.features.backups.routes import offsite, on_nodes
 from cluster.features.backups.rules.groups import check_backups, with_backups
 from cluster.features.backups.rules.lost_volumes import offer_for
@@ -64,6 +65,7 @@ def _on_node(node: NodeContext) -> None:
 
 def _findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
     yield from volume_findings(state)
+    yield from restored_findings(state)
     yield from backup_findings(state, now)
     yield from restore_test_findings(state, now)
 

@@ -11,9 +11,10 @@ from stack.console.command_context import pass_client
 from stack.console.confirmation import read_secret
 from stack.console.files import whole_file
 from stack.console.node_options import node_options, print_address_warnings
+from stack.console.remembered_manager import follow_restore
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
-from stack.engine.payloads import Json, node_name
+from stack.engine.payloads import Json, Node, node_name
 from stack.errors import StackError, UsageError
 from stack.features.backups.offsite import (
     FORMER_OPTIONS,
@@ -21,9 +22,17 @@ from stack.features.backups.offsite import (
     credential_options,
     destination_of,
     passphrase_option,
+    restore_cluster,
     snapshot_option,
     wait_for_volumes,
 )
+
+_AFTERWARDS = """
+Volumes may have moved since the backup, so their services may wait until all its nodes are back or
+removed. 'stack cluster doctor' says what waits, and what to do.
+The options of stackd on the former managers are not in a backup, such as a TCP port and its
+certificate for pipelines, --metrics and --forbid: set them on this host with 'stackd install'.
+"""
 
 
 @click.group()
@@ -100,9 +109,10 @@ def restore(
 ) -> None:
     """Restore a cluster from FILE or from an off-site backup.
 
-    This node must not be in a cluster. It becomes the only manager, and the services start on it at
-    once. Stop the former managers first, as they cannot rejoin. Workers reconnect if they find a
-    manager at an address they know; otherwise they must join again.
+    This node must not be in a cluster. It becomes the only manager, and the services start on it;
+    those with volumes wait until it is known where their newest data is. Stop the former managers
+    first, as they cannot rejoin. Workers reconnect if they find a manager at an address they know;
+    otherwise they must join again.
     """
     if (file is None) != bool(source) or (file and (snapshot or any(credentials.values()))):
         raise UsageError("name either a FILE, or a destination with --from and its options")
@@ -115,22 +125,25 @@ def restore(
     if source:
         request["Source"] = destination_of(source, passphrase, credentials)
         request["Generation"] = snapshot
-        node_id = client.request("POST", "/stackyard/elsewhere/restore-cluster", body=request)
+        node_id = restore_cluster(client, request)
     else:
         with open_file(str(file)) as backup:
             node_id = client.restore(backup.read(), request)
     say(f"Cluster restored: this node ({node_id}) is now its manager.")
     kept = "those of the backup" if keep_root else "new"
     say(f"The root certificate and the join tokens are {kept}: see 'stack cluster token worker'.")
-    _print_restored_access(client, node_id)
+    nodes = client.nodes({})
+    _print_restored_access(client, [one for one in nodes if one["ID"] != node_id])
+    say(_AFTERWARDS)
+    follow_restore(client, nodes)
     print_address_warnings(node, client.info())
     if source:
         wait_for_volumes(client)
 
 
-def _print_restored_access(client: EngineClient, node_id: str) -> None:
+def _print_restored_access(client: EngineClient, nodes: list[Node]) -> None:
     """List the nodes and tokens of the backup, as some may have been removed since."""
-    members = [node_name(one) for one in client.nodes({}) if one["ID"] != node_id]
+    members = [node_name(one) for one in nodes]
     tokens = [str(one["Name"]) for one in client.tokens()]
     if not members and not tokens:
         return

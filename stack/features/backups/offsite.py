@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
+from typing import Any
 
 import click
 
@@ -16,11 +17,12 @@ from stack.console.terminal import say
 from stack.console.volume_jobs import follow_job
 from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient
-from stack.engine.payloads import Json
+from stack.engine.payloads import Json, node_name
 from stack.errors import StackError, UsageError
 
 _PATH = "/stackyard/elsewhere"
 PASSPHRASE_VARIABLE = "STACK_BACKUP_PASSPHRASE"  # noqa: S105 - its variable
+_SLOW_S = 900.0
 _OF_S3 = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_DEFAULT_REGION")
 _FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 _COLUMNS = {"Volume": "VOLUME", "Time": "NEWEST", "State": "STATE"}
@@ -44,6 +46,17 @@ snapshot_option = click.option(
 )
 FORMER_OPTIONS = {"token_normalize_func": lambda name: {"generation": "snapshot"}.get(name, name)}
 """Settings for a command with `snapshot_option`, so that it accepts the former name too."""
+
+
+def ask_destination(
+    client: EngineClient, method: str, path: str, query: Json | None = None, body: object = None
+) -> Any:
+    """Send a request for which the server waits for the destination, which may be slow."""
+    usual_s, client.timeout_s = client.timeout_s, _SLOW_S
+    try:
+        return client.request(method, _PATH + path, query, body)
+    finally:
+        client.timeout_s = usual_s
 
 
 def destination_of(url: str, password: str, files: Json) -> Json:
@@ -97,7 +110,7 @@ def set_destination(
         raise UsageError(f"--keep {keep}: expected rules such as last=3,daily=7") from None
     password = read_secret(passphrase_file, PASSPHRASE_VARIABLE, "Passphrase", twice=True)
     body = {"Destination": destination_of(destination, password, credentials), "Keep": rules}
-    print_warnings(client.request("POST", _PATH, body=body)["Warnings"])
+    print_warnings(ask_destination(client, "POST", "", body=body)["Warnings"])
     say(f"Off-site backups go to {destination}: see 'stack backup offsite ls'.")
 
 
@@ -125,8 +138,11 @@ def run(client: EngineClient, names: tuple[str, ...]) -> None:
     """Make an off-site backup now.
 
     Without a VOLUME, it backs up the cluster's state and all volumes with 'offsite: true'.
+    The backup goes on if this command is interrupted.
     """
-    client.request("POST", f"{_PATH}/save", {"volumes": ",".join(names)})
+    job = ask_destination(client, "POST", "/save", {"volumes": ",".join(names), "job": 1})
+    if job is not None:  # earlier releases respond when they are done
+        follow_job(client, "off-site", job["ID"])
     say("saved")
 
 
@@ -136,7 +152,7 @@ def run(client: EngineClient, names: tuple[str, ...]) -> None:
 @pass_client
 def snapshots(client: EngineClient, name: str, *, listing: Listing) -> None:
     """List the snapshots of a volume, or of the cluster's state."""
-    found = client.request("GET", f"{_PATH}/generations", {"volumes": name})
+    found = ask_destination(client, "GET", "/generations", {"volumes": name})
     listing.show([{**one, "ID": one["ID"][:8]} for one in found], {"ID": "ID", "Time": "TIME"})
 
 
@@ -170,7 +186,18 @@ def restore_volumes(
     shown = ", ".join(names)
     confirm(f"Replace all data in volume {shown}?", yes=yes)
     query = {"volumes": ",".join(names), "generation": snapshot, "node": node}
-    follow_job(client, shown, client.request("POST", f"{_PATH}/restore", query)["ID"])
+    follow_job(client, shown, ask_destination(client, "POST", "/restore", query)["ID"])
+
+
+def restore_cluster(client: EngineClient, request: Json) -> str:
+    """Restore the cluster from a destination, and print the steps; return the manager's ID."""
+    job = ask_destination(client, "POST", "/restore-cluster", {"job": 1}, request)
+    if isinstance(job, str):  # earlier releases respond when they are done
+        return job
+    if not job["IsNew"]:
+        say("An earlier command has begun this restore.")
+    follow_job(client, "cluster", job["ID"], f"{_PATH}/restore-cluster")
+    return str(client.info()["Swarm"]["NodeID"])
 
 
 def wait_for_volumes(client: EngineClient) -> None:
@@ -180,6 +207,9 @@ def wait_for_volumes(client: EngineClient) -> None:
         StackError: some cannot be restored for now.
     """
     poller, shown = Poller(), {""}
+    saved = client.request("GET", _PATH)["Saved"]
+    if names := [one["Volume"] for one in saved if one["IsAwaited"]]:
+        say(f"Restoring volume {', '.join(names)}; that goes on if this command is interrupted.")
     while True:
         saved = client.request("GET", _PATH)["Saved"]
         for one in saved:
@@ -190,6 +220,9 @@ def wait_for_volumes(client: EngineClient) -> None:
         if all(one["Error"] for one in awaited):
             break
         poller.sleep(0.5)
+    away = [node_name(one) for one in client.nodes({}) if one["Status"]["State"] == "down"]
+    if away and len(shown) > 1:
+        print_warnings([f"nodes that are not back may have newer data: {', '.join(sorted(away))}"])
     say("This cluster writes nothing to the destination until 'stack backup offsite resume'.")
     if awaited:
         reasons = "".join(f"\n  {one['Volume']}: {one['Error']}" for one in awaited)

@@ -36,6 +36,7 @@ from cluster.features.volumes.leader.transfers import Report
 from cluster.features.volumes.rules import companions, why_not_on
 from cluster.features.volumes.steps import TransferStep
 from cluster.locality.homes import homes_of
+from cluster.locality.restored import await_reports, name_for_commands
 from cluster.log import log
 from cluster.model.node import Node
 from cluster.model.node_step import NodeStep
@@ -57,7 +58,7 @@ _BACKUP: Final = "cluster.backup"
 
 
 async def fetch_cluster(
-    source: Destination, snapshot: str, state_dir: NodeDirectories
+    source: Destination, snapshot: str, report: Report, state_dir: NodeDirectories
 ) -> ClusterState:
     """Put the images of a snapshot, "" for the newest, in place; return its state.
 
@@ -66,11 +67,15 @@ async def fetch_cluster(
     """
     restic = Restic(source.repository(CLUSTER), state_dir.tasks)
     try:
+        report("listing the snapshots")
         chosen = rules.choose({CLUSTER: await restic.snapshots()}, snapshot)[CLUSTER]
+        report(f"fetching snapshot {chosen.id[:8]}")
         backup = await restic.read(chosen.id, _BACKUP)
         state = await asyncio.to_thread(decrypt_backup, backup, source.password)
         state_dir.images.mkdir(mode=0o700, exist_ok=True)
+        report("fetching the images")
         await restic.fetch(chosen, state_dir.images)
+        report("starting the manager")
     except BaseException:
         shutil.rmtree(state_dir.images, ignore_errors=True)
         raise
@@ -101,11 +106,13 @@ class OffsiteBackups:
         self._turns = asyncio.Semaphore(AT_ONCE)
         self._busy: set[str] = set()  # names whose repositories are in use
         self._retries: dict[str, rules.Retry] = {}  # by the first name of a job
+        self._saved_places: object = None  # in the last backup of the cluster from here
         self._pruned_s: defaultdict[str, float] = defaultdict(lambda: -PRUNE_EVERY_S)
 
     async def run(self) -> None:
         """Do what is due, until cancelled; run while this manager leads."""
         self._busy.clear()  # of tasks that were cancelled before they began
+        self._saved_places = None  # another leader may have saved others
         before: object = None
         async with TaskGroup() as tasks:
             while True:
@@ -113,7 +120,8 @@ class OffsiteBackups:
                 if before != (before := rules.circumstances(state)):
                     self._retries.clear()  # what has failed may work now
                 now_s = self._clock.monotonic_s()
-                for job in rules.due_jobs(state, self._retries, self._busy, now, now_s):
+                places = self._saved_places
+                for job in rules.due_jobs(state, self._retries, self._busy, now, now_s, places):
                     self._busy.update(job.names)
                     tasks.create_task(self._attempt(job), name="off-site backup")
                 await asyncio.sleep(LOOK_S)
@@ -186,14 +194,22 @@ class OffsiteBackups:
             checks = [group.create_task(check(node)) for node in self._store.view().nodes]
         return sorted(filter(None, (one.result() for one in checks)))
 
-    async def save_now(self, names: Sequence[str]) -> None:
+    def begin_save(self, names: Sequence[str]) -> str:
+        """Begin `save_now`, and return the ID of the job."""
+        return self._volumes.start((), partial(self.save_now, names))
+
+    async def save_now(self, names: Sequence[str], report: Report = lambda _: None) -> None:
         """Back up the groups of these volumes, or without names all of them and the cluster."""
         rules.the_offsite(self._store.view(), writes=True)
         errors = []
         for job in rules.ordered_jobs(self._store.view(), names):
+            what = ", ".join(job.names) or "the cluster's state and images"
+            if not self._busy.isdisjoint(job.names):
+                report(f"waiting for an earlier backup of {what}")
             while not self._busy.isdisjoint(job.names):  # noqa: ASYNC110
                 await asyncio.sleep(LOOK_S / 10)
             self._busy.update(job.names)
+            report(f"uploading {what}")
             errors.append(await self._attempt(job, is_ordered=True))
         if any(errors):
             raise FailedPrecondition("; ".join(dict.fromkeys(filter(None, errors))))
@@ -228,6 +244,7 @@ class OffsiteBackups:
         images.mkdir(mode=0o700, exist_ok=True)
         new = OffsiteSnapshot(at=now, line=setting.line, cluster_id=state.cluster.id)
         await restic.save(images, new, {_BACKUP: backup}, but=("blobs/*.part",))
+        self._saved_places = rules.places_of(state)
         await self._note(setting, (CLUSTER,), at=now, error="")
         if lacking:
             raise FailedPrecondition(f"the leader lacks image {lacking[0]}: see `stack image ls`")
@@ -344,6 +361,8 @@ class OffsiteBackups:
 
         labels = {name: rules.labels_of(state, name) for name in chosen}
         await self._volumes.transfers.replace(labels, node, fill, report, end)
+        if is_awaited:
+            await self._store.update(lambda tx: await_reports(tx, tuple(chosen)))
         report(f"restored on {node.shown_name}")
 
     def _restic(self, destination: Destination, name: str) -> Restic:
@@ -375,11 +394,14 @@ def _node_for(state: ClusterState, names: Sequence[str]) -> Node:
     """
     homes, ready = homes_of(state), [n for n in state.nodes if n.status.state == "ready"]
     tried = {node_id for name in names if name in homes for node_id in homes[name].former_nodes}
-    for node in ready:
-        for name in {one.name for one in node.volumes or () if node.id not in tried} & set(names):
+    for name in names:
+        having = (n for n in ready if any(one.name == name for one in n.volumes or ()))
+        if words := [name_for_commands(state, node) for node in having if node.id not in tried]:
+            take = " or ".join(f"`stack volume use {name} {word}`" for word in words[:3])
             raise FailedPrecondition(
-                f"{node.shown_name} has a volume {name}, which may be newer: take it with `stack"
-                f" volume use {name} {node.shown_name}`, or run `stack backup restore --offsite`"
+                f"volume {name} is on {', '.join(words[:3])}, where it may be newer: take it with"
+                f" {take}, or overwrite it with `stack backup restore --offsite {' '.join(names)}"
+                f" --node {words[0]}`"
             )
     reasons = {n.id: why_not_on(state, n, names) for n in ready if n.volumes is not None}
     fitting = [node for node in ready if reasons.get(node.id) == ""]

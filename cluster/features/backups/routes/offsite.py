@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Mapping
 from functools import partial
 
@@ -17,15 +18,17 @@ from cluster.api.payloads.swarm import decode_restore_from
 from cluster.api.request import ApiRequest
 from cluster.api.routing import NOT_AUDITED, Routes
 from cluster.commands.lookup import find_node
-from cluster.errors import InvalidArgument, Unavailable
+from cluster.errors import InvalidArgument, NotFound, Unavailable
 from cluster.features.backups.leader.offsite import OffsiteBackups, fetch_cluster
 from cluster.features.backups.rules import offsite as rules
 from cluster.features.backups.rules.offsite_health import offsite_statuses
 from cluster.features.volumes.routes import record
 from cluster.locality.homes import homes_of, load_target
+from cluster.log import log
 from cluster.model.offsite import CLUSTER, Destination
 from cluster.model.spec_struct import SpecStruct
 from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.volume import VolumeJob
 
 ROUTES = Routes()
 
@@ -95,8 +98,14 @@ async def resume(api: RequestContext, request: ApiRequest) -> web.StreamResponse
 
 @ROUTES.add("POST", "/stackyard/elsewhere/save", audit=NOT_AUDITED)
 async def save(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Save the ``volumes`` now, or all and the cluster's backup; respond when that is done."""
-    await api.node.leading_part(OffsiteBackups).save_now(_volumes(request))
+    """Save the ``volumes`` now, or all and the cluster's backup; respond when that is done.
+
+    With ``job`` the response comes at once, and has the ID of a job.
+    """
+    control = api.node.leading_part(OffsiteBackups)
+    if "job" in request.query:
+        return json_response({"ID": control.begin_save(_volumes(request))}, status=201)
+    await api.run_to_completion(control.save_now(_volumes(request)))
     return empty_response(204)
 
 
@@ -131,14 +140,52 @@ async def restore(api: RequestContext, request: ApiRequest) -> web.StreamRespons
 
 @ROUTES.add("POST", "/stackyard/elsewhere/restore-cluster", audit="cluster restore")
 async def restore_cluster(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Restore the cluster and its images from a destination; its volumes follow."""
-    if api.node.info().local_state != "inactive":
-        raise already_in_swarm()
+    """Restore the cluster and its images from a destination; its volumes follow.
+
+    With ``job`` the response is the ID of a job. A client that asks again gets the same one, until
+    a client has seen its end.
+    """
     wanted = replace(decode_restore_from(await request.body()), author=api.author)
     assert wanted.source is not None
+    job_id = hashlib.sha256(f"{wanted.source.url} {wanted.generation}".encode()).hexdigest()[:25]
+    is_job, is_member = "job" in request.query, api.node.info().local_state != "inactive"
+    earlier = api.jobs.get(job_id) if is_job else None
+    if earlier is not None and (not earlier.is_done or (is_member and not earlier.error)):
+        return json_response({"ID": job_id, "IsNew": False})
+    if is_member:
+        raise already_in_swarm()
     rules.check_destination(wanted.source, {})
     read = partial(fetch_cluster, wanted.source, wanted.generation)
-    return json_response(await api.run_to_completion(api.node.restore(wanted, read)))
+    if not is_job:
+        restoring = api.node.restore(wanted, partial(read, lambda _: None))
+        return json_response(await api.run_to_completion(restoring))
+
+    def report(step: str) -> None:
+        api.jobs[job_id] = VolumeJob(steps=(*api.jobs[job_id].steps, step))
+
+    async def work() -> None:
+        failure = ""
+        try:
+            await api.node.restore(wanted, partial(read, report))
+        except Exception as error:  # noqa: BLE001 - the client is told, and the API goes on
+            failure = str(error) or type(error).__name__
+            log.warning("the cluster was not restored", error=failure)
+        api.jobs[job_id] = replace(api.jobs[job_id], error=failure, is_done=True)
+
+    api.jobs[job_id] = VolumeJob()
+    api.group.create_task(work(), name="restore the cluster")
+    return json_response({"ID": job_id, "IsNew": True}, status=201)
+
+
+@ROUTES.add("GET", "/stackyard/elsewhere/restore-cluster/{id}", owner="node")
+async def show_restore(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Show how far this node is with restoring the cluster."""
+    job = api.jobs.get(request.parameter("id"))
+    if job is None:
+        raise NotFound("the restore has ended, or stackd has restarted: run the command again")
+    if job.is_done:
+        del api.jobs[request.parameter("id")]
+    return json_response({"Steps": list(job.steps), "Error": job.error, "IsDone": job.is_done})
 
 
 def _volumes(request: ApiRequest) -> tuple[str, ...]:

@@ -15,6 +15,8 @@ from msgspec.structs import replace
 from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
 from cluster.features.backups.rules.groups import Group, desired_backups, groups_of, is_starting
 from cluster.locality.homes import homes_of, set_home
+from cluster.locality.paths import path_homes
+from cluster.locality.restored import doubt_about, unreported_nodes
 from cluster.model.ids import NodeId
 from cluster.model.offsite import CLUSTER, Destination, Offsite, OffsiteSnapshot, Saved
 from cluster.model.spec_struct import Labels
@@ -27,6 +29,9 @@ from stack.engine_api.backup_policy import without_policy
 DEFAULT_KEEP: Final = {"last": 3, "hourly": 24, "daily": 7, "weekly": 4, "monthly": 6}
 BACKUP_EVERY_NS: Final = 3600 * SECOND_NS
 BACKUP_AFTER_CHANGE_NS: Final = 30 * SECOND_NS
+RETURN_NS: Final = 15 * SECOND_NS
+"""Workers have so long to return to a restored cluster, before it fetches any volume."""
+
 SHORTEST_PASSWORD: Final = 16
 RETRY_S: Final = 30.0
 LONGEST_RETRY_S: Final = 600.0
@@ -166,11 +171,22 @@ def note(tx: Transaction, url: str, name: str, **outcome: Any) -> None:
 
 
 def due_jobs(
-    state: ClusterState, retries: Mapping[str, Retry], busy: Set[str], now: Timestamp, now_s: float
+    state: ClusterState,
+    retries: Mapping[str, Retry],
+    busy: Set[str],
+    now: Timestamp,
+    now_s: float,
+    saved_places: object = None,
 ) -> list[Job]:
-    """Return the jobs that are to begin; no two have the same name, and none a `busy` one."""
-    jobs: list[Job] = [*due_groups(state, now), *map(Fetch, awaited(state))]
-    if is_backup_due(state, now):
+    """Return the jobs that are to begin; no two have the same name, and none a `busy` one.
+
+    `saved_places` are the `places_of` the state that was saved last, if the leader knows them.
+    """
+    jobs: list[Job] = [*due_groups(state, now)]
+    expected = (node.status for node in unreported_nodes(state) if not node.status.has_left)
+    if not any(0 <= now - status.since < RETURN_NS for status in expected):
+        jobs += map(Fetch, awaited(state))
+    if is_backup_due(state, now, saved_places):
         jobs.append(ClusterBackup())
     free = (job for job in jobs if busy.isdisjoint(job.names))
     return [job for job in free if retries.get(job.names[0], Retry()).until_s <= now_s]
@@ -182,14 +198,20 @@ def ordered_jobs(state: ClusterState, names: Sequence[str]) -> list[Job]:
 
 
 def circumstances(state: ClusterState) -> object:
-    """Return a value that changes when a job that has failed may work: nodes and destination."""
+    """Return a value that changes when a job that has failed may work, as with a new node."""
     setting = offsite_of(state)
     usable = [(n.id, n.spec) for n in state.nodes if n.volumes is not None and n.accepts_tasks]
-    return usable, setting and setting.destination
+    return usable, setting and setting.destination, awaited(state)
 
 
-def is_backup_due(state: ClusterState, now: Timestamp) -> bool:
-    """Whether the cluster's backup there is old, or lacks something that a user has done."""
+def places_of(state: ClusterState) -> object:
+    """Return a value that changes when data gets a node, is moved or is replaced."""
+    volumes = {(name, home.node_id, home.generation) for name, home in homes_of(state).items()}
+    return volumes | {(one.service, one.path, one.node_id) for one in path_homes(state)} or None
+
+
+def is_backup_due(state: ClusterState, now: Timestamp, saved_places: object = None) -> bool:
+    """Whether the cluster's backup there is old, or lacks a user's change or the place of data."""
     setting = offsite_of(state)
     if setting is None or setting.is_paused:
         return False
@@ -197,6 +219,7 @@ def is_backup_due(state: ClusterState, now: Timestamp) -> bool:
     if last.error or not 0 <= now - last.at < BACKUP_EVERY_NS:
         return True
     is_changed = any(entry.meta.created_at >= last.at for entry in state.audit)
+    is_changed |= places_of(state) != saved_places
     return is_changed and now - last.at >= BACKUP_AFTER_CHANGE_NS
 
 
@@ -221,7 +244,7 @@ def due_groups(state: ClusterState, now: Timestamp) -> Iterator[Group]:
     for group in groups_with(state, ()):
         places = [homes.get(name) for name in group.names]
         nodes = [home.node_id for home in places if home and home.node_id and not home.hold]
-        if len(nodes) < len(places):
+        if len(nodes) < len(places) or any(doubt_about(state, name) for name in group.names):
             continue
         saved = [setting.saved.get(name, Saved()) for name in group.names]
         is_overdue = all(0 < one.at < now - 2 * group.every_ns for one in saved)

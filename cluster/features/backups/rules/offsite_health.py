@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from cluster.features.backups.rules.health import GRACE_NS
 from cluster.features.backups.rules.offsite import (
     BACKUP_EVERY_NS,
@@ -37,10 +39,13 @@ def offsite_statuses(state: ClusterState, now: Timestamp) -> Iterator[OffsiteSta
         asked |= {n: (group.every_ns, w.service.meta.updated_at) for n, w in group.members.items()}
     for name, (every_ns, asked_at) in asked.items():
         saved = setting.saved.get(name, Saved()) if setting else Saved()
+        is_awaited = name in homes and homes[name].is_awaited
+        if name and setting and not setting.line and not is_awaited:
+            saved = replace(saved, error="")  # of fetching it, and a user has chosen other data
         max_age_ns, trouble, reason = 2 * every_ns + GRACE_NS, "", saved.error
         if setting is None:
             trouble, reason = "is not backed up off-site", NOT_SET
-        elif name in homes and homes[name].is_awaited:
+        elif is_awaited:
             trouble = "is not restored from its off-site backup yet"
         elif setting.is_paused:
             trouble, reason = "is not backed up off-site", PAUSED

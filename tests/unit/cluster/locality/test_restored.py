@@ -8,11 +8,13 @@ from msgspec.structs import replace
 from cluster.commands.lookup import find_node
 from cluster.commands.nodes import remove_node
 from cluster.errors import FailedPrecondition
+from cluster.features.backups.restored_findings import restored_findings
 from cluster.features.volumes.convert import volumes_json
 from cluster.locality.homes import homes_of, report_volumes, use_volume
-from cluster.locality.restored import check_certain
+from cluster.locality.restored import await_reports, check_certain
 from cluster.model.ids import NodeId, TaskId
 from cluster.model.node import ManagerStatus, Node, NodeStatus
+from cluster.model.service import RestartPolicy
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.model.volume import NodeVolume, VolumeHome
@@ -22,7 +24,14 @@ from cluster.orchestrator.restored_state import begin_restored
 from cluster.scheduler.schedule import PENDING_TASKS, Scheduler
 from cluster.store.change import StoredObject
 from cluster.store.transaction import Transaction
-from tests.support.builders import counting_ids, make_cluster, make_state, make_task, seconds
+from tests.support.builders import (
+    counting_ids,
+    make_cluster,
+    make_service,
+    make_state,
+    make_task,
+    seconds,
+)
 from tests.unit.cluster.locality.test_places import NOW, database, home, node, waiting
 
 DB = database()
@@ -104,6 +113,27 @@ def test_a_task_that_still_runs_confirms_the_home_and_the_old_copies() -> None:
     assert homes_of(tx.state)["data"].former_nodes == ("b",)
     returns(tx, "c", "data")  # restored there while a was cut off
     assert "`stack volume use data c`" in start(tx)
+    (found,) = restored_findings(tx.state)
+    assert found.remedy.endswith("first run `stack service scale db=0`")
+
+
+def test_a_late_node_brings_a_fetched_volume_into_doubt() -> None:
+    tx = restored(node("a"), node("b", "data"))
+    returns(tx, "a", "data")
+    use_volume(tx, "data", find_node(tx.state, "a"))
+    await_reports(tx, ["data"])
+    assert start(tx) == "a"
+    returns(tx, "b", "data")
+    assert CHOOSE in start(tx)
+
+
+@pytest.mark.parametrize("state", [TaskState.RUNNING, TaskState.COMPLETE])
+def test_the_doctor_names_a_one_shot_service_that_was_interrupted(state: TaskState) -> None:
+    once = make_service("migrate", restart=RestartPolicy(condition="none"))
+    tx = restored(node("a"), once, make_task("t", once, node="a", state=state))
+    remedies = [one.remedy for one in restored_findings(tx.state) if one.check == "services"]
+    expected = ["to run it again: stack service update --force migrate"]
+    assert remedies == expected * (state is TaskState.RUNNING)
 
 
 def test_a_task_of_the_backup_that_was_on_its_way_does_not_start() -> None:

@@ -16,6 +16,7 @@ from cluster.model.task_state import TaskState
 from cluster.model.timetable import Timetable
 from cluster.model.units import Timestamp
 from cluster.model.volume import NodeVolume, VolumeHome
+from cluster.orchestrator.restored_state import begin_restored
 from cluster.rules.storage import backup_problems
 from cluster.store.transaction import Transaction
 from stack.engine_api.backup_policy import BackupPolicy
@@ -180,6 +181,26 @@ def test_a_service_that_starts_is_not_paused_unless_its_backup_is_overdue(
     [service] = tx.state.services
     tx.create(make_task("t1", service, node="n1", state=TaskState.STARTING))
     assert bool(list(rules.due_groups(tx.state, tx.now))) == is_due
+
+
+def test_the_cluster_is_backed_up_again_when_data_gets_another_node() -> None:
+    tx = cluster_with_volume(1000, Saved())
+    rules.note(tx, THERE.url, CLUSTER, at=seconds(900))
+    saved = rules.places_of(tx.state)
+    assert not rules.is_backup_due(tx.state, tx.now, saved)
+    use_volume(tx, "data", make_node("n2"))
+    assert rules.is_backup_due(tx.state, tx.now, saved)
+
+
+def test_workers_get_time_to_return_before_a_snapshot_takes_the_place_of_their_data() -> None:
+    def is_fetched(after_s: int) -> bool:
+        return bool(rules.due_jobs(tx.state, {}, set(), seconds(1000 + after_s), 0))
+
+    tx = cluster_with_volume(1000, Saved())
+    begin_restored(tx)
+    rules.after_restore(tx, THERE)
+    tx.create(replace(make_node("new"), volumes=()))
+    assert (is_fetched(14), is_fetched(15)) == (False, True)
 
 
 def test_a_job_waits_while_its_volume_is_busy_and_longer_after_each_failure() -> None:

@@ -1,0 +1,51 @@
+"""Off-site saves with managers of both kinds, and the advice about the remembered manager."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from stack.cli.main import run
+from stack.engine import endpoint
+from stack.engine.own_cluster import remember_cluster
+from tests.unit.stack.cli.command_line import Cli
+from tests.unit.stack.engine_server import Failure
+
+
+@pytest.mark.parametrize(("job", "said"), [({"ID": "1"}, "off-site: uploading a\n"), (None, "")])
+def test_a_save_is_followed_as_a_job_unless_the_manager_is_older(
+    cli: Cli, job: object, said: str
+) -> None:
+    def answer(method: str, *_: Any) -> Any:
+        return job if method == "POST" else {"Steps": ["uploading a"], "Error": "", "IsDone": True}
+
+    cli.engine.answer = answer
+    assert cli("backup", "offsite", "run") == f"{said}saved\n"
+
+
+@pytest.mark.parametrize(
+    ("error", "is_blamed"),
+    [("node h3 went away", False), ("This node is not a swarm manager.", True)],
+)
+def test_the_remembered_manager_is_blamed_only_if_it_is_none(
+    cli: Cli,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    error: str,
+    *,
+    is_blamed: bool,
+) -> None:
+    def answer(*_: Any) -> None:
+        raise Failure(503, error)
+
+    cli.engine.answer = answer
+    monkeypatch.setattr(endpoint, "_has_stackd", lambda: False)  # whatever this machine has
+    monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
+    for name in ("DOCKER_HOST", "DOCKER_CONTEXT"):
+        monkeypatch.delenv(name, raising=False)
+    remember_cluster(cli.host, {"DOCKER_CONFIG": str(tmp_path)})
+    assert run(["backup", "offsite", "run"]) == 1
+    assert ("stack cluster use" in capsys.readouterr().err) == is_blamed
