@@ -12,7 +12,9 @@ move or a backup.
 | otherwise | start |
 
 A task that still runs shows that the volume was not moved, so the old copies that the backup knew
-are still old. The doubt also ends with a new home, as from `stack volume use` or a restore.
+are still old. But the volume may have been restored elsewhere while its node was cut off, so the
+task is stopped if a further node reports it. The doubt also ends with a new home, as from
+`stack volume use` or a restore.
 """
 
 from __future__ import annotations
@@ -27,6 +29,7 @@ from cluster.errors import FailedPrecondition
 from cluster.locality.place import Place
 from cluster.locality.storage import Storage, storage_map
 from cluster.model.node import Node
+from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.model.volume import HomeDoubt, VolumeHome
 from cluster.model.volume_mounts import volumes_of
@@ -60,7 +63,7 @@ def doubt_about(state: ClusterState, name: str) -> Place | None:
     )
     knew = f"the restored cluster has its data on {home.node_name}" if home else ""
     if users := _users_at_home(state, name, home) if home else ():
-        stop = " ".join(f"{one}=0" for one in users)
+        stop = " ".join(sorted({f"{task.service_name}=0" for task in users}))
         choices += f"; to change its node, first run `stack service scale {stop}`"
     return Place(
         refusal=f"volume {name} is on {_listed(having)}, and {knew or 'the backup did not know it'}"
@@ -79,7 +82,7 @@ def check_certain(state: ClusterState, name: str) -> None:
 
 
 def settle_homes(tx: Transaction) -> None:
-    """Confirm the homes at which a task still runs, and end the doubts that reports have met."""
+    """Follow the reports: confirm homes, stop tasks whose volume has a rival, and end doubts."""
     state, cluster = tx.state, tx.state.cluster
     if cluster is None:
         return
@@ -92,7 +95,10 @@ def settle_homes(tx: Transaction) -> None:
             homes[name] = replace(
                 home, former_nodes=former_nodes, doubt=HomeDoubt(is_confirmed=True)
             )
-        if is_complete and all(n.id == home.node_id for n in _nodes_with(state, name, homes[name])):
+        if any(node.id != home.node_id for node in _nodes_with(state, name, homes[name])):
+            for task in () if doubt.is_fetched else _users_at_home(tx.state, name, home):
+                tx.update(replace(task, desired_state=TaskState.SHUTDOWN))
+        elif is_complete:
             homes[name] = replace(homes[name], doubt=None)
     tx.update(replace(cluster, volume_homes=homes))
 
@@ -100,7 +106,7 @@ def settle_homes(tx: Transaction) -> None:
 def await_reports(tx: Transaction, names: Sequence[str]) -> None:
     """Let tasks use volumes that a user has restored, but doubt them if a late node has one."""
     if (cluster := tx.state.cluster) is not None and unreported_nodes(tx.state):
-        doubt, homes = HomeDoubt(is_confirmed=True), cluster.volume_homes
+        doubt, homes = HomeDoubt(is_confirmed=True, is_fetched=True), cluster.volume_homes
         changed = {name: replace(homes[name], doubt=doubt) for name in names if name in homes}
         tx.update(replace(cluster, volume_homes={**homes, **changed}))
 
@@ -137,16 +143,15 @@ def _nodes_with(state: ClusterState, name: str, home: VolumeHome | None) -> list
     return sorted(found, key=_order)
 
 
-def _users_at_home(state: ClusterState, name: str, home: VolumeHome) -> list[str]:
-    """Return the services whose tasks run at the home of a volume, and need it."""
+def _users_at_home(state: ClusterState, name: str, home: VolumeHome) -> list[Task]:
+    """Return the tasks that run at the home of a volume, and need it."""
     volume, needs_of = Storage("volume", name), storage_map(state).needs_of_task
-    users = {
-        task.service_name
+    return [
+        task
         for task in (state.tasks_of_node(home.node_id) if home.node_id else ())
         if task.is_active and task.status.state >= TaskState.ASSIGNED
         if volume in needs_of(task, state.service(task.service_id))
-    }
-    return sorted(users)
+    ]
 
 
 def _has_run_with(state: ClusterState, name: str) -> bool:

@@ -128,6 +128,7 @@ class HomeDoubt(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     old_copies: tuple[NodeId, ...] = ()  # the `former_nodes` in the backup
     is_confirmed: bool = False  # tasks need not wait for the reports that are missing
+    is_fetched: bool = False  # from off-site since, as a user has asked: its tasks are not stopped
 
 
 class VolumeHome(ObjectStruct, frozen=True, kw_only=True, gc=False):

@@ -397,10 +397,6 @@ class EngineClient(Connection):
         query = {"sizes": "1", "name": name or None} if sizes else None
         return self.request("GET", "/stackyard/volumes", query)
 
-    def remove_volume(self, name: str, node_id: str) -> None:
-        """Remove a volume from a node."""
-        self.request("DELETE", f"/stackyard/volumes/{quote(name, safe='')}", {"node": node_id})
-
     def remove_backups(self, name: str, *, only_stale: bool) -> list[str]:
         """Remove the backups of a volume, or only the stale ones; returns their nodes."""
         path = f"/stackyard/volumes/{quote(name, safe='')}/copies"

@@ -113,8 +113,7 @@ def test_a_task_that_still_runs_confirms_the_home_and_the_old_copies() -> None:
     assert homes_of(tx.state)["data"].former_nodes == ("b",)
     returns(tx, "c", "data")  # restored there while a was cut off
     assert "`stack volume use data c`" in start(tx)
-    (found,) = restored_findings(tx.state)
-    assert found.remedy.endswith("first run `stack service scale db=0`")
+    assert not any(task.is_wanted for task in tx.state.tasks)
 
 
 def test_a_late_node_brings_a_fetched_volume_into_doubt() -> None:
@@ -123,8 +122,11 @@ def test_a_late_node_brings_a_fetched_volume_into_doubt() -> None:
     use_volume(tx, "data", find_node(tx.state, "a"))
     await_reports(tx, ["data"])
     assert start(tx) == "a"
+    tx.create(RUNS)
     returns(tx, "b", "data")
     assert CHOOSE in start(tx)
+    (found,) = restored_findings(tx.state)
+    assert found.remedy.endswith("first run `stack service scale db=0`"), "it runs on"
 
 
 @pytest.mark.parametrize("state", [TaskState.RUNNING, TaskState.COMPLETE])

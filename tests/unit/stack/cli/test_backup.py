@@ -81,7 +81,11 @@ def test_the_json_of_volume_ls_keeps_its_words(cli: Cli, requests: list[str]) ->
         ),
         ("rm data -y", "volume rm data --copies -y", "DELETE volumes/data/copies"),
         ("rm gone --stale", "volume rm --old-copies gone", "DELETE volumes/gone/copies old=1"),
-        ("offsite run data", "cluster elsewhere save data", "POST elsewhere/save volumes=data"),
+        (
+            "offsite run data",
+            "cluster elsewhere save data",
+            "POST elsewhere/save volumes=data job=1",
+        ),
         ("offsite pause", "cluster elsewhere pause", "POST elsewhere/pause"),
     ],
 )
