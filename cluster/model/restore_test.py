@@ -12,6 +12,7 @@ from cluster.model.registry_login import RegistryAuth
 from cluster.model.secrets_configs import ConfigSpec, SecretSpec
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.task import Task
+from cluster.model.units import Timestamp
 
 START_TIMEOUT_S: Final = 1800.0
 """How long a container may take to become healthy."""
@@ -22,7 +23,7 @@ class RestoreTestOrder(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     task: Task
     generations: Mapping[str, int]  # of the volumes that it gets clones of
-    taken_at: int = 0  # the moment of their backups; 0 for the newest
+    taken_at: Timestamp = Timestamp(0)  # the moment of their backups; 0 for the newest
     restore: Mapping[str, tuple[str, ...]] = {}  # commands for dumps, by volume
     secrets: Mapping[str, SecretSpec] = {}
     configs: Mapping[str, ConfigSpec] = {}

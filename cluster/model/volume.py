@@ -97,6 +97,10 @@ class VolumeBackup(ObjectStruct, frozen=True, kw_only=True, gc=False):
     is_damaged: bool = False  # the next backup run takes nothing from it
     is_relayed: bool = False  # it came through the leader, as the nodes cannot reach each other
 
+    def shows(self, moment: int) -> bool:
+        """Whether the volume had this data at a moment."""
+        return self.same_since <= moment <= self.taken_at
+
 
 class FrozenVolume(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """What a node has in the mirror of a volume; see `VolumeHome` and `VolumeBackup`."""
@@ -113,6 +117,7 @@ class RestoreTest(ObjectStruct, frozen=True, kw_only=True, gc=False):
     at: Timestamp = Timestamp(0)
     error: str = ""
     worked_at: Timestamp = Timestamp(0)
+    taken_at: Timestamp = Timestamp(0)  # the moment of the backups that it has verified
     reached: Literal["checksums", "started", "healthy"] = "checksums"
     note: str = ""  # what it has not verified
 

@@ -13,6 +13,15 @@ import msgspec
 
 BACKUPS_LABEL: Final = "com.stackyard.copies"
 
+KEEP_LABEL: Final = "com.stackyard.keep-days"
+"""`keep_days` has its own label: a node of an earlier release ignores a policy with a new member,
+and would then run a container without the lease that its failover relies on."""
+
+POLICY_LABELS: Final = frozenset({BACKUPS_LABEL, KEEP_LABEL})
+
+ID_CHARACTERS: Final = 12
+"""So much of a backup's ID is shown to users."""
+
 RATE_LABEL: Final = "com.stackyard.copy-rate"
 """On the cluster: the megabytes in a second that all backups together may send."""
 
@@ -21,6 +30,8 @@ MAX_BACKUPS: Final = 5
 SHORTEST_S: Final = 10
 LONGEST_S: Final = 31 * 24 * 3600
 DEFAULT_PAUSE_S: Final = 30
+DEFAULT_KEEP_DAYS: Final = 3
+MAX_KEEP_DAYS: Final = 31
 
 FORMER_KEYS: Final = {
     "backups": "copies",
@@ -45,6 +56,7 @@ class BackupPolicy(
     backups: int = 0  # on so many other nodes
     offsite: bool = False  # at the destination that an administrator has set
     every_s: int = 3600
+    keep_days: int = DEFAULT_KEEP_DAYS  # nodes keep one backup of each of so many earlier days
     max_pause_s: int = DEFAULT_PAUSE_S
     dump: tuple[str, ...] = ()  # a command in the service's container; its output is the backup
     restore: tuple[str, ...] = ()  # a command there that reads a dump
@@ -63,6 +75,10 @@ class BackupPolicy(
             yield "backups", f"{self.backups} is not between 0 and {MAX_BACKUPS}"
         if not SHORTEST_S <= self.every_s <= LONGEST_S:
             yield "every", f"{self.every_s}s is not between {SHORTEST_S}s and {LONGEST_S // 3600}h"
+        if not 0 <= self.keep_days <= MAX_KEEP_DAYS:
+            yield "keep_days", f"{self.keep_days} is not between 0 and {MAX_KEEP_DAYS}"
+        if self.keep_days != DEFAULT_KEEP_DAYS and self.offsite and not self.backups:
+            yield "keep_days", "is only for backups on nodes: add backups: 1, or leave it out"
         if not 1 <= self.max_pause_s <= LONGEST_S:
             yield "max_pause", f"{self.max_pause_s}s is not between 1s and {LONGEST_S // 3600}h"
         if self.failover_after_s and not SHORTEST_S <= self.failover_after_s <= 24 * 3600:
@@ -74,7 +90,9 @@ class BackupPolicy(
 
     def labels(self) -> dict[str, str]:
         """Return the labels of a mount with this policy."""
-        return {BACKUPS_LABEL: msgspec.json.encode(self).decode()} if self.is_wanted else {}
+        rest = msgspec.structs.replace(self, keep_days=DEFAULT_KEEP_DAYS)
+        days = {KEEP_LABEL: str(self.keep_days)} if rest != self else {}
+        return {BACKUPS_LABEL: msgspec.json.encode(rest).decode(), **days} if self.is_wanted else {}
 
 
 def policy_in(labels: Mapping[str, str] | None) -> BackupPolicy:
@@ -83,12 +101,21 @@ def policy_in(labels: Mapping[str, str] | None) -> BackupPolicy:
     Raises:
         msgspec.DecodeError: the label holds something else.
     """
-    return msgspec.json.decode((labels or {}).get(BACKUPS_LABEL, "{}"), type=BackupPolicy)
+    labels = labels or {}
+    text = labels.get(BACKUPS_LABEL, "{}")
+    policy = msgspec.json.decode(text, type=BackupPolicy)
+    if "keep_days" in msgspec.json.decode(text):
+        raise msgspec.ValidationError(f"keep_days belongs in the label {KEEP_LABEL}")
+    try:
+        days = msgspec.json.decode(labels.get(KEEP_LABEL, str(DEFAULT_KEEP_DAYS)), type=int)
+    except msgspec.DecodeError:
+        raise msgspec.ValidationError(f"the label {KEEP_LABEL} is no number of days") from None
+    return msgspec.structs.replace(policy, keep_days=days)
 
 
 def without_policy(labels: Mapping[str, str] | None) -> dict[str, str]:
     """Return those labels of a mount that are for the volume itself."""
-    return {key: value for key, value in (labels or {}).items() if key != BACKUPS_LABEL}
+    return {key: value for key, value in (labels or {}).items() if key not in POLICY_LABELS}
 
 
 def rate_of(cluster_labels: Mapping[str, str]) -> int:

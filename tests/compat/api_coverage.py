@@ -202,6 +202,7 @@ _REVISIONS = "e2e/test_stacks.py::test_each_deployment_is_a_revision_that_can_be
 _LEASES = "e2e/test_stacks.py::test_an_operator_can_break_the_lock_of_a_deployment"
 _ELSEWHERE = "e2e/test_offsite_backups.py::test_a_destroyed_cluster_comes_back_on_other_hosts"
 _VOLUME_DATA = "e2e/test_volumes.py::test_a_database_keeps_its_rows_while_its_volume_moves"
+_YESTERDAY = "e2e/test_backups.py::test_a_ruined_volume_goes_back_to_yesterday"
 _RECOVERY = (
     "e2e/test_recovery.py::test_a_database_and_files_have_all_writes_from_before_their_backups"
 )
@@ -285,6 +286,9 @@ OWN_OPERATIONS: dict[str, str] = {
         "e2e/test_backups.py::"
         "test_backups_begin_with_a_deployment_survive_kills_and_stay_until_they_are_removed"
     ),
+    "GET /stackyard/volumes/{name}/backups/{id}": _YESTERDAY,
+    "POST /stackyard/volumes/{name}/backups/{id}/restore": _YESTERDAY,
+    "DELETE /stackyard/volumes/{name}/backups/{id}": _YESTERDAY,
     "POST /stackyard/volumes/{name}/use": _VOLUMES,
     "POST /stackyard/paths/use": _PATHS,
     "DELETE /stackyard/paths": _PATHS,

@@ -6,9 +6,11 @@ import random
 import shutil
 from collections.abc import Iterator
 
+import msgspec
 import pytest
 
 from cluster.clock import SystemClock
+from cluster.features.backups.rules.retention import DAY_NS
 from tools.lab.cluster import MANAGER, WORKERS, Cluster, wait_for
 from tools.soak.backups import VOLUMES, BackupSoak
 
@@ -72,3 +74,41 @@ def test_backups_begin_with_a_deployment_survive_kills_and_stay_until_they_are_r
     cluster.stack("backup", "rm", "--stale", "--yes", *VOLUMES)
     wait_for("the backups to go", lambda: not soak.listed())
     assert not soak.records()
+
+
+def test_a_ruined_volume_goes_back_to_yesterday(cluster: Cluster, soak: BackupSoak) -> None:
+    def ids(reason: str) -> list[str]:
+        rows = cluster.rows("backup", "ls", VOLUMES[0])
+        return [one["ID"] for one in rows if reason in one["KeptAs"]]
+
+    soak.program = "trap exit TERM; while :; do sleep 1 & wait; done"
+    soak.deploy()
+    data = soak.docker_dir(soak.source) / "volumes" / VOLUMES[0] / "_data"
+    rows = random.Random(1).randbytes(1_000_000)
+    (data / "rows").write_bytes(rows)
+    soak.deploy(backups=1, every="744h", keep_days=2, verify=False)
+    cluster.stack("backup", "run", VOLUMES[0])
+    for backup, directory in soak.records():  # a day passes
+        times = {name: getattr(backup, name) - DAY_NS for name in ("taken_at", "same_since")}
+        aged = msgspec.structs.replace(backup, **times)
+        (directory / "copy.json").write_bytes(msgspec.json.encode(aged))
+    soak.lab.engine(soak.target, "POST", "/volumes/create", {"Name": "reported"})
+    wait_for("the report", lambda: "1 day ago" in cluster.stack("backup", "ls").stdout)
+    soak.lab.engine(soak.target, "DELETE", "/volumes/reported")
+
+    (data / "rows").write_text("bad")
+    said = cluster.stack("backup", "run", VOLUMES[0])
+    assert f"volume {VOLUMES[0]} has shrunk from 1 MB to " in said.stdout + said.stderr
+    [yesterday] = ids("daily, before shrinking")
+    assert f"--id {yesterday}`" in cluster.stack("backup", "ls").stderr
+    [ruined], containers = ids("newest"), cluster.container_ids("kept_app")
+
+    cluster.stack("backup", "restore", "--yes", VOLUMES[0], "--id", yesterday)
+    assert (data / "rows").read_bytes() == rows
+    assert [task.host for task in cluster.wait_running("kept_app", 1)] == [soak.source]
+    assert cluster.container_ids("kept_app") != containers
+    cluster.stack("backup", "run", VOLUMES[0])
+    assert ids("restored from") == [yesterday]
+    cluster.stack("backup", "rm", "--yes", VOLUMES[0], "--id", ruined)
+    wait_for("the backup to go", lambda: ruined not in ids(""))
+    assert yesterday in ids("")

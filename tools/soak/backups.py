@@ -76,12 +76,12 @@ class BackupSoak:
         return self.lab.path_in(host, self._docker_dirs[host])
 
     def wait_for_a_backup(self, limit_s: float = 180, after: int = 0) -> None:
-        """Wait until both volumes have one of a later moment than now, and no other of that data."""
+        """Wait until both volumes have one of a later moment than now, and on one node only."""
         now = after or time.time_ns()
 
         def is_there() -> bool:
             kept = [[c for c in one["Kept"] if c["IsRenewed"]] for one in self.listed().values()]
-            new = [backup for backup, _ in self.records() if backup.taken_at > now]
+            new = {backup.volume for backup, _ in self.records() if backup.taken_at > now}
             return [len(one) for one in kept] == [1, 1] and len(new) == len(VOLUMES)
 
         wait_for("a backup", is_there, limit_s=limit_s)

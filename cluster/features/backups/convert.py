@@ -9,27 +9,47 @@ from cluster.api.convert.objects import rfc3339
 from cluster.features.backups.rules.groups import left_backups
 from cluster.features.backups.rules.health import healths
 from cluster.features.backups.rules.offsite_health import offsite_statuses
+from cluster.features.backups.rules.retention import reasons_of, room_warnings, shrink_warning
 from cluster.metrics import of_managers
 from cluster.metrics.page import MetricsPage
+from cluster.model.ids import NodeId
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.store.state import ClusterState
 
 
 def backups_json(state: ClusterState, now: Timestamp) -> list[dict[str, Any]]:
-    """Return an item for each volume that has backups or asks for them."""
+    """Return an item for each volume that has backups or asks for them.
+
+    ``Kept`` has the newest backup on each node and its newest stale one, and ``Older`` the rest.
+    """
     found: defaultdict[str, dict[str, Any]] = defaultdict(lambda: {"Wanted": 0, "Kept": []})
+    reasons: dict[tuple[NodeId, str, str], list[str]] = {}
+    lacked_room = room_warnings(state, now)
     for one in healths(state):
+        if one.name == one.group.names[0]:
+            reasons |= reasons_of(state, one.group)
+        trouble, error = one.trouble(now), one.home.backup_error
+        warning = shrink_warning(state, one.group, one.name) or lacked_room.get(one.name)
+        if warning and not trouble:
+            trouble, error = warning
         found[one.name] |= {
             "Wanted": one.group.backups,
             "Every": one.group.every_ns,
-            "Trouble": one.trouble(now),
-            "Error": one.home.backup_error,
+            "Trouble": trouble,
+            "Error": error,
         }
     left = {(node.id, backup.volume, backup.id) for node, backup in left_backups(state)}
     kept = ((node, backup) for node in state.nodes for backup in node.backups)
+    seen = set()
     for node, backup in sorted(kept, key=lambda one: (-one[1].taken_at, one[0].shown_name)):
-        found[backup.volume]["Kept"].append(
+        key = node.id, backup.volume, backup.id
+        kind, why = (node.id, backup.volume, key in left), reasons.get(key, [])
+        is_older = kind in seen or (why and "newest" not in why)
+        seen.add(kind)
+        found[backup.volume].setdefault("Older" if is_older else "Kept", []).append(
             {
+                "ID": backup.id,
+                "KeptAs": why,
                 "NodeID": node.id,
                 "Node": node.shown_name,
                 "NodeState": node.status.state,
@@ -38,7 +58,7 @@ def backups_json(state: ClusterState, now: Timestamp) -> list[dict[str, Any]]:
                 "Size": backup.size_bytes,
                 "IsDump": backup.is_dump,
                 "IsDamaged": backup.is_damaged,
-                "IsRenewed": (node.id, backup.volume, backup.id) not in left,
+                "IsRenewed": key not in left,
             }
         )
     for there in offsite_statuses(state, now):

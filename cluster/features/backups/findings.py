@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator
 
 from cluster.features.backups.rules.groups import backed_up_names, backup_sets, left_backups
@@ -10,12 +11,15 @@ from cluster.features.backups.rules.lost_volumes import age_of
 from cluster.features.backups.rules.offsite import PAUSED
 from cluster.features.backups.rules.offsite_health import offsite_statuses
 from cluster.features.backups.rules.plans import lack_of_nodes, targets
-from cluster.features.volumes.rules import companions
+from cluster.features.backups.rules.retention import has_shrunk, room_warnings, shrink_warning
 from cluster.locality.homes import homes_of, left_volumes
+from cluster.locality.restored import doubt_about
+from cluster.locality.storage import Storage, storage_map
 from cluster.model.diagnosis import Finding, Severity, finding
 from cluster.model.ids import NodeId
+from cluster.model.node import Node
 from cluster.model.units import Timestamp
-from cluster.model.volume import LINK_PORT
+from cluster.model.volume import LINK_PORT, VolumeBackup
 from cluster.model.volume_mounts import volumes_of_service
 from cluster.model.volume_recovery import ASIDE_LABEL
 from cluster.store.state import ClusterState
@@ -24,6 +28,7 @@ from cluster.store.state import ClusterState
 def backup_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
     """Yield what is wrong with the backups of all volumes."""
     relayed: dict[NodeId, str] = {}
+    lacked_room = room_warnings(state, now)
     for one in healths(state):
         where = one.home.node_id, one.home.node_name
         if trouble := one.trouble(now):
@@ -41,9 +46,14 @@ def backup_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
                 remedy = one.home.backup_error or lack_of_nodes(state, one.group, found)
             is_bad = not is_safe and bool(one.sets or one.home.backup_error)
             yield _finding("error" if is_bad else "warning", *where, text, remedy)
-        is_first = one.name == one.group.names[0]
-        if is_first and (rest := sorted(set(companions(state, one.name)) - set(one.group.names))):
+        for warning in (shrink_warning(state, one.group, one.name), lacked_room.get(one.name)):
+            if warning:
+                yield _finding("warning", *where, f"volume {one.name} {warning[0]}", warning[1])
+        needed = storage_map(state).group_of(Storage("volume", one.name)).volumes
+        if one.name == one.group.names[0] and (rest := sorted({*needed} - {*one.group.names})):
             text = f"volume {one.name} gets backups, but not {rest[0]}, which is needed with it"
+            if any(member.policy.failover_after_s for member in one.group.members.values()):
+                text += "; there is no automatic failover without it"
             yield _finding("warning", *where, text, "give that backups or scratch in x-stack")
         relayed |= {s.node.id: s.node.shown_name for s in one.sets if s.backups[0].is_relayed}
     for where in relayed.items():
@@ -55,18 +65,37 @@ def backup_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
             is_bad = now - there.saved.at > there.max_age_ns and there.reason != PAUSED
             text, remedy = f"{what} {there.trouble}", there.reason or "wait until it has arrived"
             yield _finding("error" if is_bad else "warning", NodeId(""), "", text, remedy)
-    backed_up = backed_up_names(state)
-    for node, backup in left_backups(state):
-        is_asked = backup.volume in backed_up
-        why = "the volume has other data since" if is_asked else "no service asks for backups"
-        yield _finding(
-            "warning",
-            node.id,
-            node.shown_name,
-            f"a backup of volume {backup.volume} is kept, but not renewed, as {why};"
-            f" it is {age_of(backup.taken_at, now).text} old",
-            f"if nobody needs it: stack backup rm --stale {backup.volume}",
-        )
+    yield from _stale_findings(state, now)
+
+
+def _stale_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
+    """Yield the stale backups; removing them is advised only if a good newer backup exists."""
+    backed_up, homes = backed_up_names(state), homes_of(state)
+    stale: defaultdict[str, list[tuple[Node, VolumeBackup]]] = defaultdict(list)
+    for node, backup in sorted(left_backups(state), key=lambda one: one[1].taken_at):
+        stale[backup.volume].append((node, backup))
+    for name, found in sorted(stale.items()):
+        test = homes[name].restore_test if name in backed_up and name in homes else None
+        newer = [one.backups[0] for one in backup_sets(state, [name])]
+        remedy = f"it may have data that no other backup has: see `stack backup ls {name}`"
+        is_verified = test is not None and test.worked_at and not test.error
+        if (
+            is_verified
+            and not doubt_about(state, name)
+            and any(
+                not new.is_damaged and not any(has_shrunk(old, new) for _, old in found)
+                for new in newer
+            )
+        ):
+            remedy = f"if nobody needs it: stack backup rm --stale {name}"
+        why = "the volume has other data since"
+        why = why if name in backed_up else "no service asks for backups"
+        for node, backup in {node.id: (node, backup) for node, backup in found}.values():
+            text = (
+                f"a backup of volume {name} is kept, but not renewed, as {why};"
+                f" it is {age_of(backup.taken_at, now).text} old"
+            )
+            yield _finding("warning", node.id, node.shown_name, text, remedy)
 
 
 def _finding(severity: Severity, node_id: NodeId, node: str, text: str, remedy: str) -> Finding:
@@ -86,7 +115,7 @@ def volume_findings(state: ClusterState) -> Iterator[Finding]:
     }
     for name, home in homes_of(state).items():
         node = state.node(home.node_id)
-        if name not in needed or home.may_create:
+        if name not in needed or home.may_create or home.is_awaited or doubt_about(state, name):
             continue
         if node is None:
             text = f"volume {name} was on this node, which was removed from the cluster"

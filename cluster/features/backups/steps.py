@@ -113,6 +113,19 @@ class RestoreBackup(TransferStep, frozen=True, kw_only=True, tag="recover"):
     paths: tuple[str, ...] = ()  # that the node must have, as the service mounts them
 
 
+class SendBackup(PipedStep, frozen=True, kw_only=True, tag="send backup"):
+    """Runs the sending end of rsync on a backup that the node keeps; `Stage` receives it."""
+
+    record: VolumeBackup
+
+
+class CheckRestored(TransferStep, frozen=True, kw_only=True, tag="check restored"):
+    """Compares the staging directory with the digest of the backup that `SendBackup` has sent."""
+
+    record: VolumeBackup
+    service: str = ""
+
+
 class FetchOffsite(TransferStep, frozen=True, kw_only=True, tag="fetch"):
     """Fills the staging directory from an off-site snapshot."""
 

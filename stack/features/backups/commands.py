@@ -5,7 +5,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from urllib.parse import quote
 
 import click
 
@@ -15,13 +16,24 @@ from stack.console.output.tables import Listing, list_options
 from stack.console.terminal import say
 from stack.console.volume_jobs import follow_job
 from stack.engine.client import EngineClient
+from stack.engine.payloads import Json
 from stack.engine_api.backup_policy import RATE_LABEL, rate_of
 from stack.errors import NotFound, StackError, UsageError
 from stack.features.backups.cluster import cluster
 from stack.features.backups.offsite import FORMER_OPTIONS, offsite, restore_volumes, snapshot_option
-from stack.features.backups.output import backup_warnings, backups_text, show_backups
+from stack.features.backups.output import all_backups, backup_warnings, backups_text, show_backups
 
 _volumes_argument = click.argument("names", nargs=-1, required=True, metavar="VOLUME...")
+
+
+def _id_option(what: str) -> Callable[[Callable[..., None]], Callable[..., None]]:
+    def check(_context: click.Context, _option: click.Parameter, value: str | None) -> str:
+        if value is not None and not value.isalnum():  # an empty one must not mean all
+            raise click.BadParameter(f"{value!r} is no ID of 'stack backup ls'")
+        return value or ""
+
+    text = f"{what} the backup with this ID in 'stack backup ls'."
+    return click.option("--id", "backup_id", metavar="ID", callback=check, help=text)
 
 
 @click.group(commands=[offsite, cluster])
@@ -35,18 +47,23 @@ def backup() -> None:
 
 
 @backup.command("ls")
+@click.argument("names", nargs=-1, metavar="[VOLUME]...")
 @list_options
 @pass_client
-def ls(client: EngineClient, *, listing: Listing) -> None:
+def ls(client: EngineClient, names: tuple[str, ...], *, listing: Listing) -> None:
     """List the backups of volumes, on nodes and off-site.
 
+    KEPT AS says why a node keeps a backup, and 'stack backup restore VOLUME --id ID' restores it.
     A backup is stale if backup runs no longer update it. VERIFIED is the last restore test of the
     volume. Of the off-site snapshots, only the newest is listed.
     """
     answer = client.volumes()
-    show_backups(listing, answer, client.now_s())
+    listed = [one for one in answer.get("Copies", ()) if not names or one["Name"] in names]
+    if unknown := sorted(set(names) - {one["Name"] for one in listed}):
+        raise NotFound(404, f"volume {unknown[0]} has no backups: see 'stack backup ls'")
+    show_backups(listing, {**answer, "Copies": listed}, client.now_s())
     if not listing.quiet:
-        print_warnings(backup_warnings(answer.get("Copies", ())))
+        print_warnings(backup_warnings(listed))
 
 
 @backup.command("run")
@@ -84,6 +101,7 @@ def verify(client: EngineClient, name: str) -> None:
 
 @backup.command("restore", context_settings=FORMER_OPTIONS)
 @_volumes_argument
+@_id_option("Restore")
 @click.option("--from", "source", default="", metavar="NODE", help="Use the backup on this node.")
 @click.option("--dry-run", is_flag=True, help="Only show which backup would be used.")
 @click.option("--offsite", "is_offsite", is_flag=True, help="Restore from an off-site snapshot.")
@@ -96,10 +114,11 @@ def verify(client: EngineClient, name: str) -> None:
 )
 @yes_option
 @pass_client
-def restore(
+def restore(  # noqa: PLR0913 - one for each option
     client: EngineClient,
     names: tuple[str, ...],
     *,
+    backup_id: str,
     source: str,
     dry_run: bool,
     is_offsite: bool,
@@ -109,7 +128,10 @@ def restore(
 ) -> None:
     """Restore volumes from a backup on a node, or off-site.
 
-    Without --offsite, the newest backup replaces one VOLUME whose node is lost. Its services
+    With --id, that backup replaces the data of one VOLUME, and the other volumes of its services go
+    back to the same moment. Nothing changes until all data has arrived and was checked.
+
+    Without an option, the newest backup replaces one VOLUME whose node is lost. Its services
     continue on the node with the backup, and their other volumes are restored with it. Data that
     was written after the backup is lost. If the old node comes back, its containers are stopped
     and its volume is set aside under another name.
@@ -119,8 +141,10 @@ def restore(
     that use the volumes stop for a moment.
     """
     if is_offsite:
-        if source or dry_run:
-            raise UsageError("--from and --dry-run are for backups on nodes, not for --offsite")
+        if source or dry_run or backup_id:
+            raise UsageError(
+                "--id, --from and --dry-run are for backups on nodes, not for --offsite"
+            )
         restore_volumes(client, names, snapshot=snapshot, node=node, yes=yes)
         return
     if snapshot or node:
@@ -128,43 +152,79 @@ def restore(
     name, *others = names
     if others:
         raise UsageError("name one volume: the other volumes of its services are restored with it")
-    plan = client.volume_recovery(name, source)
+    if backup_id:
+        plan = _on_backup(client, "GET", name, backup_id, source)
+    else:
+        plan = client.volume_recovery(name, source)
     for sentence in plan["Consequences"]:
         say(sentence)
     if not dry_run:
-        confirm(f"Restore {', '.join(plan['Volumes'])} on {plan['Node']}?", yes=yes)
-        follow_job(client, name, client.start_volume_job(name, "recover", plan["NodeID"]))
+        there = plan.get("Target", plan["Node"])
+        confirm(f"Restore {', '.join(plan['Volumes'])} on {there}?", yes=yes)
+        if backup_id:
+            job_id = _on_backup(client, "POST", name, f"{backup_id}/restore", plan["NodeID"])["ID"]
+        else:
+            job_id = client.start_volume_job(name, "recover", plan["NodeID"])
+        follow_job(client, name, job_id)
+
+
+def _on_backup(client: EngineClient, method: str, name: str, rest: str, node: str = "") -> Json:
+    """Send a request about one backup; `rest` begins with its ID."""
+    path = f"/stackyard/volumes/{quote(name, safe='')}/backups/{quote(rest)}"
+    try:
+        return dict(client.request(method, path, {"node": node or None}))
+    except NotFound as error:
+        if "page not found" not in str(error):
+            raise
+        raise StackError(
+            "this cluster keeps no older backups: upgrade stackd on the managers"
+        ) from None
 
 
 @backup.command("rm")
 @_volumes_argument
+@_id_option("Remove only")
 @click.option("--stale", is_flag=True, help="Remove only the backups that are no longer updated.")
 @yes_option
 @pass_client
-def rm(client: EngineClient, names: tuple[str, ...], *, stale: bool, yes: bool) -> None:
+def rm(
+    client: EngineClient, names: tuple[str, ...], *, backup_id: str, stale: bool, yes: bool
+) -> None:
     """Remove the backups of volumes from all nodes.
 
     The volumes themselves and their off-site snapshots stay.
     """
-    remove_backups(client, names, only_stale=stale, yes=yes)
+    if backup_id and (stale or len(names) > 1):
+        raise UsageError("--id names one backup: give one volume, and leave out --stale")
+    remove_backups(client, names, only_stale=stale, yes=yes, backup_id=backup_id)
 
 
 def remove_backups(
-    client: EngineClient, names: Sequence[str], *, only_stale: bool, yes: bool
+    client: EngineClient, names: Sequence[str], *, only_stale: bool, yes: bool, backup_id: str = ""
 ) -> None:
     """Remove as many backups of volumes as possible, and fail if some are left."""
-    listed = {one["Name"]: one["Kept"] for one in client.volumes().get("Copies", ())}
+    answer = client.volumes()
+    listed = {one["Name"]: all_backups(one) for one in answer.get("Copies", ())}
+    ready = (one for one in answer["Volumes"] if one.get("NodeState", "ready") == "ready")
+    with_data = {one["Name"] for one in ready if one["Use"] != "copy"}
     shown = {}
     for name in names:
         kept = [one for one in listed.get(name, ()) if not (only_stale and one["IsRenewed"])]
+        kept = [one for one in kept if one.get("ID", "").startswith(backup_id)]
         if not kept:
-            raise NotFound(404, f"volume {name} has no {'stale ' * only_stale}backups")
+            what = f"backup {backup_id}" if backup_id else f"{'stale ' * only_stale}backups"
+            raise NotFound(404, f"volume {name} has no {what}")
         shown[name] = f"{name} ({backups_text({'Kept': kept}, client.now_s())})"
+        if name not in with_data and len(kept) == len(listed[name]):
+            print_warnings([f"no ready node has volume {name}: these backups may be its only data"])
     confirm(f"Remove the backups of {' and '.join(shown.values())}?", yes=yes)
     left = []
     for name in shown:
         try:
-            nodes = client.remove_backups(name, only_stale=only_stale)
+            if backup_id:
+                nodes = _on_backup(client, "DELETE", name, backup_id)["Nodes"]
+            else:
+                nodes = client.remove_backups(name, only_stale=only_stale)
             say(f"backups of {name} on {', '.join(nodes)}")
         except StackError as error:
             left.append(str(error))

@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 
 from stack.console.output.tables import Listing, age
 from stack.engine.payloads import Json
+from stack.engine_api.backup_policy import ID_CHARACTERS
 from stack.engine_api.wording import format_size
 
 _COLUMNS = {
@@ -18,6 +19,8 @@ _COLUMNS = {
     "Size": "SIZE",
     "State": "STATE",
     "Verified": "VERIFIED",
+    "ID": "ID",
+    "KeptAs": "KEPT AS",
 }
 _LIMITS = {"healthy": "", "started": " (no health check)", "checksums": " (files only)"}
 _WORDS = {word: word for word in ("backups", "off-site", "stale")}
@@ -31,9 +34,10 @@ def show_backups(listing: Listing, answer: Json, now_s: float) -> None:
     rows = []
     for one in answer.get("Copies", ()):
         verified = verified_text(tests.get(one["Name"]), now_s)
+        tested = [kept for kept in one["Kept"] if kept["IsRenewed"]] or one["Kept"]
         found = [
-            (kept["Node"], kept, ", ".join(_notes(kept, _WORDS)) or "ok", verified)
-            for kept in one["Kept"]
+            (k["Node"], k, ", ".join(_notes(k, _WORDS)) or "ok", verified * (k in tested))
+            for k in all_backups(one)
         ]
         if one["Wanted"] and not found:
             found.append(("", {}, "none yet", ""))
@@ -44,9 +48,16 @@ def show_backups(listing: Listing, answer: Json, now_s: float) -> None:
             taken_at, size = backup.get("TakenAt", ""), backup.get("Size")
             if listing.form != "json":
                 taken_at, size = taken_at and age(taken_at, now_s), size_text(size)
-            cells = (one["Name"], location, taken_at, size, state, test)
+            backup_id, why = backup.get("ID", "")[:ID_CHARACTERS], backup.get("KeptAs", ())
+            cells = (one["Name"], location, taken_at, size, state, test, backup_id, ", ".join(why))
             rows.append(dict(zip(_COLUMNS, cells, strict=True)))
     listing.show(rows, _COLUMNS, "Volume")
+
+
+def all_backups(backups: Json) -> list[Json]:
+    """Return the backups of a volume on nodes, the newest first."""
+    found = (*backups["Kept"], *backups.get("Older", ()))
+    return sorted(found, key=lambda one: one["TakenAt"][:19], reverse=True)
 
 
 def add_backups(
@@ -70,6 +81,8 @@ def backups_text(backups: Json, now_s: float, words: Json = _WORDS) -> str:
     for one in backups["Kept"]:
         facts = (age(one["TakenAt"], now_s), size_text(one["Size"]), *_notes(one, words))
         shown.append(f"{one['Node']}: {', '.join(filter(None, facts))}")
+    if words is _WORDS and (older := backups.get("Older")):
+        shown.append(f"{len(older)} older")
     if (there := backups.get("Elsewhere")) and there["TakenAt"]:
         shown.append(f"{words['off-site']}: {age(there['TakenAt'], now_s)}")
     return "; ".join(shown) or "none yet"

@@ -11,7 +11,9 @@ from cluster.dispatcher.node_requests import NodeRequests
 from cluster.features.backups.convert import backups_json
 from cluster.features.backups.leader.recovery import VolumeRecovery
 from cluster.features.backups.leader.restore_tests import RestoreTests
+from cluster.features.backups.leader.restores import BackupRestores, node_with_data, plan_restore
 from cluster.features.backups.leader.runs import BackupRuns
+from cluster.features.backups.rules.groups import BackupSet
 from cluster.features.backups.rules.lost_volumes import lost_with
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.locality.homes import check_free
@@ -20,6 +22,7 @@ from cluster.model.node import Node
 from cluster.model.units import Timestamp
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
+from stack.engine_api.backup_policy import DEFAULT_KEEP_DAYS
 
 
 class BackupControl:
@@ -38,6 +41,8 @@ class BackupControl:
         self._volumes = volumes
         self._tests = RestoreTests(store, requests, clock, new_id)
         self.runs = BackupRuns(store, requests, clock, new_id)
+        self.runs.under_test = self._tests.under_test
+        self._restores = BackupRestores(store, requests, volumes.transfers, self.runs)
         self.recovery = VolumeRecovery(store, requests, volumes.transfers, clock)
         fail_over = partial(self.recover, node=None, is_automatic=True)
         volumes.loops += partial(self.recovery.run, fail_over), self._tests.run, self.runs.run
@@ -56,8 +61,26 @@ class BackupControl:
         work = partial(self.recovery.recover, name, node, is_automatic=is_automatic)
         return self._volumes.start(lost_with(self._store.view(), name), work)
 
-    async def remove(self, name: str, *, only_left: bool) -> list[Node]:
-        """Remove the backups of a volume, or those that no run renews; return their nodes.
+    def plan(
+        self, name: str, backup_id: str, node: Node | None
+    ) -> tuple[BackupSet, Node, list[str]]:
+        """Return the backups that `restore` would take, their target, and what a user must know."""
+        if backup_id and node_with_data(state := self._store.view(), name):
+            return plan_restore(state, name, backup_id, node)
+        chosen, consequences = self.recovery.plan(name, node, backup_id)
+        return chosen, chosen.node, consequences
+
+    def restore(self, name: str, backup_id: str, node: Node) -> str:
+        """Begin to restore a backup on `node` as planned, whether its volume is lost or not."""
+        state = self._store.view()
+        if node_with_data(state, name):
+            work = partial(self._restores.restore, name, backup_id, node)
+        else:
+            work = partial(self.recovery.recover, name, node, backup_id=backup_id)
+        return self._volumes.start(lost_with(state, name), work)
+
+    async def remove(self, name: str, *, only_left: bool, backup_id: str = "") -> list[Node]:
+        """Remove a volume's backups, one of them, or those that no run renews; return their nodes.
 
         Raises:
             NotFound: there are none.
@@ -65,7 +88,7 @@ class BackupControl:
         """
         self._volumes.leading()
         check_free(self._store.view(), name)
-        return await self.runs.remove(name, only_left=only_left)
+        return await self.runs.remove(name, only_left=only_left, backup_id=backup_id)
 
 
 def _listing(
@@ -75,4 +98,4 @@ def _listing(
     for offsite in (one["Elsewhere"] for one in shown if is_own and "Elsewhere" in one):
         # The error names the destination.
         offsite["Error"] = offsite["Error"] and "an administrator sees why"
-    return {"Copies": shown}
+    return {"Copies": shown, "KeepDays": DEFAULT_KEEP_DAYS}

@@ -95,15 +95,23 @@ class VolumeRecovery:
 
         return await self._store.update(work)
 
-    def plan(self, name: str, node: Node | None) -> tuple[BackupSet, list[str]]:
+    def plan(
+        self, name: str, node: Node | None, backup_id: str = ""
+    ) -> tuple[BackupSet, list[str]]:
         """Return the backups that `recover` would take, and what a user must know; raises as it."""
         state, now = self._store.view(), self._clock.now()
-        chosen = choose_backups(state, name, node, now)
+        chosen = choose_backups(state, name, node, now, backup_id)
         check_lost(state, name, chosen.names, chosen.node)
         return chosen, _consequences(state, chosen, now)
 
     async def recover(
-        self, name: str, node: Node | None, report: Report, *, is_automatic: bool = False
+        self,
+        name: str,
+        node: Node | None,
+        report: Report,
+        *,
+        is_automatic: bool = False,
+        backup_id: str = "",
     ) -> None:
         """Make the newest backups, or those on `node`, the data of a volume and its companions.
 
@@ -118,7 +126,7 @@ class VolumeRecovery:
                 raise Unavailable(f"the node of volume {name} was back or drained meanwhile")
 
         def begin(tx: Transaction) -> BackupSet:
-            chosen = choose_backups(tx.state, name, node, tx.now)
+            chosen = choose_backups(tx.state, name, node, tx.now, backup_id)
             check(tx, chosen)
             use_format(tx, 2, "recoveries")
             if is_automatic:

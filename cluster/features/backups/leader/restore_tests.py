@@ -21,10 +21,11 @@ from cluster.dispatcher.node_requests import NodeRequests, time_limit
 from cluster.errors import ClusterError, FailedPrecondition, NotLeader, Unavailable
 from cluster.features.backups import steps
 from cluster.features.backups.rules.groups import BackupSet, Group, backup_sets
-from cluster.features.backups.rules.health import backed_up_group
+from cluster.features.backups.rules.health import backed_up_group, max_age_ns
 from cluster.features.backups.rules.restore_tests import due_restore_test, note_restore_test
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S
 from cluster.features.volumes.leader.transfers import Report
+from cluster.locality.storage import storage_map
 from cluster.log import log
 from cluster.model.constraint import node_fits
 from cluster.model.container import ContainerSpec
@@ -42,6 +43,7 @@ from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
 
 LOOK_EVERY_S: Final = 5.0
+_REPORT_S: Final = 1.0
 _PART_BYTES: Final = 64 * 1024
 _NO_CHECK: Final = "it has no health check: it ran without failing, but may not have read its data"
 
@@ -58,6 +60,7 @@ class RestoreTests:
         self._clock = clock
         self._new_id = new_id
         self._turn = asyncio.Lock()
+        self.under_test: list[BackupSet] = []  # backup runs leave them alone
 
     async def run(self) -> None:
         """Run the restore tests that are due, until cancelled."""
@@ -85,18 +88,36 @@ class RestoreTests:
         if self._turn.locked():
             report("waiting for another restore test to end")
         async with self._turn:
-            state = self._store.view()
-            group = backed_up_group(state, name)
-            sets = [
-                one for one in backup_sets(state, group.names) if one.node.status.state == "ready"
-            ]
-            if not sets:
-                raise FailedPrecondition(f"no node that is ready has a backup of volume {name} yet")
-            test = await self._verify(sets, report) or await self._start(group, sets, report)
-            await self._store.update(partial(note_restore_test, backups=sets[0].backups, test=test))
+            began = self._newest(name)
+            try:
+                test = await self._test(*began, report)
+            except Unavailable:  # a run may have replaced the backups just before it began
+                await asyncio.sleep(_REPORT_S)
+                if _ids((again := self._newest(name))[1]) == _ids(began[1]):
+                    raise
+                test = await self._test(*again, report)
         if test.error:
             raise FailedPrecondition(f"the restore test of volume {name} failed: {test.error}")
         report(f"verified: {test.summary}")
+
+    def _newest(self, name: str) -> tuple[Group, list[BackupSet]]:
+        state = self._store.view()
+        group = backed_up_group(state, name)
+        sets = [one for one in backup_sets(state, group.names) if one.node.status.state == "ready"]
+        if not sets:
+            raise FailedPrecondition(f"no node that is ready has a backup of volume {name} yet")
+        recent = sets[0].taken_at - max_age_ns(group)  # other nodes keep only older backups
+        return group, [one for one in sets if one.taken_at >= recent]
+
+    async def _test(self, group: Group, sets: list[BackupSet], report: Report) -> RestoreTest:
+        self.under_test[:] = sets
+        try:
+            test = await self._verify(sets, report) or await self._start(group, sets, report)
+            test = replace(test, taken_at=test.taken_at or sets[0].taken_at)
+            await self._store.update(partial(note_restore_test, backups=sets[0].backups, test=test))
+        finally:
+            self.under_test.clear()
+        return test
 
     async def _verify(self, sets: list[BackupSet], report: Report) -> RestoreTest | None:
         """Return a failure if a file of any backup is damaged."""
@@ -119,7 +140,7 @@ class RestoreTests:
                 reached="checksums", note="no service was started: it has verify: false"
             )
         tests = []
-        for service, slot in _slots(group):
+        for service, slot in _slots(self._store.view(), group):
             name, placement = service.spec.name, service.spec.task_template.placement or Placement()
             able = (
                 s for s in sets if s.node.accepts_tasks and node_fits(placement.constraints, s.node)
@@ -139,7 +160,7 @@ class RestoreTests:
             note = f"{name}: {_NO_CHECK}" if result.reached == "started" else ""
             if all(backup.is_empty for backup in chosen.backups):
                 note = "the backup is empty"
-            tests.append(RestoreTest(reached=result.reached, note=note))
+            tests.append(RestoreTest(reached=result.reached, note=note, taken_at=chosen.taken_at))
         return min(tests, key=lambda one: ("checksums", "started", "healthy").index(one.reached))
 
     async def _ask(self, node: Node, order: RestoreTestOrder) -> RestoreTestResult:
@@ -154,12 +175,18 @@ class RestoreTests:
         raise Unavailable(f"node {node.shown_name} gave no result")
 
 
-def _slots(group: Group) -> Iterator[tuple[Service, int]]:
+def _ids(sets: list[BackupSet]) -> set[tuple[str, str]]:
+    return {(one.node.id, backup.id) for one in sets for backup in one.backups}
+
+
+def _slots(state: ClusterState, group: Group) -> Iterator[tuple[Service, int]]:
     """Yield a slot of a service for each volume of a group, none twice."""
     seen = set()
     for name, (_, service) in group.members.items():
-        slots = range(1, max(1, service.spec.replicas) + 1)
-        slot = next(n for n in slots if any(v.name == name for v in volumes_of_slot(service, n)))
+        slots = storage_map(state).slots_of(service)
+        found = (n for n in slots if any(v.name == name for v in volumes_of_slot(service, n)))
+        if (slot := next(found, None)) is None:
+            raise Unavailable(f"service {service.spec.name} has changed meanwhile")
         if (service.id, slot) not in seen:
             seen.add((service.id, slot))
             yield service, slot
@@ -187,6 +214,7 @@ def _order(
     return RestoreTestOrder(
         task=replace(task, node_id=chosen.node.id),
         generations={one.volume: one.generation for one in chosen.backups if one.volume in mounted},
+        taken_at=chosen.taken_at,
         restore={
             name: desired.policy.restore
             for name, desired in group.members.items()

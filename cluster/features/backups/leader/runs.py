@@ -3,8 +3,8 @@
 A backup run freezes the volumes of a group in their mirrors, and sends them to each target, where
 they grow beside the backups before. When all have arrived and their checksums are those of the
 source, they become whole backups. Only then are older ones removed. So whatever dies, a node that
-had a backup of all volumes at one moment still has one. `rules.plans` decides, and `node.steps` is
-the nodes' side.
+had a backup of all volumes at one moment still has one. `rules.plans` and `rules.retention` decide,
+and `node.steps` is the nodes' side.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections import defaultdict
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from typing import Final, NamedTuple
@@ -23,22 +23,23 @@ from cluster.clock import Clock
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, NotFound, Unavailable
 from cluster.features.backups import steps
-from cluster.features.backups.rules import plans
-from cluster.features.backups.rules.groups import Group, left_backups
+from cluster.features.backups.rules import plans, retention
+from cluster.features.backups.rules.groups import BackupSet, Group, backups_with_id, left_backups
 from cluster.features.volumes.leader.pipes import NODE_TIMEOUT_S, TRANSFER_TIMEOUT_S, pipe
 from cluster.features.volumes.leader.transfers import Report
 from cluster.features.volumes.rules import common_source
-from cluster.features.volumes.steps import Freeze, KeepMirror, Push, TransferStep
+from cluster.features.volumes.steps import Freeze, KeepMirror, Measure, Push, TransferStep
 from cluster.locality.homes import check_free, homes_of
 from cluster.log import log
+from cluster.model.audit import CLUSTER_ITSELF
 from cluster.model.ids import NewId, NodeId
 from cluster.model.node import Node
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import BACKUPS_FEATURE, FrozenVolume, VolumeBackup
+from cluster.model.volume import BACKUPS_FEATURE, FrozenVolume, Measures, VolumeBackup
+from cluster.store.audit_log import record_volume
 from cluster.store.transaction import ClusterStore
 from cluster.task_group import TaskGroup
 from stack.engine_api.backup_policy import rate_of
-from stack.engine_api.well_known import NAMESPACE_LABEL
 
 LOOK_EVERY_S: Final = 1.0
 AT_ONCE: Final = 8
@@ -78,6 +79,7 @@ class BackupRuns:
         self._last: dict[tuple[str, ...], plans.LastRun] = {}  # by group
         self._mirrored: dict[str, NodeId] = {}  # where volumes have a lasting mirror
         self._sent_until_s = 0.0
+        self.under_test: list[BackupSet] = []  # a restore test reads them, so they stay
 
     async def run(self) -> None:
         """Begin the backup runs that are due, until cancelled."""
@@ -99,9 +101,7 @@ class BackupRuns:
             ClusterError: no run can begin, or it has failed.
         """
         group = plans.group_to_back_up(self._store.view(), name, self._clock.now())
-        if any(self._locks[one].locked() for one in group.names):
-            report("waiting for another backup run to end")
-        async with self._turn(group):
+        async with self._turn(group, report):
             await self._until_reported(group)  # this run builds on the backups of the last one
             present = plans.group_to_back_up(self._store.view(), name, self._clock.now())
             if present.names != group.names:
@@ -109,6 +109,19 @@ class BackupRuns:
             if error := await self._run_and_record(present, report):
                 raise FailedPrecondition(f"the backup of volume {name} failed: {error}")
             await self._until_reported(present)  # the user's next command must see them
+        for one in present.names:
+            if warning := retention.shrink_warning(self._store.view(), present, one):
+                report(f"warning: volume {one} {': '.join(warning)}")
+
+    @asynccontextmanager
+    async def suspended(self, names: Sequence[str], report: Report) -> AsyncIterator[None]:
+        """Wait until no run has one of the volumes, and let none begin until the context ends."""
+        if any(self._locks[one].locked() for one in names):
+            report("waiting for another backup run to end")
+        async with AsyncExitStack() as held:
+            for name in sorted(names):  # so two never wait for each other
+                await held.enter_async_context(self._locks[name])
+            yield
 
     @asynccontextmanager
     async def frozen(self, group: Group, *, is_shared: bool = True) -> AsyncIterator[Frozen]:
@@ -163,8 +176,8 @@ class BackupRuns:
                 records[name] = await self._store.update(accept)
             yield Frozen(source, run_id, taken_at, records)
 
-    async def remove(self, name: str, *, only_left: bool) -> list[Node]:
-        """Remove the backups of a volume, or those that no run renews; return their nodes.
+    async def remove(self, name: str, *, only_left: bool, backup_id: str = "") -> list[Node]:
+        """Remove a volume's backups, one of them, or those that no run renews; return their nodes.
 
         Raises:
             ClusterError: there are none, or some remain.
@@ -174,6 +187,7 @@ class BackupRuns:
         found = [
             one for one in (left_backups(state) if only_left else every) if one[1].volume == name
         ]
+        found = backups_with_id(state, name, backup_id) if backup_id else found
         if not found:
             raise NotFound(f"volume {name} has no {'stale ' * only_left}backups")
         for node, backup in sorted(found, key=lambda one: one[0].status.state != "ready"):
@@ -181,18 +195,14 @@ class BackupRuns:
         return list({node.id: node for node, _ in found}.values())
 
     async def _run_due(self, group: Group) -> None:
-        async with self._turn(group):
+        async with self._turn(group, lambda _: None):
             await self._run_and_record(group, lambda _: None)
 
     @asynccontextmanager
-    async def _turn(self, group: Group) -> AsyncIterator[None]:
+    async def _turn(self, group: Group, report: Report) -> AsyncIterator[None]:
         """Wait until no other run has a volume of the group, and there is room for one more."""
-        stack = group.members[group.names[0]].service.spec.labels.get(NAMESPACE_LABEL, "")
-        async with AsyncExitStack() as held:
-            for name in group.names:  # sorted, so two runs never wait for each other
-                await held.enter_async_context(self._locks[name])
-            async with self._shares[stack], self._slots:
-                yield
+        async with self.suspended(group.names, report), self._shares[group.stack], self._slots:
+            yield
 
     async def _until_reported(self, group: Group) -> None:
         last = self._last.get(group.names)
@@ -212,7 +222,7 @@ class BackupRuns:
     async def _back_up(self, group: Group, report: Report) -> str:
         """Renew the backups of a group; return what has gone wrong."""
         errors: list[ClusterError] = []
-        kept: dict[NodeId, set[str]] = {}
+        kept: dict[NodeId, list[VolumeBackup]] = {}
         try:
             state = self._store.view()
             source = common_source(state, group.names, self._clock.now())
@@ -223,7 +233,7 @@ class BackupRuns:
                 for node in nodes:
                     try:
                         if len(kept) < group.backups:
-                            kept[node.id] = await self._deliver(group, frozen, node)
+                            kept[node.id] = await self._fit_in(group, frozen, node, report)
                             report(f"backed up {', '.join(group.names)} on {node.shown_name}")
                     except ClusterError as error:
                         log.warning("a node got no backup", node=node.shown_name, error=str(error))
@@ -232,17 +242,65 @@ class BackupRuns:
                 plans.check_home(self._store.view(), name, frozen.source.id, record.generation)
             if len(kept) >= group.backups:
                 errors.clear()
-            for node, backup in plans.surplus(self._store.view(), group, kept):
-                if backup.taken_at < frozen.taken_at:
+            for node, backup in retention.surplus(self._store.view(), group, kept):
+                if backup.taken_at < frozen.taken_at and not self._is_under_test(node, backup):
                     await self._drop(node, backup)
+            await self._relieve(group, report)
         except ClusterError as error:
             errors.append(error)
         if text := plans.error_text(errors):
             log.warning("a backup run failed", volumes=",".join(group.names), error=text)
         return text
 
-    async def _deliver(self, group: Group, frozen: Frozen, node: Node) -> set[str]:
-        """Give a node backups of all volumes; return them as `plans.surplus` takes them."""
+    async def _fit_in(
+        self, group: Group, frozen: Frozen, node: Node, report: Report
+    ) -> list[VolumeBackup]:
+        """Deliver backups to a node; while its disk is full, remove its oldest and try again."""
+        state = self._store.view()
+        older = retention.expendable(state, group, node)
+        bases = (plans.basis_on(state, node, name) for name in group.names)
+        growth_bytes = sum(one.size_bytes for one in frozen.records.values())
+        growth_bytes -= sum(one.size_bytes for one in bases if one)
+        while True:
+            try:
+                return await self._deliver(group, frozen, node)
+            except ClusterError as error:
+                if not older or not plans.is_lack_of_room(error):
+                    raise
+                most_bytes = sum(one.size_bytes for run in older for one in run)
+                if await self._room_on(node) + most_bytes < growth_bytes:
+                    raise  # they would go in vain
+            await self._give_up(node, older.pop(0), report)
+
+    async def _relieve(self, group: Group, report: Report) -> None:
+        """Remove the oldest backups on full nodes, as their tasks and other stacks need room."""
+        for node in self._store.view().nodes:
+            if node.full_disks and node.status.state == "ready":
+                older = retention.expendable(self._store.view(), group, node)
+                if older and not await self._room_on(node):
+                    await self._give_up(node, older[0], report)
+
+    async def _room_on(self, node: Node) -> int:
+        found = await self._requests.ask(
+            node, Measure(volumes=()), Measures, timeout_s=NODE_TIMEOUT_S
+        )
+        return found.room_bytes
+
+    async def _give_up(self, node: Node, backups: Sequence[VolumeBackup], report: Report) -> None:
+        for backup in (one for one in backups if not self._is_under_test(node, one)):
+            name, there = backup.volume, node.shown_name
+            note = partial(record_volume, author=CLUSTER_ITSELF, action=retention.FULL_DISK_ACTION)
+            await self._store.update(partial(note, name=name, deed="updated", node=node))
+            await self._drop(node, backup)
+            log.warning("oldest backup removed from a full disk", volume=name, node=there)
+            report(f"warning: removed the oldest backup of {name} on {there}, as its disk is full")
+
+    def _is_under_test(self, node: Node, backup: VolumeBackup) -> bool:
+        tested = (b for one in self.under_test if one.node.id == node.id for b in one.backups)
+        return any((one.volume, one.id) == (backup.volume, backup.id) for one in tested)
+
+    async def _deliver(self, group: Group, frozen: Frozen, node: Node) -> list[VolumeBackup]:
+        """Give a node backups of all volumes, and return their records."""
         await self._store.update(lambda tx: plans.add_keeper(tx, group, node.id))
         made: list[steps.RenewBackup | steps.PublishBackup] = []
         state, run_id = self._store.view(), frozen.run_id
@@ -259,7 +317,7 @@ class BackupRuns:
                     made.append(steps.PublishBackup(volume=name, transfer_id=run_id, record=sent))
             for step in made:
                 await self._requests.carry_out(node, step, timeout_s=NODE_TIMEOUT_S)
-        return {f"{step.volume}/{step.record.id}" for step in made}
+        return [step.record for step in made]
 
     async def _send(
         self, source: Node, node: Node, record: VolumeBackup, basis: tuple[str, ...]

@@ -6,7 +6,7 @@
 
 A backup is received under a name that begins with a dot and gets its ID by a rename, and one that
 is removed is renamed first: a directory without a dot is complete. Its files are never written
-again. Those that have not changed are hard links to the previous backup, until that is removed.
+again. Those that have not changed are hard links to the previous backup, and take no room.
 """
 
 from __future__ import annotations

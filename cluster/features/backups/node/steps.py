@@ -14,11 +14,10 @@ from typing import Final
 
 from cluster.engine.engine import Engine
 from cluster.errors import FailedPrecondition, NotFound, PermissionDenied, Unavailable
-from cluster.executor.hooks import shown_lines
 from cluster.features.backups import steps
 from cluster.features.backups.node.checksums import Known, list_files, read_listing, write_listing
 from cluster.features.backups.node.directories import CHECKSUMS, FILES, BackupDirectories
-from cluster.features.backups.node.dumps import check_dump, stage_dump
+from cluster.features.backups.node.dumps import check_dump, stage_dump, why_failed
 from cluster.features.backups.node.recovery import set_aside, take_backup
 from cluster.features.backups.node.restic import Restic, find_restic
 from cluster.features.volumes.node.files import disk_usage, in_thread, mark_of, remove_tree, room_at
@@ -32,7 +31,7 @@ from cluster.features.volumes.node.handlers import (
 )
 from cluster.features.volumes.node.mirror import MIRROR_PREFIX, Mirror, can_clone
 from cluster.features.volumes.node.pending_dumps import check_restored
-from cluster.features.volumes.node.programs import Send, check_rsync, take
+from cluster.features.volumes.node.programs import Send, check_rsync, push, take
 from cluster.features.volumes.node.steps import VolumeSteps
 from cluster.model.volume import DUMP_FILE, FrozenVolume
 from cluster.task_group import run_beside
@@ -73,6 +72,8 @@ class BackupSteps:
             plain(steps.RenewBackup, self._renew),
             plain(steps.DropBackup, self._drop),
             plain(steps.RestoreBackup, self._restore),
+            streaming(steps.SendBackup, self._send),
+            plain(steps.CheckRestored, self._check_restored),
             plain(steps.FetchOffsite, self._fetch),
             plain(steps.SetAside, self._set_aside),
         )
@@ -149,7 +150,8 @@ class BackupSteps:
             raise Unavailable(f"the dump has written nothing for {DUMP_SILENT_S:.0f} s") from None
         if status or not size:
             how = f"ended with status {status}" if status else "wrote nothing to its output"
-            raise FailedPrecondition(f"the dump command {how}: {shown_lines(said)}".rstrip(": "))
+            why = why_failed(step.command, status, said)
+            raise FailedPrecondition(f"the dump command {how}: {why}".rstrip(": "))
         return size
 
     async def _describe(self, step: steps.Describe) -> FrozenVolume:
@@ -242,6 +244,23 @@ class BackupSteps:
 
     async def _restore(self, step: steps.RestoreBackup) -> None:
         await take_backup(self.directories, step, await self._volumes.staged(step))
+
+    async def _send(self, step: steps.SendBackup, received: Received, send: Send) -> None:
+        async with self.directories.locks[step.volume]:
+            files = await self.directories.directory(step.volume, step.record.id) / FILES
+            if not files.is_dir():
+                raise NotFound(f"the backup of volume {step.volume} has gone")
+            await push(files, received, send, is_quiet=True, by_content=False)
+
+    async def _check_restored(self, step: steps.CheckRestored) -> None:
+        staged = await self._volumes.staged(step)
+        if (await in_thread(list_files, staged, {})).digest != step.record.digest:
+            raise FailedPrecondition(
+                f"the backup of volume {step.volume} is damaged, and nothing was changed: choose"
+                f" another one in `stack backup ls {step.volume}`"
+            )
+        if step.record.is_dump:
+            await in_thread(stage_dump, staged, step.service)
 
     async def _fetch(self, step: steps.FetchOffsite) -> None:
         restic = Restic(step.repository, self._state_dir)

@@ -16,16 +16,19 @@ from cluster.features.backups.leader.control import BackupControl
 from cluster.features.backups.rules.groups import BackupSet
 from cluster.features.volumes.routes import record
 from cluster.locality.homes import homes_of
+from cluster.model.node import Node
 
 ROUTES = Routes()
 
 
 @ROUTES.add("DELETE", "/stackyard/volumes/{name}/copies", audit="volume rm --copies")
+@ROUTES.add("DELETE", "/stackyard/volumes/{name}/backups/{id}", audit="backup rm")
 async def delete_backups(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Remove the backups that nodes keep of a volume; with ``old`` those that are not renewed."""
+    """Remove the backups of a volume on nodes, or one; with ``old`` those that are not renewed."""
     name, only_old = request.parameter("name"), lenient_flag(request.query, "old")
+    control = api.node.leading_part(BackupControl)
     try:
-        nodes = await api.node.leading_part(BackupControl).remove(name, only_left=only_old)
+        nodes = await control.remove(name, only_left=only_old, backup_id=_backup_id(request))
     except Unavailable:  # those on the other nodes are gone
         await record(api, name, "updated", None)
         raise
@@ -35,14 +38,16 @@ async def delete_backups(api: RequestContext, request: ApiRequest) -> web.Stream
 
 
 @ROUTES.add("GET", "/stackyard/volumes/{name}/recovery")
+@ROUTES.add("GET", "/stackyard/volumes/{name}/backups/{id}")
 async def plan_recovery(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Say which backups a recovery would take, by default the newest, and what that means."""
-    chosen, consequences = _recovery(api, request)
+    """Say which backups a restore would take, by default the newest, and what that means."""
+    chosen, target, consequences = _recovery(api, request)
     return json_response(
         {
             "Volumes": list(chosen.names),
             "NodeID": chosen.node.id,
             "Node": chosen.node.shown_name,
+            "Target": target.shown_name,
             "TakenAt": rfc3339(chosen.taken_at),
             "Consequences": consequences,
         }
@@ -52,10 +57,21 @@ async def plan_recovery(api: RequestContext, request: ApiRequest) -> web.StreamR
 @ROUTES.add("POST", "/stackyard/volumes/{name}/recover", audit="volume recover")
 async def recover_volume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Begin to let backups take the place of a lost volume and its companions."""
-    chosen, _ = _recovery(api, request)
+    chosen, _, _ = _recovery(api, request)
     job_id = api.node.leading_part(BackupControl).recover(request.parameter("name"), chosen.node)
     for name in chosen.names:
         await record(api, name, "updated", chosen.node)
+    return json_response({"ID": job_id}, status=201)
+
+
+@ROUTES.add("POST", "/stackyard/volumes/{name}/backups/{id}/restore", audit="backup restore")
+async def restore_backup(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Begin to replace the data of a volume and its group by the backups of one moment."""
+    chosen, target, _ = _recovery(api, request)
+    control = api.node.leading_part(BackupControl)
+    job_id = control.restore(request.parameter("name"), _backup_id(request), chosen.node)
+    for name in chosen.names:
+        await record(api, name, "updated", target)
     return json_response({"ID": job_id}, status=201)
 
 
@@ -84,7 +100,12 @@ def _used_volume(api: RequestContext, request: ApiRequest) -> str:
     return name
 
 
-def _recovery(api: RequestContext, request: ApiRequest) -> tuple[BackupSet, list[str]]:
+def _recovery(api: RequestContext, request: ApiRequest) -> tuple[BackupSet, Node, list[str]]:
     state, node_text = api.store.view(), request.query.get("node", "")
     node = find_node(state, node_text) if node_text else None
-    return api.node.leading_part(BackupControl).recovery.plan(request.parameter("name"), node)
+    control = api.node.leading_part(BackupControl)
+    return control.plan(request.parameter("name"), _backup_id(request), node)
+
+
+def _backup_id(request: ApiRequest) -> str:
+    return request.parameters.get("id", "")

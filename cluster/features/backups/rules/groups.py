@@ -3,7 +3,7 @@
 `leader.runs` makes the backups. They belong to a generation of a volume's
 data, which its home names. A home that is recorded anew has none yet: a load, a recovery or an
 empty beginning ends a generation, and a move does not. Backups of former generations are never
-replaced.
+replaced, and `retention` chooses among the others.
 """
 
 from __future__ import annotations
@@ -15,22 +15,23 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from cluster.features.volumes.rules import needs_of_slots
+from cluster.errors import NotFound
 from cluster.locality.homes import homes_of
 from cluster.locality.policies import policy_of
-from cluster.model.container import Mount
+from cluster.locality.storage import Storage, StorageMap, storage_map, uses_of
 from cluster.model.ids import VOLUME_NAME, NodeId
 from cluster.model.node import Node
 from cluster.model.service import Service, ServiceSpec
+from cluster.model.stack import stack_of
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import VolumeBackup, VolumeHome
-from cluster.model.volume_mounts import is_bound, mounted_volumes
+from cluster.model.volume_mounts import mounts_of
 from cluster.store.formats import use_format
 from cluster.store.state import ClusterState
 from cluster.store.table import Table
 from cluster.store.transaction import Transaction
-from stack.engine_api.backup_policy import BACKUPS_LABEL, BackupPolicy
+from stack.engine_api.backup_policy import BACKUPS_LABEL, KEEP_LABEL, BackupPolicy
 
 MOST_BACKUPS: Final = 5000
 MOST_OF_VOLUME: Final = 100
@@ -64,6 +65,16 @@ class Group(NamedTuple):
         """The time from one backup to the next."""
         return min(desired.policy.every_s for desired in self.members.values()) * SECOND_NS
 
+    @property
+    def keep_days(self) -> int:
+        """Of how many earlier days a backup is kept."""
+        return max(desired.policy.keep_days for desired in self.members.values())
+
+    @property
+    def stack(self) -> str:
+        """The stack of the first volume's service; "" if it has none."""
+        return stack_of(self.members[self.names[0]].service.spec.labels)
+
 
 class BackupSet(NamedTuple):
     """Backups of some volumes on one node, which show them all at the moment `taken_at`."""
@@ -84,8 +95,10 @@ def check_backups(tx: Transaction, spec: ServiceSpec) -> None:
     Raises:
         ClusterError: as `use_format`.
     """
-    if _has_label(spec):
+    if _has_label(spec, BACKUPS_LABEL):
         use_format(tx, 2, "backups of volumes")
+    if _has_label(spec, KEEP_LABEL):
+        use_format(tx, 3, "keep_days of backups")
 
 
 def desired_backups(state: ClusterState) -> dict[str, DesiredBackup]:
@@ -94,31 +107,34 @@ def desired_backups(state: ClusterState) -> dict[str, DesiredBackup]:
     Of several services the first by name counts, but a job only if there is no other: dumps need a
     task that runs, and restore tests one that serves the data.
     """
-    found: dict[str, DesiredBackup] = {}
-    asking = (service for service in state.services if _has_label(service.spec))
-    for service in sorted(asking, key=lambda one: (_is_job(one), one.spec.name)):
-        for mount in _mounts(service.spec):
-            policy = policy_of(mount)
-            for name in _names(service, mount) if policy.is_wanted else ():
-                found.setdefault(name, DesiredBackup(policy, service))
-    return found
+    return {name: one for group in groups_of(state) for name, one in group.members.items()}
 
 
 def groups_of(state: ClusterState) -> Sequence[Group]:
     """Return all volumes with a policy, each in one group."""
-    return _groups(state.services)
+    return _groups(state.services, storage_map(state))[0]
+
+
+def group_of(state: ClusterState, name: str) -> Group | None:
+    """Return the group of a volume; None if it has no policy."""
+    return _groups(state.services, storage_map(state))[1].get(name)
 
 
 @functools.lru_cache(maxsize=1)  # the leader's loops ask each second
-def _groups(services: Table[Service]) -> Sequence[Group]:
-    members = desired_backups(ClusterState(services=services))
-    together = {name: frozenset({name}) for name in members}
-    for service in filter(is_bound, services) if members else ():
-        for names in needs_of_slots(service):
-            joined = frozenset().union(*(together.get(name, {name}) for name in names))
-            together.update(dict.fromkeys(joined, joined))
-    sets = {tuple(sorted(together[name] & members.keys())) for name in members}
-    return [Group({name: members[name] for name in names}) for names in sorted(sets)]
+def _groups(
+    services: Table[Service], storage: StorageMap
+) -> tuple[Sequence[Group], Mapping[str, Group]]:
+    members: dict[str, DesiredBackup] = {}
+    asking = (service for service in services if _has_label(service.spec, BACKUPS_LABEL))
+    for service in sorted(asking, key=lambda one: (_is_job(one), one.spec.name)):
+        uses = (use for slot in storage.slots_of(service) for use in uses_of(service, slot))
+        for use in (use for use in uses if not use.is_of_step):
+            if use.storage.kind == "volume" and (policy := policy_of(use.mount)).is_wanted:
+                members.setdefault(use.storage.name, DesiredBackup(policy, service))
+    joined = {storage.group_of(Storage("volume", name)).volumes for name in members}
+    groups = [Group({n: members[n] for n in names if n in members}) for names in joined]
+    groups.sort(key=lambda one: one.names)
+    return groups, {name: group for group in groups for name in group.names}
 
 
 def restoring_service(state: ClusterState, name: str) -> str:
@@ -153,11 +169,52 @@ def backup_sets(
             if backup.volume in names and (former or is_current(backup, homes.get(backup.volume)))
         ]
         for moment in sorted({backup.taken_at for backup in kept}, reverse=True):
-            shown = {c.volume: c for c in kept if c.same_since <= moment <= c.taken_at}
+            shown = {c.volume: c for c in kept if c.shows(moment)}
             if len(shown) == len(names):
                 found.append(BackupSet(node, moment, tuple(shown[name] for name in names)))
                 break
     return sorted(found, key=lambda one: (-one.taken_at, one.node.id))
+
+
+def backups_with_id(
+    state: ClusterState, name: str, backup_id: str
+) -> list[tuple[Node, VolumeBackup]]:
+    """Return the backups of a volume whose ID is or begins with a user's, each with its node.
+
+    Raises:
+        NotFound: there are none, or they have different IDs.
+    """
+    every = [(n, b) for n in state.nodes.find("copy", name) for b in n.backups if b.volume == name]
+    found = [one for one in every if one[1].id == backup_id]
+    found = found or [one for one in every if one[1].id.startswith(backup_id)]
+    if len({backup.id for _, backup in found}) != 1:
+        what = "several backups whose IDs begin with" if found else "no backup"
+        raise NotFound(f"volume {name} has {what} {backup_id}: see `stack backup ls {name}`")
+    return found
+
+
+def sets_with_id(
+    state: ClusterState, names: Sequence[str], name: str, backup_id: str, node: Node | None
+) -> list[BackupSet]:
+    """Return a backup of the volume `name`, with those that the others have of the same moment.
+
+    There is a set for each node, or only for `node`, that has the most complete and newest one.
+
+    Raises:
+        NotFound: as `backups_with_id`.
+    """
+    found = []
+    for keeper, backup in backups_with_id(state, name, backup_id):
+        others = [one for one in keeper.backups if one.volume in names and one.volume != name]
+        is_asked = node is None or node.id == keeper.id
+        for at in {one.taken_at for one in (backup, *others)} if is_asked else ():
+            shown = {one.volume: one for one in (backup, *others) if one.shows(at)}
+            if name in shown:
+                found.append(BackupSet(keeper, at, tuple(shown[one] for one in sorted(shown))))
+    if not found:
+        raise NotFound(f"backup {backup_id} is on another node: leave out --from")
+    best = max((len(one.backups), one.taken_at) for one in found)
+    return [one for one in found if (len(one.backups), one.taken_at) == best]
 
 
 def is_starting(state: ClusterState, group: Group, node_id: NodeId) -> bool:
@@ -198,35 +255,21 @@ def with_backups(state: ClusterState, node: Node, reported: Sequence[VolumeBacku
         return (backup.volume, backup.generation) in had or bool(home and node.id in home.keepers)
 
     backups, counts = [], Counter[str]()
-    for one in reversed(reported[:MOST_BACKUPS]):  # of each volume the newest first
+    for one in reversed(reported):  # of each volume the newest first
         counts[one.volume] += 1
         if counts[one.volume] <= MOST_OF_VOLUME and VOLUME_NAME.fullmatch(one.volume):
-            backups.append(one if is_sent(one) else replace(one, generation=0))
-    return replace(node, backups=tuple(reversed(backups)))
+            backups.append(
+                (counts[one.volume], one if is_sent(one) else replace(one, generation=0))
+            )
+    # The older backups of one volume must not take the place of another's newest.
+    kept = sorted(range(len(backups)), key=lambda index: backups[index][0])[:MOST_BACKUPS]
+    return replace(node, backups=tuple(backups[index][1] for index in sorted(kept, reverse=True)))
 
 
 def _is_job(service: Service) -> bool:
     return service.spec.is_job or service.timetable is not None
 
 
-def _mounts(spec: ServiceSpec) -> Sequence[Mount]:
-    container = spec.task_template.container_spec
-    return container.mounts if container is not None else ()
-
-
-def _has_label(spec: ServiceSpec) -> bool:
-    options = (mount.volume_options for mount in _mounts(spec))
-    return any(one is not None and BACKUPS_LABEL in (one.labels or ()) for one in options)
-
-
-def _names(service: Service, mount: Mount) -> Iterator[str]:
-    """Yield the names that a mount has in the slots of its service."""
-    spec, replace = service.spec, msgspec.structs.replace
-    assert spec.task_template.container_spec is not None
-    container = replace(spec.task_template.container_spec, mounts=(mount,))
-    alone = replace(spec.task_template, container_spec=container)
-    for slot in range(1, max(1, spec.replicas if "{{" in mount.source else 1) + 1):
-        for volume in mounted_volumes(
-            alone, slot=slot, service_id=service.id, service_name=spec.name, labels=spec.labels
-        ):
-            yield volume.name
+def _has_label(spec: ServiceSpec, label: str) -> bool:
+    options = (mount.volume_options for mount in mounts_of(spec.task_template))
+    return any(one is not None and label in (one.labels or ()) for one in options)

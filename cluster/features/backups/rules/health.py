@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from cluster.errors import FailedPrecondition
-from cluster.features.backups.rules.groups import BackupSet, Group, backup_sets, groups_of
+from cluster.features.backups.rules.groups import BackupSet, Group, backup_sets, group_of, groups_of
 from cluster.locality.homes import homes_of
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import VolumeHome
@@ -66,7 +66,7 @@ def backed_up_group(state: ClusterState, name: str) -> Group:
     Raises:
         FailedPrecondition: the volume gets no backups on nodes, or has no data yet.
     """
-    group = next((one for one in groups_of(state) if name in one.members), None)
+    group = group_of(state, name)
     if group is None or not group.backups:
         raise FailedPrecondition(
             f"volume {name} gets no backups on nodes", "give it x-stack: {backups: 1}"

@@ -6,13 +6,18 @@ wait. Only the newest backup is restored unless a user names a node.
 
 from __future__ import annotations
 
-import functools
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from shlex import quote
 from typing import Final, NamedTuple
 
 from cluster.errors import FailedPrecondition, NotFound
-from cluster.features.backups.rules.groups import BackupSet, Group, backup_sets, groups_of
+from cluster.features.backups.rules.groups import (
+    BackupSet,
+    Group,
+    backup_sets,
+    group_of,
+    sets_with_id,
+)
 from cluster.features.backups.rules.health import max_age_ns
 from cluster.locality.homes import check_free, homes_of
 from cluster.locality.paths import is_on_network
@@ -20,14 +25,12 @@ from cluster.locality.places import VolumePlaces
 from cluster.locality.policies import policies_of
 from cluster.locality.storage import Storage, storage_map
 from cluster.model.node import Node
-from cluster.model.service import Service
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume_mounts import volumes_of
 from cluster.model.volume_recovery import FEATURE
 from cluster.store.state import ClusterState
-from cluster.store.table import Table
 
 _UNITS: Final = (("day", 86400), ("hour", 3600), ("minute", 60))
 
@@ -46,7 +49,7 @@ def limits_of(task: Task) -> dict[str, int]:
 
 def lost_with(state: ClusterState, name: str) -> tuple[str, ...]:
     """Return the volumes that are recovered together: those of a group that were on one node."""
-    group, homes = _groups(state.services).get(name), homes_of(state)
+    group, homes = group_of(state, name), homes_of(state)
     nodes = {
         n: homes[n].node_id if n in homes else None for n in (group.names if group else [name])
     }
@@ -71,7 +74,8 @@ def check_lost(state: ClusterState, name: str, names: Sequence[str], target: Nod
                 )
             if not (home is not None and home.hold is not None and node.id == target.id):
                 raise FailedPrecondition(
-                    f"volume {name} is not lost: its data is on {node.shown_name}, which is ready"
+                    f"volume {name} is not lost: its data is on {node.shown_name}, which is ready",
+                    f"to go back to one of `stack backup ls {name}`, add --id ID",
                 )
         for task in users_of(state, node, names) if node.status.state != "down" else ():
             if task.is_wanted and not task.status.state.is_terminal:
@@ -80,8 +84,12 @@ def check_lost(state: ClusterState, name: str, names: Sequence[str], target: Nod
                 )
 
 
-def choose_backups(state: ClusterState, name: str, node: Node | None, now: Timestamp) -> BackupSet:
+def choose_backups(
+    state: ClusterState, name: str, node: Node | None, now: Timestamp, backup_id: str = ""
+) -> BackupSet:
     """Return the newest backups of a volume and those that are lost with it, or those on `node`.
+
+    With `backup_id` they are those of that backup's moment.
 
     Raises:
         NotFound: there are none.
@@ -89,7 +97,9 @@ def choose_backups(state: ClusterState, name: str, node: Node | None, now: Times
     """
     names = lost_with(state, name)
     current, every = backup_sets(state, names), backup_sets(state, names, former=True)
-    if node is not None:
+    if backup_id:
+        found = sets_with_id(state, names, name, backup_id, node)
+    elif node is not None:
         found = [one for one in (*current, *every) if one.node.id == node.id][:1]
     else:
         found = [one for one in current if one.taken_at == current[0].taken_at]
@@ -105,7 +115,7 @@ def choose_backups(state: ClusterState, name: str, node: Node | None, now: Times
     if not found:
         where = f" on {node.shown_name}" if node is not None else " of its last data" * bool(others)
         raise NotFound(f"volume {' with '.join(names)} has no backup{where}{others}")
-    which = "backup" if node is not None else "newest backup"
+    which = "backup" if node is not None or backup_id else "newest backup"
     raise FailedPrecondition(
         f"the {which} of volume {name} is on {found[0].node.shown_name},"
         f" {_obstacle(state, found[0])}{others}"
@@ -121,7 +131,7 @@ def stops_after_s(state: ClusterState, name: str) -> int:
         FailedPrecondition: its policy asks for that, but it is not safe, the node was switched off
             on purpose, or the service could not start on the backup.
     """
-    group, home = _groups(state.services).get(name), homes_of(state).get(name)
+    group, home = group_of(state, name), homes_of(state).get(name)
     members = group.members if group is not None else {}
     node = state.node(home.node_id) if home is not None else None
     if node is None or name not in members or not members[name].policy.failover_after_s:
@@ -212,12 +222,6 @@ def _stopped(tasks: Sequence[Task]) -> list[Task]:
     """Return the last task of each service, if the cluster has shut it down."""
     last = {one.service_id: one for one in sorted(tasks, key=lambda one: one.meta.created_at)}
     return [one for one in last.values() if one.status.state is TaskState.SHUTDOWN]
-
-
-@functools.lru_cache(maxsize=1)
-def _groups(services: Table[Service]) -> Mapping[str, Group]:
-    """Return the group of each volume; every task that waits asks for one."""
-    return {name: one for one in groups_of(ClusterState(services=services)) for name in one.names}
 
 
 def _obstacle(state: ClusterState, backups: BackupSet) -> str:

@@ -1,4 +1,4 @@
-"""Decides when volumes are backed up, to which nodes, and which old backups are removed.
+"""Decides when volumes are backed up, and to which nodes; `retention` says which backups stay.
 
 `leader.runs` carries it out. Times that end in `_s` are of the leader's monotonic clock.
 """
@@ -13,9 +13,12 @@ from msgspec.structs import replace
 from cluster.errors import ClusterError, FailedPrecondition, Unavailable
 from cluster.features.backups.rules.groups import Group, groups_of, is_current, is_starting
 from cluster.features.backups.rules.health import backed_up_group, good_sets, with_data
+from cluster.features.backups.rules.retention import current_on
 from cluster.features.volumes.rules import common_source
 from cluster.locality.homes import check_free, homes_of, set_home
 from cluster.locality.policies import policies_of
+from cluster.locality.restored import check_certain, doubt_about
+from cluster.locality.storage import Storage, storage_map
 from cluster.model.constraint import node_fits, parse
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
@@ -103,6 +106,7 @@ def group_to_back_up(state: ClusterState, name: str, now: Timestamp) -> Group:
         raise FailedPrecondition("a manager has an older stackd", "finish the upgrade first")
     for one in group.names:
         check_free(state, one)
+        check_certain(state, one)
     if not targets(state, group, common_source(state, group.names, now)):
         raise FailedPrecondition(lack_of_nodes(state, group, 0))
     return group
@@ -130,6 +134,8 @@ def is_due(state: ClusterState, group: Group, now: Timestamp) -> bool:
         return False
     if not can_use_format(state, 2):  # an older leader has stored the label
         return False
+    if any(doubt_about(state, name) for name in group.names):  # this may be an outdated copy
+        return False
     ages = [now - one.taken_at for one in good_sets(state, group)]
     if is_starting(state, group, source.id) and (not ages or ages[0] < 2 * group.every_ns):
         return False  # a database that is half set up makes no good backup
@@ -142,9 +148,12 @@ def is_due(state: ClusterState, group: Group, now: Timestamp) -> bool:
 def targets(state: ClusterState, group: Group, source: Node) -> list[Node]:
     """Return the nodes that may keep backups, the best first.
 
-    Constraints keep data off a node as they do tasks, except those that name the one node.
+    The constraints of all services that need the volumes keep data off a node as they do tasks,
+    except those that name the one node.
     """
-    placements = [w.service.spec.task_template.placement for w in group.members.values()]
+    services = storage_map(state).group_of(Storage("volume", group.names[0])).services
+    asking = (one.service for one in group.members.values())
+    placements = [one.spec.task_template.placement for one in (*services, *asking)]
     constraints = [
         text
         for placement in placements
@@ -152,10 +161,10 @@ def targets(state: ClusterState, group: Group, source: Node) -> list[Node]:
         if not (parse(text).is_equal and parse(text).key.lower() in ("node.hostname", "node.id"))
     ]
 
-    def rank(node: Node) -> tuple[bool, bool, int, str]:
-        has_one = any(current_backups(state, node, name) for name in group.names)
+    def rank(node: Node) -> tuple[bool, int, int, str]:
+        newest = max((one.taken_at for one in current_on(state, node, group.members)), default=0)
         kept_bytes = sum(backup.size_bytes for backup in node.backups)
-        return bool(node.full_disks), not has_one, kept_bytes, node.id
+        return bool(node.full_disks), -newest, kept_bytes, node.id
 
     others = (node for node in state.nodes if node.id != source.id and node.accepts_tasks)
     able = (n for n in others if n.supports(BACKUPS_FEATURE) and node_fits(constraints, n))
@@ -172,30 +181,14 @@ def lack_of_nodes(state: ClusterState, group: Group, found: int) -> str:
     )
 
 
-def current_backups(state: ClusterState, node: Node, name: str) -> list[VolumeBackup]:
-    """Return the backups of a volume on a node that a newer one replaces, the newest last."""
-    home = homes_of(state).get(name)
-    found = (
-        backup for backup in node.backups if backup.volume == name and is_current(backup, home)
-    )
-    return sorted(found, key=lambda backup: backup.taken_at)
-
-
 def basis_on(state: ClusterState, node: Node, name: str) -> VolumeBackup | None:
     """Return the backup on a node that the next one builds on: the newest that is not damaged."""
-    return next((b for b in reversed(current_backups(state, node, name)) if not b.is_damaged), None)
+    return next((b for b in reversed(current_on(state, node, [name])) if not b.is_damaged), None)
 
 
-def surplus(
-    state: ClusterState, group: Group, kept: Mapping[NodeId, set[str]]
-) -> Iterator[tuple[Node, VolumeBackup]]:
-    """Yield the backups that go when a run has renewed those that are `kept`, as "volume/ID"."""
-    for node in state.nodes:
-        if node.id in kept or (len(kept) >= group.backups and node.status.state == "ready"):
-            for name in group.names:
-                for backup in current_backups(state, node, name):
-                    if f"{name}/{backup.id}" not in kept.get(node.id, ()):
-                        yield node, backup
+def is_lack_of_room(error: ClusterError) -> bool:
+    """Whether a node has refused a backup as its disk is full; older nodes say so only in words."""
+    return "the disk has no room" in error.text or "No space left on device" in error.text
 
 
 def dumping_task(state: ClusterState, group: Group, name: str, source: Node) -> str:
@@ -239,14 +232,15 @@ def accept(
         ClusterError: the data must not replace the backups.
     """
     name = backup.volume
+    check_certain(tx.state, name)
     home = check_home(tx.state, name, before.node_id, before.generation)
     if home.mark not in ("", frozen.mark):
         home = replace(home, generation=0, origin=None)
     full = (one for node in tx.state.nodes for one in node.backups if not one.is_empty)
     if frozen.is_empty and any(one.volume == name and is_current(one, home) for one in full):
         raise FailedPrecondition(
-            f"volume {name} is empty, so its backups stay as they are: if that is right, run"
-            f" `stack backup rm {name}`"
+            f"volume {name} is empty, so its backups stay as they are: restore one of `stack backup"
+            f" ls {name}`, or write a file to the volume if it is meant to be empty"
         )
     home = replace(home, generation=home.generation or backup.taken_at, mark=frozen.mark)
     set_home(tx, name, home)

@@ -51,7 +51,7 @@ def requests(cli: Cli) -> list[str]:
 def test_each_backup_has_a_row(cli: Cli, requests: list[str]) -> None:
     table = re.sub(r"\d+ weeks ago", "AGE", cli("backup", "ls"))
     assert [re.split(" {2,}", line) for line in table.splitlines()] == [
-        ["VOLUME", "LOCATION", "TAKEN", "SIZE", "STATE", "VERIFIED"],
+        ["VOLUME", "LOCATION", "TAKEN", "SIZE", "STATE", "VERIFIED", "ID", "KEPT AS"],
         ["data", "h3", "AGE", "2 MB", "ok", "AGE"],
         ["data", "off-site", "AGE", "1 kB", "ok"],
         ["gone", "h3", "AGE", "2 MB", "stale"],
@@ -115,3 +115,28 @@ def test_a_backup_run_asks_to_upgrade_an_older_leader(cli: Cli) -> None:
 def test_a_restore_with_options_of_the_other_kind_changes_nothing(cli, requests, words) -> None:
     cli("backup", "restore", "--yes", *words.split(), code=2)
     assert requests == []
+
+
+def test_older_backups_are_listed_restored_and_removed_by_their_id(cli, requests, monkeypatch):
+    older = {**KEPT, "ID": "a" * 25, "KeptAs": ["daily", "verified"]}
+    monkeypatch.setitem(LISTED["Copies"][0], "Older", [older])
+    rows = json.loads(cli("backup", "ls", "data", "--json"))
+    assert [(one["ID"], one["KeptAs"]) for one in rows if one["ID"]] == [
+        ("a" * 12, "daily, verified")
+    ]
+    assert "2 MB; 1 older; off-site" in cli("volume", "ls")
+    cli("backup", "restore", "data", "--id", "aaa", "-y")
+    cli("backup", "rm", "data", "--id", "aaa", "-y")
+    for words, code in ((("rm", "data", "--id", "b"), 1), (("rm", "data", "--id", ""), 2)):
+        cli("backup", *words, "-y", code=code)
+    assert requests == [
+        "POST volumes/data/backups/aaa/restore node=id-h3",
+        "DELETE volumes/data/backups/aaa",
+    ]
+
+
+def test_removing_what_may_be_the_only_data_says_so(cli: Cli, requests: list[str]) -> None:
+    cli("backup", "rm", "data", "-y")
+    assert "only data" not in cli.err
+    cli("backup", "rm", "gone", "--stale", "-y")
+    assert "no ready node has volume gone: these backups may be its only data" in cli.err
