@@ -190,6 +190,8 @@ class BackupRuns:
         found = backups_with_id(state, name, backup_id) if backup_id else found
         if not found:
             raise NotFound(f"volume {name} has no {'stale ' * only_left}backups")
+        if only_left:
+            plans.check_replaced(state, name)
         for node, backup in sorted(found, key=lambda one: one[0].status.state != "ready"):
             await self._drop(node, backup)
         return list({node.id: node for node, _ in found}.values())

@@ -11,7 +11,14 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from cluster.errors import ClusterError, FailedPrecondition, Unavailable
-from cluster.features.backups.rules.groups import Group, groups_of, is_current, is_starting
+from cluster.features.backups.rules.groups import (
+    Group,
+    backed_up_names,
+    backup_sets,
+    groups_of,
+    is_current,
+    is_starting,
+)
 from cluster.features.backups.rules.health import backed_up_group, good_sets, with_data
 from cluster.features.backups.rules.retention import current_on
 from cluster.features.volumes.rules import common_source
@@ -184,6 +191,20 @@ def lack_of_nodes(state: ClusterState, group: Group, found: int) -> str:
 def basis_on(state: ClusterState, node: Node, name: str) -> VolumeBackup | None:
     """Return the backup on a node that the next one builds on: the newest that is not damaged."""
     return next((b for b in reversed(current_on(state, node, [name])) if not b.is_damaged), None)
+
+
+def check_replaced(state: ClusterState, name: str) -> None:
+    """Check that the stale backups of a volume that asks for backups are not its only ones.
+
+    Raises:
+        FailedPrecondition: they are.
+    """
+    is_good = (not one.backups[0].is_damaged for one in backup_sets(state, [name]))
+    if name in backed_up_names(state) and not any(is_good):
+        raise FailedPrecondition(
+            f"volume {name} has no newer backup, so the stale ones are its last: run `stack backup"
+            f" run {name}` first, or remove all with `stack backup rm {name}`"
+        )
 
 
 def is_lack_of_room(error: ClusterError) -> bool:

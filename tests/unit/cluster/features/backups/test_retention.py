@@ -325,6 +325,18 @@ async def test_nobody_is_advised_to_remove_the_last_backup(lab: Lab, days: Days)
     assert not any(" rm " in one for one in days.findings())
 
 
+async def test_stale_backups_stay_while_a_volume_has_no_others(lab: Lab, days: Days) -> None:
+    await days.run(0)
+    await days.verified()
+    anew = replace(homes_of(lab.store.view())["data"], generation=0)
+    await lab.store.update(lambda tx: set_home(tx, "data", anew))
+    assert not any(" rm " in one for one in days.findings())
+    with pytest.raises(FailedPrecondition, match="the stale ones are its last"):
+        await lab.runs.remove("data", only_left=True)
+    await days.run(1)
+    assert await lab.runs.remove("data", only_left=True)
+
+
 async def test_the_constraints_of_every_service_of_a_volume_hold(lab: Lab) -> None:
     asking = lab.group.members["data"].service
     mounts = asking.spec.task_template.container_spec.mounts
