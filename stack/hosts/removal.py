@@ -71,7 +71,10 @@ class Removal:
             node_id = self._nodes[host]["ID"] if host in self._nodes else None
             here = (one for one in listed["Volumes"] if one["NodeID"] == node_id)
             used = {one["Name"]: one for one in here if one["Use"] != "own" or one["Services"]}
-            self._spare[host] = _spare_backups(listed, node_id)
+            spare = _spare_backups(listed, node_id)
+            self._spare[host] = [*spare]
+            for one in filter(spare.get, spare):
+                host.say(f"uninstalling deletes its older backups of volume {one} ({spare[one]})")
             for one in sorted({*step(host, "backups").split()} - {*self._spare[host]}):
                 needed.append(one)
                 host.say(f"its backup of volume {one} may be the last: see 'stack backup restore'")
@@ -229,16 +232,22 @@ def _require_majority(staying: Sequence[Node]) -> None:
         )
 
 
-def _spare_backups(listed: Json, node_id: str | None) -> list[str]:
-    """Return the volumes whose backups on a node are of data that a ready node has."""
-    data = (one for one in listed["Volumes"] if one["Use"] == "data")
+def _spare_backups(listed: Json, node_id: str | None) -> dict[str, int]:
+    """Return the volumes whose backups on a node are of data that a ready node has whole.
+
+    Each comes with the number of its older backups there.
+    """
+    data = (one for one in listed["Volumes"] if one["Use"] == "data" and not one.get("IsInDoubt"))
     well = {one["Name"] for one in data if one.get("NodeState") == "ready"}
-    return [
-        one["Name"]
-        for one in listed.get("Copies", ())
-        if one["Name"] in well
-        and {kept["IsRenewed"] for kept in one["Kept"] if kept["NodeID"] == node_id} == {True}
-    ]
+    spare = {}
+    for one in (one for one in listed.get("Copies", ()) if one["Name"] in well):
+        here = [kept for kept in (*one["Kept"], *one.get("Older", ())) if kept["NodeID"] == node_id]
+        may_be_last = any(
+            not kept["IsRenewed"] or "before shrinking" in kept.get("KeptAs", ()) for kept in here
+        )
+        if here and not may_be_last:
+            spare[one["Name"]] = len(here) - 1
+    return spare
 
 
 def _data_of(client: EngineClient, node: Node) -> list[str]:

@@ -27,7 +27,7 @@ from cluster.model.spec_struct import Labels
 from cluster.model.task import Task
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import FEATURE, Measures, is_own
-from cluster.model.volume_mounts import volumes_of, volumes_of_service, volumes_of_slot
+from cluster.model.volume_mounts import volumes_of, volumes_of_service
 from cluster.scheduler.filters import Pipeline
 from cluster.scheduler.node_load import NodeLoad
 from cluster.scheduler.requirements import requirements_of
@@ -120,13 +120,6 @@ def common_source(state: ClusterState, names: Sequence[str], now: Timestamp) -> 
                 " them one by one"
             )
     return node
-
-
-def needs_of_slots(service: Service) -> Iterator[set[str]]:
-    """Yield the volumes that bind each task of a service."""
-    is_single = service.spec.replicas <= 1
-    for slot in range(1, max(1, service.spec.replicas) + 1):
-        yield {v.name for v in volumes_of_slot(service, slot) if is_single or v.is_of_slot}
 
 
 def companions(state: ClusterState, name: str) -> tuple[str, ...]:

@@ -89,6 +89,23 @@ def test_a_backup_that_may_be_the_last_is_named_and_goes_only_when_asked(
     assert cluster.top.exists() == bool(left)
 
 
+@pytest.mark.parametrize("kept_as", ["daily", "before shrinking"])
+def test_older_backups_and_paths_are_named_and_the_one_before_a_shrinking_stays(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, kept_as: str
+) -> None:
+    listed = cluster.volumes()
+    listed["Copies"][0]["Older"] = [{"NodeID": "h2", "IsRenewed": True, "KeptAs": [kept_as]}]
+    listed["Paths"] = [{"Name": "/srv", "NodeID": "h2", "Services": ["db"]}]
+    monkeypatch.setattr(cluster, "volumes", lambda: listed)
+    run = cluster.removal()
+    run.name_volumes()
+    is_spare = kept_as == "daily"
+    assert ("deletes its older backups of volume a (1)" in cluster.said[0]) == is_spare
+    assert "path /srv has data of db" in cluster.said[-1]
+    run.run("keep", lambda *_: None, lambda _: None)
+    assert (cluster.top / "a").exists() != is_spare
+
+
 def test_a_host_in_no_cluster_is_not_taken_for_a_node_that_is_ready(cluster: Cluster) -> None:
     cluster.membership = {}
     cluster.removal()
