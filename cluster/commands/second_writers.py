@@ -10,6 +10,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from cluster.errors import FailedPrecondition
 from cluster.locality.storage import Storage, slots_of, uses_of
 from cluster.model.ids import ServiceId
@@ -17,7 +19,7 @@ from cluster.model.meta import Meta
 from cluster.model.service import Service, ServiceSpec
 from cluster.model.stack import StackRevision, stack_of
 from cluster.model.task_state import TaskState
-from cluster.model.volume_mounts import has_own_data, is_single, is_temporary, mounts_of
+from cluster.model.volume_mounts import has_own_data, is_temporary, mounts_of
 from cluster.store.state import ClusterState
 from stack.engine_api.host_paths import may_hold_data, normal_path
 from stack.engine_api.rollout_rules import PRUNED
@@ -28,15 +30,15 @@ _COMPARED_SLOTS: Final = 32  # a spec that is not checked yet may ask for any nu
 class SecondWriter(NamedTuple):
     """Storage that both an `old` and a `new` service write to.
 
-    With `is_new` the latter begins to. With `is_single` one of them expects to be alone there,
-    which global services and several replicas on one name do not.
+    With `is_new` the latter begins to. With `is_refused` at least one of them is not global:
+    agents on all nodes often write side by side, as to /var/log.
     """
 
     old: Service
     new: str
     storage: Storage
     is_new: bool
-    is_single: bool
+    is_refused: bool
 
     def __str__(self) -> str:
         """Say it to users."""
@@ -47,25 +49,26 @@ def second_writers(
     state: ClusterState, unnamed: Iterable[Service], specs: Iterable[ServiceSpec]
 ) -> Iterator[SecondWriter]:
     """Yield where services with these specs would write beside one that the files do not name."""
-    writing = [(one, written_by(one)) for one in unnamed if not _has_ended(state, one)]
+    writing = [(one, _written_now(state, one)) for one in unnamed if not _has_ended(state, one)]
     for spec in specs if writing else ():
         present = state.service_by_name(spec.name)
-        known = written_by(present) if present is not None else {}
-        for storage, is_alone in written_by(_with(spec, present)).items():
+        known = written_by(present) if present is not None else ()
+        for storage in sorted(written_by(_with(spec, present))):
             for old, written in writing:
-                if same := next(filter(storage.overlaps, written), None):
+                if any(map(storage.overlaps, written)):
                     is_new = not any(map(storage.overlaps, known))
-                    yield SecondWriter(old, spec.name, storage, is_new, is_alone or written[same])
+                    is_refused = not (spec.is_global and old.spec.is_global)
+                    yield SecondWriter(old, spec.name, storage, is_new, is_refused)
 
 
 def check_second_writers(found: Iterable[SecondWriter], name: str) -> None:
-    """Refuse to let the service of this name begin to write where another one must be alone.
+    """Refuse to let the service of this name begin to write beside an unnamed one.
 
     Raises:
         FailedPrecondition: it would.
     """
     for one in found:
-        if one.new == name and one.is_new and one.is_single:
+        if one.new == name and one.is_new and one.is_refused:
             old = one.old.spec.name
             raise FailedPrecondition(
                 f"service {old}, which the files do not name, still writes to {one.storage}, and "
@@ -87,40 +90,43 @@ def half_renamed(revisions: Sequence[StackRevision], number: int) -> str:
     known = {spec.name: written_by(_with(spec)) for spec in former.services}
     pruned = {name: written for name, written in known.items() if name not in kept}
     for spec in (one for one in revision.services if one.name in kept):
-        for storage in written_by(_with(spec)).keys() - known.get(spec.name, {}).keys():
+        for storage in sorted(written_by(_with(spec)) - known.get(spec.name, set())):
             for old in (one.name for one in revision.services if one.name in pruned):
                 if any(map(storage.overlaps, pruned[old])):
                     return f"services {old} and {spec.name} both write to {storage}"
     return ""
 
 
-def written_by(service: Service) -> dict[Storage, bool]:
-    """Return the lasting storage that a service writes to, and whether it expects to be alone.
+def written_by(service: Service) -> set[Storage]:
+    """Return the lasting storage that a service writes to, or would if it were scaled up.
 
     Beyond what it keeps on a node, that is what all nodes have: network file systems, and paths
-    that are the same everywhere. A service without replicas writes nothing.
+    that are the same everywhere.
     """
-    spec, found = service.spec, {}
-    if spec.mode_name == "replicated" and not spec.replicas:
-        return {}
-    is_one = is_single(spec) and not spec.is_global
+    spec, slots = service.spec, slots_of(service)[:_COMPARED_SLOTS]
+    uses = (use for slot in slots for use in uses_of(service, slot))
+    found = {use.storage for use in uses if use.is_written and use.storage.kind != "temporary"}
     for mount in mounts_of(spec.task_template):
         if mount.read_only or not mount.source or "{{" in mount.source:
             continue
         if mount.type == "bind" and may_hold_data(path := normal_path(mount.source)):
-            found[Storage("path", path, stack_of(spec.labels))] = is_one
+            found.add(Storage("path", path, stack_of(spec.labels)))
         elif mount.type == "volume" and not has_own_data(mount) and not is_temporary(mount):
-            found[Storage("volume", mount.source)] = is_one
-    slots = slots_of(service)[:_COMPARED_SLOTS]
-    for use in (use for slot in slots for use in uses_of(service, slot)):
-        if use.is_written and use.storage.kind != "temporary":
-            found[use.storage] = use.is_binding
+            found.add(Storage("volume", mount.source))
     return found
 
 
 def unnamed_services(state: ClusterState, stack: str, named: Collection[str]) -> list[Service]:
     """Return the services of a stack that have none of these names."""
     return [one for one in state.services.find("stack", stack) if one.spec.name not in named]
+
+
+def _written_now(state: ClusterState, service: Service) -> set[Storage]:
+    """Return what a service writes to, also with tasks that an update has not replaced yet."""
+    tasks = state.tasks_of_service(service.id)
+    templates = {task.spec_version: task.spec for task in tasks if task.is_active}
+    specs = (replace(service.spec, task_template=one) for one in templates.values())
+    return written_by(service).union(*(written_by(_with(spec, service)) for spec in specs))
 
 
 def _has_ended(state: ClusterState, service: Service) -> bool:

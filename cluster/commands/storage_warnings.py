@@ -120,11 +120,13 @@ def _other_writers(
 ) -> Iterator[str]:
     """Name the storage that a service begins to write to, beside one that it may not know of."""
     name, stack = service.spec.name, stack_of(service.spec.labels)
-    known = written_by(former) if former is not None else {}
-    for storage in (one for one in written_by(service) if one not in known):
+    known = written_by(former) if former is not None else set()
+    for storage in sorted(written_by(service) - known):
         for other in storage_map(state).group_of(storage).services:
             is_outside = stack_of(other.spec.labels) != stack
-            is_suspect = is_outside or (not knows_files and _program(other) == _program(service))
+            # Docker's client creates the services of a file one by one: few of them are copies
+            may_replace = former is not None or _program(other) == _program(service)
+            is_suspect = is_outside or (may_replace and not knows_files)
             if is_suspect and other.id != service.id and storage in written_by(other):
                 # a deploy token must not learn the names of others
                 who = "a service of another stack" if is_outside else f"service {other.spec.name}"

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from cluster.commands.services import remove_service
+from cluster.commands.services import remove_service, roll_back_service
 from cluster.commands.stacks import Watch
 from cluster.errors import ClusterError, FailedPrecondition
 from cluster.model.container import Driver, Mount
@@ -21,6 +21,8 @@ ONE_WRITER = pytest.mark.parametrize(
         (volume(), volume(target="/elsewhere"), 1),
         (volume("data-{{.Task.Slot}}"), volume("data-{{.Task.Slot}}"), 3),
         (volume(role="shared"), volume(role="shared"), 2),
+        (volume(), volume(), 0),  # it may be scaled at any time
+        (volume(), volume(), 2),
         (NFS, NFS, 1),
         (bind("/srv/db"), bind("/srv//db/"), 1),
         (bind("/srv/db"), bind("/srv/db/15"), 1),
@@ -75,13 +77,29 @@ def test_the_files_may_name_two_writers() -> None:
     assert shop.names() == {"web", "worker"}
 
 
-@pytest.mark.parametrize("before", [mounting("pg"), mounting("pg", volume(), replicas=0)])
-def test_an_update_cannot_bring_the_second_writer(before: Any) -> None:
+def test_an_update_cannot_bring_the_second_writer() -> None:
     shop = Shop()
     shop.files(mounting("db", volume()))
-    shop.files(before)
+    shop.files(mounting("pg"))
     with pytest.raises(FailedPrecondition):
         shop.files(mounting("pg", volume()))
+
+
+def test_a_task_that_an_update_has_not_replaced_yet_is_a_writer() -> None:
+    shop = Shop()
+    shop.files(mounting("db", volume()))
+    shop.run("db")
+    shop.files(mounting("db", volume("other")))
+    with pytest.raises(FailedPrecondition):
+        shop.files(mounting("pg", volume()))
+
+
+def test_the_rollback_of_one_service_names_the_writer_that_it_joins() -> None:
+    shop = Shop()
+    shop.files(mounting("db", volume()))
+    shop.files(mounting("db"), mounting("pg", volume(), image="other"))
+    [said] = shop(roll_back_service, "db", shop.service("db").meta.version).warnings
+    assert "service db writes to volume data, and so does service pg" in said
 
 
 def test_two_writers_that_run_already_can_be_updated() -> None:
@@ -91,16 +109,15 @@ def test_two_writers_that_run_already_can_be_updated() -> None:
     assert "db and pg both write to volume data, but the files do not name db" in said
 
 
-@pytest.mark.parametrize("many", [{"replicas": 2}, {"mode": ServiceMode(global_=GlobalMode())}])
-def test_services_with_a_volume_on_each_node_get_a_warning(many: dict[str, Any]) -> None:
-    shop = Shop()
-    shop.files(mounting("db", volume(), **many))
-    assert "--prune removes it" in shop.files(mounting("pg", volume(), **many))
+def test_two_global_services_get_a_warning() -> None:
+    shop, mode = Shop(), ServiceMode(global_=GlobalMode())
+    shop.files(mounting("db", volume(), mode=mode))
+    assert "--prune removes it" in shop.files(mounting("pg", volume(), mode=mode))
 
 
 def test_a_service_that_has_ended_is_no_writer() -> None:
     shop = Shop()
-    shop.files(mounting("migrate1", volume()), mounting("off", volume(), replicas=0))
+    shop.files(mounting("migrate1", volume()))
     shop.run("migrate1", TaskState.COMPLETE)
     assert shop.files(mounting("migrate2", volume())) == ""
 
