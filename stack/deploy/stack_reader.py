@@ -21,13 +21,18 @@ from stack.deploy.plan import ObservedStack, Step
 from stack.deploy.progress import is_given_up
 from stack.engine.client import EngineClient
 from stack.engine.payloads import FileKind, Json, Named, Service, Task
-from stack.engine_api.backup_policy import BACKUPS_LABEL
+from stack.engine_api.backup_policy import BACKUPS_LABEL, KEEP_LABEL
 from stack.engine_api.well_known import CONTENT_LABEL, taken_by_local_network
 from stack.errors import EngineError, NotConverged, NotFound, StackError
 from stack.translate.object_names import is_predefined, stack_label
 from stack.translate.stack_spec import StackSpec
 
 _FORBIDDEN = 403
+_BACKUP_KEYS = (
+    (BACKUPS_LABEL, "Copies", "asks for backups, which this cluster does not make"),
+    (KEEP_LABEL, "KeepDays", "has keep_days, which this cluster does not know"),
+)
+"""Labels of mounts, the member of the list of volumes of a leader that knows each, and the lack."""
 
 _Unusable = tuple[str, str, StackError]  # the kind and name of an object, and why
 
@@ -123,17 +128,20 @@ def _volumes(client: EngineClient, wanted: StackSpec) -> list[Json]:
 def _check_backups(client: EngineClient, wanted: StackSpec) -> None:
     """Refuse to deploy where the keys for backups would be stored, but no backup made."""
     containers = (spec["TaskTemplate"]["ContainerSpec"] for spec in wanted.services)
-    for mount in (one for container in containers for one in container.get("Mounts") or ()):
-        if BACKUPS_LABEL in (mount.get("VolumeOptions") or {}).get("Labels", ()):
-            with contextlib.suppress(NotFound):
-                if "Copies" in client.volumes():
-                    return
-            old = (n for n in client.nodes() if (n.get("ManagerStatus") or {}).get("Leader"))
-            leader = next((n["Description"]["Hostname"] for n in old), "the managers")
-            raise StackError(
-                f"volume {mount['Source']} asks for backups, which this cluster does not make:"
-                f" install this release of stackd on {leader}, or leave the key out"
-            )
+    mounts = [one for container in containers for one in container.get("Mounts") or ()]
+    for label, member, lack in _BACKUP_KEYS:
+        having = (m for m in mounts if label in (m.get("VolumeOptions") or {}).get("Labels", ()))
+        if (mount := next(having, None)) is None:
+            continue
+        with contextlib.suppress(NotFound):
+            if member in client.volumes():
+                continue
+        old = (n for n in client.nodes() if (n.get("ManagerStatus") or {}).get("Leader"))
+        leader = next((n["Description"]["Hostname"] for n in old), "the managers")
+        raise StackError(
+            f"volume {mount['Source']} {lack}: install this release of stackd on {leader}, or "
+            "leave the key out"
+        )
 
 
 def _given_up(client: EngineClient, label: str, services: Iterable[Service]) -> frozenset[str]:
