@@ -267,7 +267,7 @@ def test_each_remedy_works_after_a_restore_on_a_surviving_worker(
         said = wait_for(
             remedy, lambda: remedy in (text := stack("cluster doctor", None)) and text, pause_s=2
         )
-        print("DEBUG", said, remedy, stack(remedy.removeprefix("stack ")), sep="\n")
+        stack(remedy.removeprefix("stack "))
         return str(said)
 
     stack(f"cluster init --advertise-addr {cluster.address(OLD_MANAGER)}")
@@ -302,7 +302,6 @@ def test_each_remedy_works_after_a_restore_on_a_surviving_worker(
         restore = f"cluster restore --from {url} --advertise-addr {cluster.address(survivor)}"
         said = laptop(survivor, f"-H {login} {restore}", 1)
         assert "shop" in laptop(survivor, "ls")
-    print("DEBUG", said)
     assert "cluster: fetching the images" in said
     assert "`stack volume use shop_pages h3`" in said
     assert "a TCP port" in said
