@@ -1,9 +1,10 @@
-"""Runs the Raft simulations over many seeds, and prints a line for each failure.
+"""Runs the simulations of Raft or of data over many seeds, and prints each failure.
 
 scripts/simulate --seeds 0..9999             for every seed two groups, and the life of one storage
 scripts/simulate --seeds 17 --members        repeat one, here the group whose members change
 scripts/simulate --seeds 0..999 --store      whole stores with clients, whose histories are judged
 scripts/simulate --seeds 0..23 --hours 1     groups that live for an hour of simulated time each
+scripts/simulate --seeds 0..9999 --data      commands and faults, under which no data may be lost
 """
 
 from __future__ import annotations
@@ -20,12 +21,13 @@ from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
 from cluster.log import log
+from tests.simulation.data_simulation import DataSimulation, scenario_of, story_of
 from tests.simulation.raft_simulation import TICKS_IN_AN_HOUR, Simulation
 from tests.simulation.storage_simulation import StorageSimulation
 from tests.simulation.store_simulation import StoreSimulation
 
 STEPS = 600
-FAMILIES = ("group", "members", "storage", "store")
+FAMILIES = ("group", "members", "storage", "store", "data")
 SILENT = logging.CRITICAL
 
 
@@ -48,6 +50,10 @@ def run(seed: int, family: str, steps: int, hours: float) -> tuple[str, Counter[
                 stores = StoreSimulation(seed)
                 seen = stores.seen
                 stores.play()
+            case "data":
+                data = DataSimulation(scenario_of(seed))
+                seen = data.seen
+                data.play()
             case "storage":
                 StorageSimulation(seed).play()
             case _:
@@ -59,6 +65,8 @@ def run(seed: int, family: str, steps: int, hours: float) -> tuple[str, Counter[
             error = error.exceptions[0]
         place = traceback.extract_tb(error.__traceback__)[-1]
         again = f"scripts/simulate --seeds {seed} --{family}"
+        if family == "data":
+            return f"seed {seed}; again: {again}\n{story_of(scenario_of(seed))}", seen
         again += f" --hours {hours:g}" if hours else f" --steps {steps}"
         where = f"{Path(place.filename).name}:{place.lineno}"
         return f"seed {seed}: {repr(error)[:300]} ({where}); again: {again}", seen
@@ -76,6 +84,7 @@ def main() -> int:
     parser.add_argument("--members", action="store_true", help="only groups whose members change")
     parser.add_argument("--storage", action="store_true", help="only the storage of one member")
     parser.add_argument("--store", action="store_true", help="only stores with clients")
+    parser.add_argument("--data", action="store_true", help="only services with data")
     parser.add_argument("--steps", type=int, default=STEPS, help=f"of a group; {STEPS}")
     parser.add_argument("--hours", type=float, default=0.0, help="simulated time of a group; 0")
     parser.add_argument("--jobs", type=int, default=1, help="processes; 1")
@@ -93,7 +102,7 @@ def main() -> int:
             print(line, flush=True)
         elif options.hours:
             print(f"seed {seed} --{family}: clean", flush=True)
-    if options.hours or options.store:
+    if options.hours or options.store or options.data:
         print(", ".join(f"{total[name]} {name}" for name in sorted(total)))
     cpu_s = sum(os.times()[:4])
     print(f"{len(work)} runs, {failed} failed, {time.monotonic() - begin:.0f} s, CPU {cpu_s:.0f} s")

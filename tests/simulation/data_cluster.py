@@ -1,0 +1,404 @@
+"""The cluster of `data_simulation`: the real ``stack``, API and leader in one thread.
+
+A command runs as it was typed. Its requests go to the real routes, and whenever it waits, the
+leader and the hosts (`data_hosts`) run in virtual time. Only consensus, heartbeats and sockets are
+left out.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import gc
+import io
+from collections import Counter
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, redirect_stderr, redirect_stdout
+from types import SimpleNamespace
+from typing import Any
+from urllib.parse import parse_qsl
+
+from msgspec.structs import replace
+
+from cluster.api.context import RequestContext
+from cluster.api.error_response import JSON, error_response
+from cluster.api.local_node import RestoreRequest
+from cluster.api.request import ApiRequest
+from cluster.api.request_handler import CORE_ROUTES
+from cluster.api.routing import RouteTable
+from cluster.api.versions import NEWEST
+from cluster.control.controller import Controller
+from cluster.daemon import cluster_init
+from cluster.daemon.addresses import NodeAddresses
+from cluster.daemon.feature_list import FEATURES
+from cluster.daemon.leader_duties import all_reconcilers
+from cluster.dispatcher import restarts
+from cluster.dispatcher.dispatcher import _Term
+from cluster.dispatcher.node_status import DOWN_MESSAGE
+from cluster.dispatcher.volume_reports import ReportedVolumes
+from cluster.errors import ClusterError, NotLeader
+from cluster.features.backups.leader import recovery, runs
+from cluster.features.backups.leader.control import BackupControl
+from cluster.features.backups.rules.groups import with_backups
+from cluster.features.volumes.leader import transfers
+from cluster.features.volumes.leader.control import VolumeControl
+from cluster.log import LEVELS, log
+from cluster.model import container_request, hooks, offsite, volume, volume_recovery
+from cluster.model.ids import NodeId, TaskId
+from cluster.model.node import ANNOUNCES_RESTART, ManagerStatus, Node
+from cluster.model.task import Task
+from cluster.model.units import Timestamp
+from cluster.rpc.messages import SessionRequest, TaskStatusUpdate
+from cluster.store.formats import FORMAT_FEATURES
+from cluster.store.state import ClusterState
+from stack.cli.main import run
+from stack.console import command_context
+from stack.console.output import deploy_output
+from stack.deploy.poller import Poller
+from stack.engine.client import EngineClient
+from stack.engine.endpoint import Endpoint
+from tests.compat.memory_node import MemoryNode, counting_ids
+from tests.simulation.data_hosts import Host, HostRequests
+from tests.simulation.data_ledger import Ledger
+from tests.support.builders import make_node
+from tests.support.identities import cluster_object
+from tests.support.memory_store import MemoryStore
+from tests.support.virtual_time import VirtualClock
+
+DOWN_AFTER_S = 4.0
+POLL_S = 2.0
+"""Commands and the leader's loops look so seldom, which makes a seed cheap."""
+
+_ROUTES = RouteTable((*CORE_ROUTES, *(route for one in FEATURES for route in one.routes)))
+_CAPABILITIES = (
+    *FORMAT_FEATURES,
+    *(one.FEATURE for one in (container_request, hooks, offsite, volume, volume_recovery)),
+    volume.BACKUPS_FEATURE,
+    ANNOUNCES_RESTART,
+)
+
+
+class DataCluster:
+    """Hosts, of which the last one is the manager; `running` must surround all use."""
+
+    def __init__(self, stops_s: Mapping[str, float]) -> None:
+        """Make a host for each name, with the time that its containers take to stop."""
+        self.loop = _Loop()
+        self.clock = _Clock(self.loop)
+        self.new_id = counting_ids()
+        self.ledger = Ledger(stops_s)
+        self.seen: Counter[str] = Counter()
+        self.errors: list[BaseException] = []  # that nobody has expected
+        self.on_restored: Callable[[str, str], None] = lambda *_: None  # a volume, and its host
+        self.hosts = {name: Host(self, name, stop_s) for name, stop_s in stops_s.items()}
+        self.manager = list(self.hosts.values())[-1]
+        self.leader: Leader | None = None
+        self._node = _Manager(self)
+        self._use_store(MemoryStore(cluster_object(), *map(self._node_of, self.hosts.values())))
+        parts: Any = {"engine": _Engine(), "events": None, "group": None}
+        self._context = RequestContext(
+            node=self._node, clock=self.clock, new_id=self.new_id, **parts
+        )
+
+    @property
+    def state(self) -> ClusterState:
+        return self.store.view()
+
+    def host_of(self, node_id: NodeId) -> Host | None:
+        return next((one for one in self.hosts.values() if one.node_id == node_id), None)
+
+    @contextmanager
+    def running(self) -> Iterator[None]:
+        """Connect ``stack`` and the clock to this cluster, and run it."""
+        with ExitStack() as stack:
+            for owner, name, value in (
+                (command_context, "new_client", lambda _: _Client(self)),
+                (deploy_output, "time", SimpleNamespace(sleep=self._poll)),
+                (Poller.__new__, "__defaults__", (self.loop.time, self._poll)),
+                (recovery, "LOOK_S", 2 * POLL_S),
+                (runs, "LOOK_EVERY_S", 2 * POLL_S),
+                (transfers, "_POLL_S", POLL_S / 4),
+                (log, "level", LEVELS["error"]),
+                (log, "sink", self._note_logged),
+            ):
+                stack.callback(setattr, owner, name, getattr(owner, name))
+                setattr(owner, name, value)
+            stack.callback(gc.set_threshold, *gc.get_threshold())
+            gc.set_threshold(100_000)
+            stack.callback(self._close)
+            for host in self.hosts.values():
+                self.spawn(host.run())
+            self.elect()
+            self.run_for(0.5)
+            yield
+
+    # -- what a user does --------------------------------------------------------------------
+
+    def type(self, arguments: Sequence[str]) -> tuple[int, str]:
+        """Run ``stack``; return its exit code and what it has printed."""
+        printed = io.StringIO()
+        with redirect_stdout(printed), redirect_stderr(printed):
+            return run(list(arguments)), printed.getvalue()
+
+    def restore(self, backup: ClusterState, host: Host) -> None:
+        """Make a host the only manager of the cluster in a backup."""
+        self.lose_leader()
+        host.power_off()  # it leaves the former cluster
+        host.containers.clear()
+        membership, _, state = cluster_init.restore_cluster(
+            backup,
+            RestoreRequest(passphrase="", keep_root=True),
+            NodeAddresses("0.0.0.0:2377", "10.0.0.1", "10.0.0.1:2377"),
+            self.clock,
+            self.new_id,
+            FEATURES,
+        )
+        for one in self.hosts.values():
+            one.has_reported = False
+        host.node_id, self.manager = membership.node_id, host
+        store = MemoryStore()
+        store._committed = store._head = state
+        self._use_store(store)
+        self.elect()
+
+    def join(self, host: Host) -> None:
+        """Let a host that is in no cluster join as a new node, with what its disk has."""
+        host.containers.clear()
+        host.node_id = NodeId(self.new_id())
+        node = make_node(host.node_id, state="unknown")
+        self.store.put(replace(node, description=None))
+        host.is_gone, host.is_connected = False, True
+        host.wake.set()
+
+    # -- what happens ------------------------------------------------------------------------
+
+    def run_for(self, seconds: float) -> None:
+        self.loop.call_later(seconds, self.loop.stop)
+        self.loop.run_forever()
+
+    def cut(self, host: Host) -> None:
+        host.is_connected = False
+        host.lose_session()
+        if self.leader is not None:
+            self.leader.expect(host.node_id)
+
+    def lose_leader(self) -> None:
+        leader, self.leader = self.leader, None
+        self.store.is_leader = False
+        for host in self.hosts.values():
+            host.lose_session()
+        for task in leader.tasks if leader is not None else ():
+            task.cancel()
+
+    def elect(self) -> None:
+        if self.leader is None:
+            self.store.is_leader = True
+            self.leader = Leader(self)
+
+    def spawn(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+        task = self.loop.create_task(work)
+        task.add_done_callback(self._note_end)
+        return task
+
+    # -- the API -----------------------------------------------------------------------------
+
+    def answer(self, method: str, target: str, body: bytes, headers: Mapping[str, str]) -> Any:
+        """Return the response of the route for a request."""
+        path, _, query = target.partition("?")
+        http: Any = SimpleNamespace(
+            method=method,
+            rel_url=SimpleNamespace(raw_path=path),
+            raw_path=target,
+            query=dict(parse_qsl(query, keep_blank_values=True)),
+            headers=headers,
+        )
+        request = ApiRequest(http, NEWEST)
+        request.replace_body(body)
+        match = _ROUTES.find(method, request.path)
+        assert match is not None, f"no route for {method} {target}"
+        route, request.parameters = match
+        context = self._context.for_request(self._context.caller, route.action(request.query))
+        try:
+            self._node.leading()
+            return self.loop.run_until_complete(route.handler(context, request))
+        except ClusterError as error:
+            return error_response(error)
+
+    def _poll(self, seconds: float) -> None:
+        self.run_for(max(seconds, POLL_S))
+
+    def _use_store(self, store: MemoryStore) -> None:
+        self.store = self._node.memory = store
+        store.clock = self.clock
+        self._node.store()  # gives it the features' checks
+
+    def _node_of(self, host: Host) -> Node:
+        role = "manager" if host is self.manager else "worker"
+        node = make_node(host.node_id, hostname=host.name, role=role, features=_CAPABILITIES)
+        status = ManagerStatus(raft_id=1, addr="10.0.0.1:2377") if host is self.manager else None
+        return replace(node, manager_status=status)
+
+    def _note_end(self, task: asyncio.Task[Any]) -> None:
+        error = None if task.cancelled() else task.exception()
+        if isinstance(error, BaseExceptionGroup):
+            error = error.split(NotLeader)[1]
+        if error is not None and not isinstance(error, NotLeader):
+            self.errors.append(error)
+
+    def _note_logged(self, level: str, event: str, fields: Mapping[str, object]) -> None:
+        self.errors.append(AssertionError(f"{level}: {event}: {fields.get('exception', fields)}"))
+
+    def _close(self) -> None:
+        self.lose_leader()
+        while tasks := asyncio.all_tasks(self.loop):
+            for task in tasks:
+                task.cancel()
+            self.run_for(1)
+        self.loop.run_until_complete(self.loop.shutdown_asyncgens())
+        self.loop.close()
+
+
+class Leader:
+    """The duties of one term."""
+
+    def __init__(self, cluster: DataCluster) -> None:
+        store, clock, new_id = cluster.store, cluster.clock, cluster.new_id
+        requests = HostRequests(cluster)
+        self._cluster = cluster
+        self.store = store
+        self._term = _Term(store, store.view(), clock, lambda: 0.5, new_id, restarts.never_responds)
+        self.reports = ReportedVolumes(store)
+        self.reports.additions.append(lambda state, node, r: with_backups(state, node, r.backups))
+        volumes = VolumeControl(store, requests, clock, new_id)
+        backups = BackupControl(store, requests, volumes, clock, new_id)
+        self.parts = {VolumeControl: volumes, BackupControl: backups}
+        self.recovery = backups.recovery
+        controller = Controller(store, all_reconcilers(FEATURES), clock, new_id)
+        duties = (self._dispatch(), self._term.statuses.run(), controller.run(), volumes.run())
+        self.tasks = [cluster.spawn(duty) for duty in duties]
+
+    async def register(self, host: Host, running: Iterable[TaskId]) -> None:
+        request = SessionRequest(description=_description(host.name), running=frozenset(running))
+        await self._term.register(host.node_id, request)
+
+    async def write_statuses(self, updates: Sequence[TaskStatusUpdate]) -> None:
+        await self._term.statuses.write(updates)
+
+    def expect(self, node_id: NodeId) -> None:
+        """Mark a node down unless it registers in time."""
+
+        async def wait() -> None:
+            await asyncio.sleep(DOWN_AFTER_S)
+            host = self._cluster.host_of(node_id)
+            if host is None or not host.is_connected:
+                await self._term.mark_down([node_id], DOWN_MESSAGE)
+
+        self.tasks.append(self._cluster.spawn(wait()))
+
+    async def _dispatch(self) -> None:
+        async with self.store.subscribe() as feed:
+            await self._term.begin()
+            for node in self.store.view().nodes:
+                host = self._cluster.host_of(node.id)
+                if host is not None and host.is_connected:
+                    host.wake.set()
+                elif node.status.state != "down":
+                    self.expect(node.id)
+            async for committed in feed:
+                for change in committed.changes:
+                    if isinstance(task := change.item, Task) and task.node_id:
+                        host = self._cluster.host_of(task.node_id)
+                        if host is not None and host.needs(change):
+                            host.wake.set()
+
+
+@functools.cache
+def _description(hostname: str) -> Any:
+    return make_node(hostname, features=_CAPABILITIES).description
+
+
+class _Manager(MemoryNode):
+    def __init__(self, cluster: DataCluster) -> None:
+        super().__init__()
+        self._cluster = cluster
+
+    def leading(self) -> Leader:
+        if self._cluster.leader is None:
+            raise NotLeader("the cluster has no leader")
+        return self._cluster.leader
+
+    def part(self, kind: type) -> Any:
+        return self.leading().parts[kind]
+
+    leading_part = part
+
+    def pushed_images(self, name: str) -> tuple[()]:
+        return ()
+
+
+class _Engine:
+    """The manager's engine, which has no networks of its own."""
+
+    async def version(self) -> dict[str, Any]:
+        return {"Version": "28.0.0", "ApiVersion": str(NEWEST), "Components": []}
+
+    async def newest_version(self) -> object:
+        return NEWEST
+
+    async def path_for(self, path: str) -> str:
+        return path
+
+    async def request(self, method: str, path: str) -> Any:
+        is_list = path.partition("?")[0].endswith("/networks")
+        return SimpleNamespace(status=200 if is_list else 404, json=list)
+
+
+class _Client(EngineClient):
+    def __init__(self, cluster: DataCluster) -> None:
+        super().__init__(Endpoint("unix", "simulated"))
+        self._cluster = cluster
+        self._prefix = f"/v{NEWEST}"
+
+    def now_s(self) -> float:
+        return self._cluster.clock.now() / 1e9
+
+    def _send(
+        self, method: str, target: str, payload: bytes | None, headers: Mapping[str, str]
+    ) -> tuple[Any, bytes]:
+        response = self._cluster.answer(method, target, payload or b"", headers)
+        head = SimpleNamespace(status=response.status, headers={"content-type": JSON})
+        return head, response.body or b""
+
+
+class _Clock(VirtualClock):
+    def __init__(self, loop: _Loop) -> None:
+        self._loop = loop
+
+    def now(self) -> Timestamp:
+        return self.now_at(self._loop.now_s)
+
+    def monotonic_s(self) -> float:
+        return self._loop.now_s
+
+
+class _Loop(asyncio.BaseEventLoop):
+    """Skips to the next timer; it has no sockets, so a turn needs no system call."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.now_s = 0.0
+        self._selector = self
+
+    def time(self) -> float:
+        return self.now_s
+
+    def select(self, timeout: float | None) -> tuple[()]:
+        assert timeout is not None, "all tasks wait, and there is no timer"
+        self.now_s += timeout
+        return ()
+
+    def _process_events(self, events: object) -> None:
+        pass
+
+    def _write_to_self(self) -> None:
+        pass

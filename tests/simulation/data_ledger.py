@@ -1,0 +1,176 @@
+"""Knows where the newest data is, and judges the three invariants of `data_simulation`.
+
+It imports nothing of the product and reads no home. It only sees what happens on the disks of the
+hosts, and what the user has asked for. The content of a volume, a path or a backup is the set of
+the writes that it has received, so "is older" means "lacks a write".
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from itertools import count
+
+Content = frozenset[int]
+EMPTY: Content = frozenset()
+
+OLDER_DATA = "a task has empty or older storage"
+SECOND_WRITER = "storage has a second writer"
+LAST_COPY = "the only data or the last good backup is removed"
+
+
+class Violation(AssertionError):
+    """An invariant does not hold; `invariant` is one of the three texts above."""
+
+    def __init__(self, invariant: str, details: str) -> None:
+        super().__init__(f"{invariant}: {details}")
+        self.invariant = invariant
+
+
+@dataclass
+class Disk:
+    """What a host stores; a name that begins with a slash is a path."""
+
+    data: dict[str, Content] = field(default_factory=dict)
+    backups: dict[tuple[str, str], Content] = field(default_factory=dict)  # by volume and run
+
+
+@dataclass(eq=False)
+class Use:
+    """A container's mount of a volume or a path.
+
+    Attributes:
+        role: what the service is in its compose file; a rename keeps that.
+        is_single: the file means one storage of this name, and not one on each node.
+    """
+
+    name: str
+    host: str
+    task: str
+    role: str
+    service_id: str
+    slot: int
+    is_written: bool
+    is_shared: bool
+    is_single: bool
+
+
+class Ledger:
+    """The newest content of each storage, and the losses that the user has accepted."""
+
+    def __init__(self, hosts: Iterable[str]) -> None:
+        self.disks = {host: Disk() for host in hosts}
+        self.newest: defaultdict[str, Content] = defaultdict(frozenset)
+        self.violations: list[Violation] = []
+        self.may_remove: set[str] = set()  # storage whose loss the present command names
+        self.may_drop: set[str] = set()  # the same for backups
+        self._running: list[Use] = []
+        self._accepted: defaultdict[str, dict[str, bool]] = defaultdict(dict)  # host: by a user
+        self._given_up: defaultdict[str, set[str]] = defaultdict(set)  # hosts
+        self._writes = count(1)
+
+    def holders(self, name: str) -> list[str]:
+        """Return the hosts that have the newest data of some storage; none if it has no data."""
+        return [host for host in self.disks if self.newest[name] and self._is_newest(name, host)]
+
+    # -- containers --------------------------------------------------------------------------
+
+    def start(self, use: Use, *, is_wanted: bool) -> None:
+        """Judge a container that starts, which the managers may have given up meanwhile."""
+        for other in self._running:
+            if other.name == use.name and other.host == use.host and _excludes(use, other):
+                text = f"{use.task} starts on {use.name} of {use.host} beside {other.task}"
+                self._fail(SECOND_WRITER, text)
+        self._running.append(use)
+        if is_wanted:
+            self.check(use)
+
+    def check(self, use: Use) -> None:
+        """Judge a container that runs as the managers want it."""
+        name, host = use.name, use.host
+        if not use.is_single:
+            return
+        if host in self._accepted[name]:
+            for other in () if self._accepted[name][host] else self._running:
+                if other.name == name and other.host != host and other.is_written:
+                    text = f"{other.task} still writes to {name} on {other.host} after a failover"
+                    self._fail(SECOND_WRITER, text)
+            self.newest[name] = self.disks[host].data.get(name, EMPTY)
+            self._given_up[name] = set(self.disks) - {host}
+            self._accepted[name].clear()
+        elif self._is_newest(name, host):
+            self._given_up[name].discard(host)
+            self._accepted[name].clear()  # the service has gone on without that
+        else:
+            has = "an older" if self.disks[host].data.get(name) else "an empty"
+            where = ", ".join(self.holders(name)) or "no host"
+            text = f"{use.task} runs on {has} {name} on {host}; the newest is on {where}"
+            self._fail(OLDER_DATA, text)
+
+    def write(self, use: Use) -> None:
+        """Let a container write; that is the newest data if it continues the newest data."""
+        name, data = use.name, self.disks[use.host].data
+        if not use.is_written:
+            return
+        counts = use.is_single and use.host not in self._given_up[name]
+        is_newest, number = self._is_newest(name, use.host), next(self._writes)
+        data[name] = data.get(name, EMPTY) | {number}
+        if counts and is_newest:
+            self.newest[name] |= {number}
+
+    def stop(self, use: Use) -> None:
+        self._running.remove(use)
+
+    # -- what replaces and removes data ------------------------------------------------------
+
+    def accept(self, name: str, host: str, *, by_user: bool = True) -> None:
+        """Note that services may go on with what a host has: a user or the file has said so."""
+        self._accepted[name][host] = by_user
+
+    def moved(self, name: str, source: str, target: str) -> None:
+        """Note that a host has received the data of another one."""
+        if source in self._accepted[name]:
+            self._accepted[name][target] = self._accepted[name][source]
+        if source not in self._given_up[name]:
+            self._given_up[name].discard(target)
+
+    def forget(self, name: str) -> None:
+        """Note that a user has given up the data, or that the cluster cannot know of it."""
+        self._given_up[name] |= set(self.holders(name))
+        self.newest[name] = EMPTY
+
+    def remove(self, name: str, host: str, how: str) -> None:
+        """Judge that a host loses the content of a volume."""
+        holders, accepted = self.holders(name), self._accepted[name]
+        if name in self.may_remove and (host in holders or host in accepted):
+            self.forget(name)
+        elif holders == [host] and not accepted.keys() - {host}:
+            self._fail(LAST_COPY, f"{name} on {host} is {how}, and no other host has its data")
+        self.disks[host].data.pop(name, None)
+
+    def drop_backup(self, name: str, run: str, host: str) -> None:
+        """Judge that a host loses a backup: another one must have what it has of the data."""
+        good = self.disks[host].backups.pop((name, run), EMPTY) & self.newest[name]
+        if good and name not in self.may_drop and not self._accepted[name]:
+            kept = (c for d in self.disks.values() for (n, _), c in d.backups.items() if n == name)
+            if not any(good <= content for content in kept):
+                self._fail(LAST_COPY, f"the best backup of {name}, on {host}, is removed")
+
+    def _is_newest(self, name: str, host: str) -> bool:
+        return self.newest[name] <= self.disks[host].data.get(name, EMPTY)
+
+    def _fail(self, invariant: str, details: str) -> None:
+        self.violations.append(Violation(invariant, details))
+
+
+def _excludes(one: Use, other: Use) -> bool:
+    """Whether two containers are writers that no compose file names together.
+
+    Several replicas on one name write beside each other anyway, as in Docker Swarm.
+    """
+    if not (one.is_written and other.is_written) or one.role != other.role:
+        return False
+    if one.service_id != other.service_id:
+        return one.is_single or other.is_single
+    return one.slot == other.slot and one.is_single and not one.is_shared

@@ -1,0 +1,163 @@
+"""No sequence of commands and faults loses data in silence, and the simulation finds former bugs."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+from itertools import count, islice
+from typing import NamedTuple
+
+import pytest
+from msgspec.structs import replace
+
+from cluster.commands import stacks
+from cluster.features.backups.rules import failover, lost_volumes
+from cluster.locality import storage
+from cluster.locality.task_places import TaskPlaces
+from cluster.orchestrator import restored_state
+from cluster.scheduler import schedule
+from cluster.store.change import Updated
+from cluster.store.state import ClusterState
+from tests.simulation.data_ledger import LAST_COPY, OLDER_DATA, SECOND_WRITER, Violation
+from tests.simulation.data_simulation import (
+    DataSimulation,
+    Scenario,
+    Step,
+    failure_of,
+    scenario_of,
+    story_of,
+)
+from tests.support.random_cases import cases
+
+SEEDS = cases(800)
+BUDGET = 200
+
+MUST_HAPPEN = (
+    "starts",
+    "deploy",
+    "rollback",
+    "rm",
+    "service scale",
+    "node drain",
+    "volume move",
+    "volume use",
+    "backup restore",
+    "failovers",
+    "joins",
+    "restores of the cluster",
+    "steps publish",
+    "steps drop",
+    "steps remove",
+    "steps aside",
+)
+
+
+def test_no_data_is_lost_in_silence(only_seed: int | None) -> None:
+    seen: Counter[str] = Counter()
+    for seed in range(SEEDS) if only_seed is None else [only_seed]:
+        simulation = DataSimulation(scenario_of(seed))
+        try:
+            simulation.play()
+        except Exception as error:
+            error.add_note(story_of(scenario_of(seed)))
+            error.add_note(f"repeat it with: scripts/simulate --seeds {seed} --data")
+            raise
+        seen += simulation.seen
+    assert only_seed is not None or [name for name in MUST_HAPPEN if not seen[name]] == []
+
+
+def test_a_seed_always_plays_the_same() -> None:
+    first, second = (DataSimulation(scenario_of(1)) for _ in range(2))
+    first.play()
+    second.play()
+    assert (first.story, first.seen) == (second.story, second.seen)
+
+
+# Bugs that releases have had: each function takes the fix out.
+
+
+def a_renamed_service_runs_beside_the_old_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(stacks, "second_writers", lambda *_, **__: iter(()))
+
+
+def a_bind_mount_keeps_no_task(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(storage, "may_hold_data", lambda _: False)
+
+
+def scaling_back_keeps_any_task(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(TaskPlaces, "is_misplaced", lambda *_: False)
+
+
+def a_restored_cluster_believes_its_homes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(restored_state, "_in_doubt", lambda home: home)
+
+
+def a_home_waits_for_a_report(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(schedule, "with_claims", lambda *_: None)
+
+
+def a_drained_node_fails_over(monkeypatch: pytest.MonkeyPatch) -> None:
+    def stops_after_s(state: ClusterState, name: str) -> int:
+        active = (replace(n, spec=replace(n.spec, availability="active")) for n in state.nodes)
+        return lost_volumes.stops_after_s(state.preview(map(Updated, active), 1), name)
+
+    monkeypatch.setattr(failover, "stops_after_s", stops_after_s)
+    monkeypatch.setattr(lost_volumes, "_stopped", lambda _: [])
+
+
+def a_failover_leaves_other_storage_behind(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(lost_volumes, "_left_behind", lambda *_: iter(()))
+    monkeypatch.setattr(failover, "check_target", lambda *_: None)
+
+
+class Bug(NamedTuple):
+    """A former bug, the invariant that it breaks, and the steps and mounts that it needs.
+
+    The search leaves other seeds out, and begins with the `first` one that has shown it.
+    """
+
+    put_in: Callable[[pytest.MonkeyPatch], None]
+    invariant: str
+    needs: str
+    first: int = 0
+
+    def scenarios(self) -> Iterator[tuple[int, Scenario]]:
+        for seed in count(self.first):
+            scenario = scenario_of(seed)
+            has = {step.kind for step in scenario.steps}.union(*scenario.project.values())
+            if has.issuperset(self.needs.split()):
+                yield seed, scenario
+
+
+BUGS = (
+    Bug(a_renamed_service_runs_beside_the_old_one, SECOND_WRITER, "rename_service saved", 12),
+    Bug(a_bind_mount_keeps_no_task, OLDER_DATA, "/srv/db", 3),
+    Bug(scaling_back_keeps_any_task, OLDER_DATA, "scale lose_node", 126),
+    Bug(a_restored_cluster_believes_its_homes, OLDER_DATA, "move restore_cluster", 249),
+    Bug(a_home_waits_for_a_report, OLDER_DATA, "lose_node", 295),
+    Bug(a_drained_node_fails_over, OLDER_DATA, "reboot fenced", 773),
+    Bug(a_failover_leaves_other_storage_behind, LAST_COPY, "long_outage fenced plain", 263),
+)
+
+
+@pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.put_in.__name__)
+def test_the_simulation_finds_a_former_bug(bug: Bug) -> None:
+    for seed, scenario in islice(bug.scenarios(), BUDGET):
+        with pytest.MonkeyPatch.context() as monkeypatch:
+            bug.put_in(monkeypatch)
+            error = failure_of(scenario)
+        is_found = isinstance(error, Violation) and error.invariant == bug.invariant
+        if is_found and failure_of(scenario) is None:
+            print(f"found with seed {seed}: {error}")
+            return
+    pytest.fail(f"not found in {BUDGET} seeds")
+
+
+def test_a_failure_is_told_in_few_steps(monkeypatch: pytest.MonkeyPatch) -> None:
+    a_renamed_service_runs_beside_the_old_one(monkeypatch)
+    kinds = ("update", "lose_leader", "update", "rename_service", "prune")
+    scenario = Scenario({"db": ("plain",)}, tuple(Step(kind, 1) for kind in kinds))
+    first, renamed, failure = story_of(scenario).splitlines()
+    assert "stack deploy -d s  # 1 x db v1 with plain" in first
+    assert "1 x db2 v1 with plain" in renamed
+    assert failure.endswith(f"{SECOND_WRITER}: s_db2.1 starts on s_plain of h1 beside s_db.1")
