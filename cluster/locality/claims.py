@@ -1,8 +1,9 @@
 """Records the node of a task's storage in the same step in which the task gets that node.
 
 A task may write from then on, and its node may be lost before it reports anything. So the scheduler
-claims the node for each volume and path that has none yet. The claim is taken back only when the
-node reports that the task has ended without having run, and nothing else has used the storage.
+claims the node for each volume and path that has none yet, and so does the orchestrator when one of
+several replicas remains. The claim is taken back only when the node reports that the task has ended
+without having run, and nothing else has used the storage.
 """
 
 from __future__ import annotations
@@ -23,11 +24,14 @@ from cluster.locality.paths import (
     path_homes,
     path_of,
 )
-from cluster.locality.storage import Storage, mounted_by, storage_map
+from cluster.locality.restored import doubt_about
+from cluster.locality.storage import Storage, mounted_by
 from cluster.locality.task_places import TaskPlaces
 from cluster.model.cluster import Cluster
 from cluster.model.service import Service, ServiceSpec
 from cluster.model.task import Task, TaskStatus
+from cluster.model.task_state import TaskState
+from cluster.model.units import Timestamp
 from cluster.model.volume import PathHome, VolumeHome
 from cluster.store.formats import can_use_format
 from cluster.store.state import ClusterState
@@ -36,6 +40,8 @@ from cluster.store.transaction import Transaction
 PATHS_FORMAT: Final = 3
 MOST_PATH_HOMES: Final = 5000
 """Beyond these, the oldest records of services that no longer exist are forgotten."""
+
+_Needs = Sequence[tuple[Task, Storage]]
 
 
 def with_claims(state: ClusterState, placed: Sequence[Task], places: TaskPlaces) -> Cluster | None:
@@ -49,17 +55,15 @@ def with_claims(state: ClusterState, placed: Sequence[Task], places: TaskPlaces)
                 former_nodes = tuple(one for one in home.former_nodes if one != task.node_id)
                 volumes[storage.name] = replace(home, former_nodes=former_nodes)
     needs = [(task, storage) for task in placed for storage in places.needs_of(task)]
-    for task, storage in needs if needs and has_homes(state) else ():
-        node = state.node(task.node_id)
-        if node and storage.kind == "volume" and _may_claim_volume(state, storage, task):
-            may_create = node.id not in places.volumes.reported_on(storage.name)
-            volumes[storage.name] = VolumeHome(
-                node_id=node.id, node_name=node.shown_name, may_create=may_create
-            )
-    cluster = _with_paths(state, needs)
-    if cluster is not None and volumes:
-        return replace(cluster, volume_homes=dict(sorted({**homes_of(state), **volumes}.items())))
-    return cluster if cluster is not state.cluster else None
+    return _with_homes(state, needs, places, volumes)
+
+
+def with_remaining(state: ClusterState, service: Service, tasks: Iterable[Task]) -> Cluster | None:
+    """Return the cluster with the claims of the one slot that remains of several, if any."""
+    places = TaskPlaces(state, Timestamp(0))
+    needs = _needs_of_last(places, service, tasks)
+    sure = [(task, one) for task, one in needs if doubt_about(state, one.name) is None]
+    return _with_homes(state, sure, places, {})
 
 
 def remember_paths(tx: Transaction, service: Service, then: ServiceSpec | None = None) -> None:
@@ -70,15 +74,9 @@ def remember_paths(tx: Transaction, service: Service, then: ServiceSpec | None =
     """
     if then is not None:
         service = replace(service, spec=replace(service.spec, labels=then.labels))
-    state = tx.state
-    ran = (task for task in state.tasks_of_service(service.id) if has_run(task) or task.is_active)
-    needs = [
-        (task, storage)
-        for task in sorted(ran, key=lambda one: (one.is_wanted, one.running_since))
-        if task.node_id and any(storage.kind == "path" for storage, _ in mounted_by(task))
-        for storage in sorted(storage_map(state).needs_of_task(task, service))
-    ]
-    if needs and (cluster := _with_paths(state, needs)) is not None:
+    tasks = tx.state.tasks_of_service(service.id)
+    needs = _needs_of_last(TaskPlaces(tx.state, tx.now), service, tasks)
+    if needs and (cluster := _with_paths(tx.state, needs)) is not None:
         tx.update(cluster)
 
 
@@ -106,13 +104,41 @@ def observe(tx: Transaction, task: Task, status: TaskStatus) -> None:
         tx.update(replace(cluster, volume_homes=homes, path_homes=kept))
 
 
+def _needs_of_last(places: TaskPlaces, service: Service, tasks: Iterable[Task]) -> _Needs:
+    """Return the storage that tasks have used on their nodes, that of the last task at the end."""
+    return [
+        (task, storage)
+        for task in sorted(tasks, key=lambda one: (one.is_active, one.running_since))
+        if task.node_id and task.desired_state < TaskState.REMOVE
+        for storage in sorted(places.storages.needs_of_task(task, service))
+        if (task.is_active or has_run(task)) and not places.is_misplaced(task)
+    ]
+
+
+def _with_homes(
+    state: ClusterState, needs: _Needs, places: TaskPlaces, volumes: dict[str, VolumeHome]
+) -> Cluster | None:
+    """Return the cluster with the missing homes and with `volumes`; None if there are none."""
+    for task, storage in needs if needs and has_homes(state) else ():
+        node = state.node(task.node_id)
+        if node and storage.kind == "volume" and _may_claim_volume(state, storage, task):
+            may_create = node.id not in places.volumes.reported_on(storage.name)
+            volumes[storage.name] = VolumeHome(
+                node_id=node.id, node_name=node.shown_name, may_create=may_create
+            )
+    cluster = _with_paths(state, needs)
+    if cluster is not None and volumes:
+        return replace(cluster, volume_homes=dict(sorted({**homes_of(state), **volumes}.items())))
+    return cluster if cluster is not state.cluster else None
+
+
 def _may_claim_volume(state: ClusterState, volume: Storage, task: Task) -> bool:
     """Whether a volume has no home, and is not one of services that each have data of their own."""
     others = other_users(state, volume, state.service(task.service_id))
     return volume.name not in homes_of(state) and all(t.node_id == task.node_id for t in others)
 
 
-def _with_paths(state: ClusterState, needs: Iterable[tuple[Task, Storage]]) -> Cluster | None:
+def _with_paths(state: ClusterState, needs: _Needs) -> Cluster | None:
     """Return the cluster with records for those paths that have none; the last task counts."""
     new: dict[tuple[str, Storage], PathHome] = {}
     for task, path in needs:

@@ -3,8 +3,8 @@
 Nodes do not report paths, so the cluster goes by where tasks ran. A task may run only:
 
 1. on the node that is recorded for its service and the path (`claims`);
-2. without a record, where its slot ran last with the path;
-3. otherwise where other services of its stack have the path, such as one that it replaces;
+2. otherwise on one that is recorded for other services of its stack, such as one that it replaces;
+3. without records, where its slot ran last with the path, or else where those services did;
 4. if there are none, anywhere.
 
 Two kinds of paths keep no task: those on a network file system, and those of a service that an
@@ -14,7 +14,7 @@ earlier release has stored, until it or another service with the path is changed
 from __future__ import annotations
 
 import functools
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from shlex import quote
 
 from cluster.locality.place import Place, condition_of
@@ -73,14 +73,11 @@ def nodes_of_path(state: ClusterState, path: Storage, task: Task) -> dict[NodeId
     if service is None or not binds(state, path, service):
         return {}
     own = [one for one in homes if one.service == task.service_name]
-    last = last_run_with(state, path, task) if not own else None
-    found: dict[NodeId, str]
-    if last is not None:
-        found = {last.node_id: last.node_id}
-    else:
-        found = {one.node_id: one.node_name for one in own or homes}
-        if not found:
-            found = {one.node_id: one.node_id for one in other_users(state, path, service)}
+    found = {one.node_id: one.node_name for one in own or homes}
+    if not own and not (homes and service.follows_storage):
+        last = last_run_with(state, path, task)
+        ran = [last] if last is not None else _last_runs_of_others(state, path, service)
+        found = {one.node_id: str(one.node_id) for one in ran} or found
     for node_id in found:
         if (node := state.node(node_id)) is not None:
             found[node_id] = node.shown_name
@@ -90,9 +87,8 @@ def nodes_of_path(state: ClusterState, path: Storage, task: Task) -> dict[NodeId
 
 def last_run_with(state: ClusterState, path: Storage, task: Task) -> Task | None:
     """Return the task that ran last with a path, among those that a task is the successor of."""
-    own = (one for one in state.tasks_of_service(task.service_id) if one.slot == task.slot)
-    ran = (one for one in own if has_used(one, path))
-    return max(ran, key=lambda one: (one.running_since, one.meta.created_at, one.id), default=None)
+    own = state.tasks_of_service(task.service_id)
+    return _last((one for one in own if one.slot == task.slot), path)
 
 
 def has_used(task: Task, storage: Storage) -> bool:
@@ -123,6 +119,16 @@ def is_on_network(state: ClusterState, node_id: NodeId, path: Storage) -> bool:
     node = state.node(node_id)
     mounts = node.description.network_mounts if node and node.description else ()
     return any(is_within(path.name, mount) for mount in mounts)
+
+
+def _last_runs_of_others(state: ClusterState, path: Storage, service: Service) -> list[Task]:
+    others = (one for one in storage_map(state).group_of(path).services if one.id != service.id)
+    return [task for one in others if (task := _last(state.tasks_of_service(one.id), path))]
+
+
+def _last(tasks: Iterable[Task], path: Storage) -> Task | None:
+    ran = (one for one in tasks if has_used(one, path))
+    return max(ran, key=lambda one: (one.running_since, one.meta.created_at, one.id), default=None)
 
 
 @functools.lru_cache(maxsize=2)

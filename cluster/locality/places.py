@@ -33,10 +33,8 @@ from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.model.volume import FEATURE, VolumeHold, VolumeHome
 from cluster.model.volume_mounts import (
-    is_bound,
     is_shared,
     volumes_of,
-    volumes_of_service,
 )
 from cluster.store.state import ClusterState, carried_key
 from cluster.store.table import Table
@@ -60,10 +58,6 @@ class VolumePlaces:
         uses = uses_of(service, task.slot, task.spec) if service is not None else ()
         bound = (use.storage for use in uses if use.is_binding)
         return tuple(one.name for one in bound if one.kind == "volume" and self._is_own(one.name))
-
-    def is_bound(self, service: Service) -> bool:
-        """Whether volumes bind the tasks of a service, as far as their names are known."""
-        return is_bound(service) and any(map(self._is_own, volumes_of_service(service)))
 
     def has_one_writer(self, service: Service) -> bool:
         """Whether a service has storage that its old and new tasks must not use at one time."""

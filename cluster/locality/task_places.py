@@ -9,6 +9,7 @@ whole restricts nothing, so services that ran apart before go on.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import cached_property
 
 from cluster.locality.paths import (
     binds,
@@ -20,7 +21,7 @@ from cluster.locality.paths import (
 )
 from cluster.locality.place import Place, common_place, condition_of
 from cluster.locality.places import VolumePlaces, suits
-from cluster.locality.storage import Storage, StorageGroup, storage_map
+from cluster.locality.storage import Storage, StorageGroup, StorageMap, storage_map
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.task import Task
@@ -42,17 +43,22 @@ class TaskPlaces:
         self._placed: dict[Storage, NodeId] = {}
         self._suited: dict[frozenset[Storage], list[Node]] = {}  # by group
 
+    @cached_property
+    def storages(self) -> StorageMap:
+        """The storage of all services."""
+        return storage_map(self._state)
+
     def needs_of(self, task: Task) -> list[Storage]:
         """Return the storage that must be on the node of a task, sorted."""
         state, service = self._state, self._state.service(task.service_id)
         if service is None or not all_mounts(task.spec):
             return []
-        needs = storage_map(state).needs_of_task(task, service)
+        needs = self.storages.needs_of_task(task, service)
         return sorted(one for one in needs if one.kind != "path" or binds(state, one, service))
 
     def group_of(self, task: Task) -> StorageGroup | None:
         """Return the group of a task, if that has other services."""
-        groups = (storage_map(self._state).group_of(one) for one in self.needs_of(task))
+        groups = (self.storages.group_of(one) for one in self.needs_of(task))
         return next((group for group in groups if len(group.services) > 1), None)
 
     def note(self, task: Task) -> None:
@@ -94,7 +100,7 @@ class TaskPlaces:
                 nodes = nodes_of_path(self._state, storage, task)
                 if nodes and task.node_id not in nodes:
                     return True
-            elif self._must_follow(task, storage_map(self._state).group_of(storage)):
+            elif self._must_follow(task, self.storages.group_of(storage)):
                 return True
         return False
 

@@ -21,7 +21,7 @@ from cluster.model.service import Service
 from cluster.model.task import Task
 from cluster.model.units import Timestamp
 from cluster.store.state import ClusterState
-from stack.engine_api.backup_policy import BACKUPS_LABEL, policy_in
+from stack.engine_api.backup_policy import BACKUPS_LABEL, POLICY_LABELS, policy_in
 from stack.engine_api.extensions import dependencies_of
 
 
@@ -124,7 +124,7 @@ def _without_empty(value: Any) -> Any:
     match value:
         case dict():
             named = {"SecretID": "SecretName", "ConfigID": "ConfigName"}
-            names = {name for key, name in named.items() if value.get(key)} | {BACKUPS_LABEL}
+            names = {name for key, name in named.items() if value.get(key)} | POLICY_LABELS
             kept = {k: _without_empty(member) for k, member in value.items() if k not in names}
             if BACKUPS_LABEL in value:
                 with contextlib.suppress(msgspec.DecodeError):  # no mount's label

@@ -11,6 +11,7 @@ from itertools import count, islice, zip_longest
 
 from msgspec.structs import replace
 
+from cluster.locality.claims import with_remaining
 from cluster.locality.storage import has_storage_of_slots
 from cluster.locality.task_places import TaskPlaces
 from cluster.model.constraint import attribute
@@ -38,7 +39,7 @@ class ReplicatedServices(ServiceKeys):
     """Keeps one task for each slot from 1 to the number of replicas; one key a service."""
 
     name = "replicated services"
-    writes = SERVICE_WRITES
+    writes = SERVICE_WRITES | {"Cluster.volume_homes", "Cluster.path_homes"}
     modes = frozenset({"replicated"})
 
     def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:
@@ -79,6 +80,9 @@ class ReplicatedServices(ServiceKeys):
         slots.sort(key=lambda slot: slot.key)
         update = RollingUpdate(service, reconciler, now)
         plan = update.reconcile(stored, slots, kept=removed)
+        if removed and service.spec.replicas == 1:
+            claims = filter(None, [with_remaining(state, service, slots[0].stored)])
+            plan = replace(plan, update=(*plan.update, *claims))
         return replace(plan, wake_at=now) if number_missing > MAX_NEW_SLOTS else plan
 
 

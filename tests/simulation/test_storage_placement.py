@@ -169,6 +169,37 @@ def test_scaling_back_keeps_the_task_that_runs_with_the_data(data: Mount) -> Non
     assert model.running("db") == at_home
 
 
+@DATA
+def test_the_replica_that_remains_makes_its_node_the_home(data: Mount) -> None:
+    model = Hosts(host("a", "data"), host("b", "data"))
+    for replicas in (2, 1):
+        model.deploy(mounting("db", data, replicas=replicas))
+    model.lose("a")
+    model.deploy(mounting("reader", replace(data, read_only=True)))
+    for replicas in (2, 1):
+        model.deploy(mounting("db", data, replicas=replicas))
+    assert not model.where("db", "reader")
+
+
+@DATA
+def test_a_renamed_service_that_is_scaled_up_and_back_waits_again(data: Mount) -> None:
+    model = Hosts()
+    model.deploy(mounting("db", data))
+    model.lose("a")
+    model.deploy(mounting("postgres", data), remove="db")
+    for replicas in (2, 1):
+        model.deploy(mounting("postgres", data, replicas=replicas))
+    assert "is on a, which is down" in model.why("postgres")
+
+
+def test_a_new_service_waits_for_the_path_of_one_that_an_earlier_release_placed() -> None:
+    model, path = Hosts(), bind("/srv/data")
+    model.upgrade_with(mounting("db", path, on="c"), "c")
+    model.lose("c")
+    model.deploy(mounting("saver", bind("/srv/data", read_only=True)))
+    assert "path /srv/data is on c, which is down" in model.why("saver")
+
+
 def test_an_old_copy_becomes_the_data_of_a_replica_that_writes_to_it() -> None:
     model = Hosts(host("a", "data"), host("b", "data"))
     moved = VolumeHome(node_id=NodeId("a"), node_name="a", former_nodes=(NodeId("b"),))

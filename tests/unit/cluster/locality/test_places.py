@@ -364,7 +364,7 @@ def test_an_update_may_start_first_if_the_volume_is_shared() -> None:
     shared = NodeVolume(name="data", options={"type": "nfs", "device": ":/x"})
     for volume, is_bound_here in ((shared, False), (NodeVolume(name="data"), True)):
         state = make_state(replace(make_node("a"), volumes=(volume,)), db)
-        assert VolumePlaces(state, seconds(0)).is_bound(db) == is_bound_here
+        assert VolumePlaces(state, seconds(0)).has_one_writer(db) == is_bound_here
 
 
 def test_a_removal_is_recorded_while_a_manager_joins() -> None:

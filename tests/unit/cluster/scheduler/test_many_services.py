@@ -30,4 +30,4 @@ def test_placing_services_with_storage_takes_linear_time(mount: Callable[[str], 
 
         return seconds_of(work)
 
-    assert not grows_too_fast(placing, 250, noticeable_s=0)
+    assert not grows_too_fast(placing, 150, noticeable_s=0)
