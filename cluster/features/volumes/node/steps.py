@@ -57,6 +57,7 @@ from cluster.task_group import run_beside
 from stack.engine_api.well_known import TASK_ID_LABEL
 
 RETRY_S: Final = 1.0
+REMOVAL_TRIES: Final = 10
 
 LIVE_UPDATES: Final = 4
 QUICK_S: Final = 0.1
@@ -181,15 +182,24 @@ class VolumeSteps:
         )
 
     async def remove(self, volume: str) -> None:
-        """Remove a volume, and the ended containers of tasks that had it."""
+        """Remove a volume, and the containers of tasks that had it: ended, or never started."""
         filters = {"volume": [volume], "label": [TASK_ID_LABEL]}
         for container in await self._engine.list_containers(filters):
             if any(mount.get("Name") == volume for mount in container.get("Mounts") or ()):
-                with contextlib.suppress(NotFound):  # the list is wrong after a full disk
-                    state = (await self._engine.inspect(container["Id"]))["State"]["Status"]
-                    if state in ("exited", "dead"):
-                        await self._engine.remove(str(container["Id"]))
+                with contextlib.suppress(NotFound):
+                    await self._remove_unless_running(str(container["Id"]))
         await self._engine.remove_volume(volume)
+
+    async def _remove_unless_running(self, container: str) -> None:
+        for _ in range(REMOVAL_TRIES):  # the agent may be removing it, too
+            # The list of containers is wrong after a full disk.
+            state = (await self._engine.inspect(container))["State"]["Status"]
+            if state not in ("created", "exited", "dead", "removing"):
+                return
+            remove = self._engine.remove_ended if state == "created" else self._engine.remove
+            with contextlib.suppress(FailedPrecondition):
+                return await remove(container)
+            await asyncio.sleep(RETRY_S)
 
     async def _digest(self, step: steps.Digest) -> str:
         root = await self.root(step.volume)

@@ -26,7 +26,7 @@ from msgspec.structs import replace
 
 from cluster.clock import SystemClock
 from cluster.dispatcher.node_requests import NodeRequests
-from cluster.errors import ClusterError, FailedPrecondition, Unavailable
+from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
 from cluster.features.volumes.leader import transfers
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.node.container_pauses import ContainerPauses
@@ -238,6 +238,18 @@ async def test_a_container_that_ended_on_a_full_disk_prevents_no_transfer(lab: L
     lab.a.engine.remove = lab.a.engine.remove_volume = removed = AsyncMock()
     await lab.control.remove("data", lab.node("a"))
     assert [call.args for call in removed.mock_calls] == [("1",), ("data",)]
+
+
+async def test_containers_that_never_started_or_are_going_keep_no_old_copy(lab: Lab) -> None:
+    assert not (await lab.move()).error
+    engine = lab.a.engine
+    engine.run("1", "2")
+    engine.users[0]["TrueState"], engine.users[1]["TrueState"] = "created", "removing"
+    engine.remove_ended = engine.remove_volume = removed = AsyncMock()
+    engine.remove = AsyncMock(side_effect=[FailedPrecondition("in progress"), NotFound("gone")])
+    await lab.control.remove("data", lab.node("a"))
+    assert [call.args for call in removed.mock_calls] == [("1",), ("data",)]
+    assert engine.remove.await_count == 2
 
 
 async def test_a_saved_archive_can_be_loaded(lab: Lab) -> None:
