@@ -13,7 +13,8 @@ from functools import cached_property
 
 from msgspec.structs import replace
 
-from cluster.locality.storage import Storage, mounted_by
+from cluster.locality.storage import Storage, mounted_by, storage_map, uses_of
+from cluster.model.service import Service
 from cluster.model.task import Task
 from cluster.model.volume_mounts import is_shared, is_single
 from cluster.store.state import ClusterState, carried_key, place_key
@@ -31,6 +32,14 @@ class FormerWriters:
             for other, written in self._all.get(_key(storage), ()):
                 is_other = other.service_id != task.service_id and storage.overlaps(written)
                 if is_other and not self._writes_already(task, storage):
+                    yield other, storage
+
+    def given_away(self, task: Task) -> Iterator[tuple[Service, Storage]]:
+        """Yield the storage that a task of an old spec would write, each with its new writer."""
+        for storage in self._given_up(task):
+            for other in storage_map(self._state).group_of(storage).services:
+                written = (use.storage for use in uses_of(other) if use.is_written)
+                if any(map(storage.overlaps, written)):
                     yield other, storage
 
     def _writes_already(self, task: Task, storage: Storage) -> bool:

@@ -47,7 +47,7 @@ class Task(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="task", tag_fi
     orchestrator for global services); `assigned_generic_resources` the scheduler; `is_moving` the
     rebalancer; `is_restarted` the API; `status` and `running_since` as in
     `task_state.TRANSITIONS`; `networks` the allocator, once, and `default_log_driver` with it; the
-    rest is fixed when the task is made.
+    rest is fixed when the task is made. The scheduler also shuts down former writers of storage.
     """
 
     id: TaskId

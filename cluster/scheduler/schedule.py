@@ -291,6 +291,8 @@ class _Pass:
         """
         if place.refusal and not place.is_brief:
             return place
+        for service, storage in self._former_writers.given_away(task):
+            return Place(refusal=f"{service.spec.name} has taken over {storage}", is_brief=True)
         for other, storage in self._former_writers.of(task):
             if other.is_wanted:
                 self.stopped[other.id] = replace(other, desired_state=TaskState.SHUTDOWN)

@@ -357,6 +357,21 @@ def test_a_service_that_gives_its_storage_away_stops_first(data: Mount) -> None:
     assert (model.where("db"), len(model.where("app"))) == ("a", 1)
 
 
+@DATA
+def test_an_old_task_that_waited_for_its_node_does_not_start_beside_its_successor(
+    data: Mount,
+) -> None:
+    model = Hosts()
+    model.deploy(mounting("app", data))
+    model.lose("a")
+    model.reboot_node("a")
+    model.deploy(mounting("app", labels=after("db")), mounting("db", data))
+    model.checks.append(one_writer)
+    model.restore_node("a")
+    model.run_for(60)
+    assert (model.where("db"), len(model.where("app"))) == ("a", 1)
+
+
 def test_two_services_can_exchange_their_volumes() -> None:
     model = Hosts()
     model.checks.append(one_writer)
