@@ -7,6 +7,9 @@ lost volume, `leader.recovery` restores the backup on the node that keeps it.
 
 from __future__ import annotations
 
+import asyncio
+from typing import Final
+
 from msgspec.structs import replace
 
 from cluster.dispatcher.node_requests import NodeRequests
@@ -19,7 +22,7 @@ from cluster.features.backups.rules.groups import (
     restoring_service,
     sets_with_id,
 )
-from cluster.features.backups.rules.lost_volumes import lost_with
+from cluster.features.backups.rules.lost_volumes import lost_with, users_of
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S, pipe
 from cluster.features.volumes.leader.transfers import Report, VolumeTransfers
 from cluster.features.volumes.steps import Stage, TransferStep
@@ -31,6 +34,9 @@ from cluster.model.node import Node
 from cluster.store.formats import newest_format_of
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Transaction
+
+_LOOK_S: Final = 0.2
+_IDLE_LOOKS: Final = 100
 
 
 class BackupRestores:
@@ -53,7 +59,7 @@ class BackupRestores:
         """Make a backup the data of a volume, and those of that moment the data of its group.
 
         Raises:
-            ClusterError: the volumes are as they were.
+            ClusterError: the volumes are as they were, or the service has failed to read a dump.
         """
 
         async def fill(into: TransferStep) -> None:
@@ -83,7 +89,29 @@ class BackupRestores:
             chosen, home, _ = plan_restore(self._store.view(), name, backup_id, node)
             labels = {backup.volume: backup.labels for backup in chosen.backups}
             await self._transfers.replace(labels, home, fill, report, check, settled=end)
+            for backup in (one for one in chosen.backups if one.is_dump):
+                await self._until_read(backup.volume, home, report)
         report(f"restored to {time_text(chosen.taken_at)} on {home.shown_name}")
+
+    async def _until_read(self, name: str, home: Node, report: Report) -> None:
+        """Wait for a task with a restored dump: it runs only when the dump was read."""
+        report(f"waiting until the service has read the dump of {name}")
+        ended = {t.id for t in users_of(self._store.view(), home, [name]) if not t.is_wanted}
+        idle_looks = 0
+        while idle_looks < _IDLE_LOOKS:
+            state = self._store.view()
+            reader, users = restoring_service(state, name), users_of(state, home, [name])
+            tasks = [one for one in users if one.id not in ended and one.service_name == reader]
+            if any(task.running_since for task in tasks):
+                return
+            for task in (one for one in tasks if one.status.error and one.status.state.is_terminal):
+                raise FailedPrecondition(
+                    f"the dump waits beside volume {name}, as {task.name} has failed; the next"
+                    f" task tries again: {task.status.error}"
+                )
+            idle_looks += not any(task.is_wanted for task in tasks)
+            await asyncio.sleep(_LOOK_S)
+        report(f"no task starts with volume {name}: the first one that does reads the dump")
 
 
 def node_with_data(state: ClusterState, name: str) -> Node | None:

@@ -279,8 +279,9 @@ class BackupRuns:
         for node in self._store.view().nodes:
             if node.full_disks and node.status.state == "ready":
                 older = retention.expendable(self._store.view(), group, node)
-                if older and not await self._room_on(node):
-                    await self._give_up(node, older[0], report)
+                with contextlib.suppress(ClusterError):  # the run itself has not failed
+                    if older and not await self._room_on(node):
+                        await self._give_up(node, older[0], report)
 
     async def _room_on(self, node: Node) -> int:
         found = await self._requests.ask(

@@ -5,6 +5,8 @@ Files, rsync and connections are real, as in `test_runs`.
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import os
 from typing import Any
 from unittest.mock import Mock
@@ -31,6 +33,8 @@ from cluster.locality.homes import homes_of, set_home
 from cluster.model.container import ContainerSpec, Mount, VolumeOptions
 from cluster.model.container_request import FEATURE as CONTAINERS
 from cluster.model.ids import NodeId
+from cluster.model.task import TaskStatus
+from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.model.volume import Measures, RestoreTest, VolumeBackup
 from cluster.model.volume_recovery import FEATURE as RECOVERY
@@ -293,6 +297,32 @@ async def test_a_full_disk_gives_up_the_oldest_and_says_so(lab: Lab, days: Days)
     lab.change()
     assert "no room" in await lab.back_up()
     assert list(days.kept().values()) == ["daily, verified", "newest"], "the last good ones stay"
+
+
+async def test_a_full_node_gives_up_the_oldest_of_an_unchanged_volume(lab: Lab, days: Days) -> None:
+    for day in (0, 1, 2):
+        await days.run(day)
+    limit_disk(lab, 9)
+    node = lab.store.view().node(NodeId("b"))
+    lab.store.put(replace(node, description=replace(node.description, full_disks=("/",))))
+    await days.run(2, 13, changes=False)
+    assert [day for _, day, _ in days.kept()] == [1, 2]
+
+
+@pytest.mark.parametrize("error", ["", "restore exited with 1"])
+async def test_a_restore_ends_as_the_reading_of_its_dump_does(lab: Lab, error: str) -> None:
+    restores = BackupRestores(lab.store, lab.requests, Mock(), lab.runs)
+    home = lab.store.view().node(NodeId("a"))
+    task = make_task("t", lab.group.members["data"].service, node="a", state=TaskState.STARTING)
+    lab.store.put(task)
+    waiting = asyncio.ensure_future(restores._until_read("data", home, lab.said.append))
+    await asyncio.sleep(0)
+    assert not waiting.done()
+    status = TaskStatus(state=TaskState.FAILED if error else TaskState.RUNNING, error=error)
+    lab.store.put(replace(task, status=status, running_since=Timestamp(int(not error))))
+    with pytest.raises(FailedPrecondition, match=error) if error else contextlib.nullcontext():
+        await waiting
+    assert len(lab.said) == 1
 
 
 async def test_a_backup_that_can_never_fit_costs_no_older_one(lab: Lab, days: Days) -> None:
