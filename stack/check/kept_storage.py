@@ -10,13 +10,15 @@ from collections.abc import Iterator, Mapping
 from itertools import combinations, product
 
 import msgspec
+from msgspec.structs import replace
 
 from cluster.errors import InvalidArgument
 from cluster.locality.storage import StorageGroup, StorageMap, Use, uses_of
 from cluster.model.constraint import parse
 from cluster.model.ids import ServiceId
 from cluster.model.meta import Meta
-from cluster.model.service import Service, ServiceSpec
+from cluster.model.service import Service, ServiceSpec, task_extensions
+from cluster.rules.extensions import decode_extensions
 from stack.check.project import Part, Project, ServicePart
 from stack.check.rule import Finding
 from stack.check.storage_rules import STORAGE_APART, STORAGE_GROUP, VOLUME_MOVES, VOLUME_REPLICAS
@@ -33,7 +35,7 @@ def kept_storage(project: Project, wanted: StackSpec) -> Iterator[Finding]:
     uses = [(by_name[service.id], use) for service in services for use in uses_of(service)]
     bound = {use.storage for _, use in uses if use.is_binding}
     for part, use in uses:
-        if (mount := _mount_of(part, use)) is None:
+        if use.is_of_step or (mount := _mount_of(part, use)) is None:
             continue
         if not use.is_binding:
             is_temporary = use.storage.kind == "temporary" and use.storage in bound
@@ -52,9 +54,12 @@ def _services(wanted: StackSpec) -> Iterator[Service]:
     for request in wanted.services:
         try:
             spec = msgspec.convert(request, ServiceSpec)
-        except msgspec.ValidationError:  # `refusals` reports it
+            steps = task_extensions(decode_extensions(spec.labels), ())
+        except (msgspec.ValidationError, InvalidArgument):  # `refusals` reports it
             continue
-        yield Service(id=ServiceId(spec.name), meta=Meta(), spec=spec, spec_version=1)
+        spec = replace(spec, task_template=replace(spec.task_template, extensions=steps))
+        name = ServiceId(spec.name)
+        yield Service(id=name, meta=Meta(), spec=spec, spec_version=1, follows_storage=True)
 
 
 def _mount_of(service: ServicePart, use: Use) -> Part | None:

@@ -63,7 +63,8 @@ def test_services_find_each_others_files_and_keep_their_own_through_updates(
         cluster.enter(first, "touch", "/d/file")
         assert all(cluster.enter(one, "ls", "/d").stdout == "file\n" for one in others), names
     [before] = cluster.wait_running("kept_db", 1)
-    services["db"] = mounting(f"{checkout}/data:/d")  # another host has fewer tasks than h3
+    # Without its constraint, spreading would take it to a host with fewer tasks than h3.
+    services["db"] = {**mounting(f"{checkout}/data:/d"), "environment": {"V": "2"}}
     deploy()
     [after] = cluster.wait_running("kept_db", 1, without={before.id})
     assert cluster.enter(after, "ls", "/d").stdout == "file\n"

@@ -23,6 +23,7 @@ from cluster.features.doctor.findings.limits import limit_findings
 from cluster.features.doctor.findings.open_ports import firewall_findings, open_ports
 from cluster.features.doctor.findings.services import service_findings
 from cluster.features.doctor.findings.storage import storage_findings
+from cluster.locality.restored import way_to_reports
 from cluster.model.address_family import ONE_FAMILY, family_of
 from cluster.model.diagnosis import (
     FIREWALL_CLOSED,
@@ -205,6 +206,10 @@ def _typed_name(node: Node, state: ClusterState) -> str:
 def _of_node(
     node: Node, response: Response[NodeDiagnosis] | None, state: ClusterState, now: Timestamp
 ) -> Iterator[Finding]:
+    if node.status.has_left and node.is_unreported:
+        text = "was a member before the restore, and may have data of volumes"
+        yield finding("warning", "nodes", node, text, way_to_reports(state, [node]))
+        return
     if node.status.has_left:
         remedy = f"remove its entry: stack node rm {_typed_name(node, state)}"
         yield finding("warning", "nodes", node, "has left the cluster", remedy)
@@ -291,7 +296,8 @@ def _absence(
         name = _typed_name(node, state)
         demote = f"stack node demote {name}, then " if node.manager_status is not None else ""
         removal = f"{demote}stack node rm {name}"
-        remedy = f"start the host or repair its network; if it is lost: {removal}"
+        cost = ", with the data of its volumes" if node.is_unreported else ""
+        remedy = f"start the host or repair its network; if it is lost{cost}: {removal}"
     text = f"is {node.status.state}: {message}{host}"
     if node.manager_status is not None:
         managers = [other for other in state.nodes if other.manager_status is not None]

@@ -38,6 +38,7 @@ _REMEDIES: Final = (
     ("bind source path does not exist", ""),
     ("`stack volume ", ""),
     ("`stack backup ", ""),
+    ("`stack node rm ", ""),
     ("disk nearly full", FREE_SPACE),
     ("no suitable node", "bring nodes back, add some, or change its placement and reservations"),
     ("no space left on device", FREE_SPACE),

@@ -105,6 +105,7 @@ FOUND = [  # rule, file, line
     ("restore-errors", web("volumes: [data:/d]", top=RESTORED % "psql -U postgres"), 5),
     ("restore-errors", web("volumes: [data:/d]", top=RESTORED % "[sh, -c, 'zcat | psql']"), 5),
     ("storage-group", pair("data:/d"), 4),
+    ("storage-group", web("volumes: [data:/d]", top="  worker: {image: 'w:1', pre_start: [{command: a, volumes: ['data:/d']}]}\nvolumes: {data: }"), 4),
     ("storage-group", pair("data:/d", others=MANY, top=SHARED), 4),
     ("storage-group", pair("data:/d", top=SCRATCH), 4),
     ("storage-group", pair("data:/d", top=TMPFS), 4),

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from cluster.features.doctor.findings.cluster import findings
 from cluster.features.doctor.findings.storage import storage_findings
 from cluster.model.container import ContainerSpec, Driver, Mount, VolumeOptions
 from cluster.model.ids import NodeId
@@ -14,7 +15,14 @@ from cluster.model.service import Service
 from cluster.model.volume import NodeVolume, VolumeHome
 from stack.engine_api.host_paths import same_paths_labels
 from stack.engine_api.well_known import SCRATCH, VOLUME_LABEL
-from tests.support.builders import make_cluster, make_node, make_service, make_state, make_task
+from tests.support.builders import (
+    make_cluster,
+    make_node,
+    make_service,
+    make_state,
+    make_task,
+    seconds,
+)
 
 
 def volume(name: str = "data", **options: Any) -> Mount:
@@ -122,3 +130,16 @@ def test_a_path_on_a_network_file_system_is_no_finding() -> None:
     node = replace(node, description=replace(node.description, network_mounts=("/srv",)))
     tasks = make_task("t1", one, node="a"), make_task("t2", other, node="b")
     assert not list(storage_findings(make_state(node, make_node("b"), one, other, *tasks)))
+
+
+@pytest.mark.parametrize(
+    ("has_left", "words"), [(True, "give its data up"), (False, "the data of")]
+)
+def test_advice_to_remove_a_node_that_is_unreported_since_a_restore_names_the_data(
+    *, has_left: bool, words: str
+) -> None:
+    node = make_node("a")
+    status = replace(node.status, state="down", has_left=has_left)
+    state = make_state(make_cluster(), replace(node, status=status, is_unreported=True))
+    [remedy] = [one.remedy for one in findings(state, {}, seconds(1)) if "node rm" in one.remedy]
+    assert words in remedy
