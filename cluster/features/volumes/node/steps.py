@@ -198,7 +198,8 @@ class VolumeSteps:
                 return
             remove = self._engine.remove_ended if state == "created" else self._engine.remove
             with contextlib.suppress(FailedPrecondition):
-                return await remove(container)
+                await remove(container)
+                return
             await asyncio.sleep(RETRY_S)
 
     async def _digest(self, step: steps.Digest) -> str:
