@@ -8,10 +8,13 @@ handler can show more. Writes are checked by their changes before these are comm
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from cluster.commands.files import FILE_KINDS, files_of_kind, references_to
 from cluster.commands.name_owners import OtherStacks
 from cluster.commands.token_policy import check_permissions
 from cluster.errors import PermissionDenied
+from cluster.model.cluster import Cluster
 from cluster.model.hooks import Run, runs_of
 from cluster.model.ids import NetworkId
 from cluster.model.image_origin import registry_host
@@ -31,6 +34,8 @@ from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.extensions import dependencies_of
 from stack.engine_api.well_known import PREDEFINED_NETWORKS
+
+_CHANGED_WITH_PATHS = ("meta", "path_homes", "stored_format", "format_reason")
 
 
 def visible(state: ClusterState, token: DeployToken) -> ClusterState:
@@ -162,8 +167,22 @@ def _check_owner(
         name = plain_name(item.name if isinstance(item, Stack) else item.stack)
         if not token.covers(name):
             raise denied(token, f"deploy stack {name}")
-    else:
+    elif not (isinstance(item, Cluster) and _has_only_own_paths(before.cluster, item, token)):
         raise denied(token, f"change a {type(item).__name__.lower()}")
+
+
+def _has_only_own_paths(former: Cluster | None, cluster: Cluster, token: DeployToken) -> bool:
+    """Whether no more has changed than the nodes of paths of the token's stacks.
+
+    These are recorded when a service is changed or removed. As with those of the scheduler, the
+    first one raises the stored format, and the oldest make room.
+    """
+    if former is None or cluster is former:  # the object before a change is checked too
+        return former is not None
+    same = {name: getattr(former, name) for name in _CHANGED_WITH_PATHS}
+    added = {*cluster.path_homes} - {*former.path_homes}
+    is_own = bool(added) and all(token.covers(one.stack) for one in added)
+    return is_own and replace(cluster, **same) == former
 
 
 def _continues(former: Service, service: Service) -> bool:

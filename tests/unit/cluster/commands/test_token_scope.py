@@ -25,7 +25,7 @@ from cluster.commands.stacks import Deployment, WantedService, deploy_stack, rol
 from cluster.commands.token_scope import check_changes, visible
 from cluster.errors import PermissionDenied
 from cluster.model.container import FileTarget, Mount, SecretReference
-from cluster.model.ids import NetworkId, SecretId, TokenId
+from cluster.model.ids import NetworkId, NodeId, SecretId, TokenId
 from cluster.model.meta import Meta
 from cluster.model.network import NetworkSpec
 from cluster.model.registry_login import RegistryAuth
@@ -39,7 +39,7 @@ from cluster.model.service import (
     UpdateStatus,
 )
 from cluster.model.token import DeployToken
-from cluster.model.volume import NodeVolume
+from cluster.model.volume import NodeVolume, PathHome
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
@@ -483,3 +483,13 @@ def test_a_rollback_of_a_stack_sends_no_credentials_to_another_registry(cluster:
     assert cluster.service("shop_web").registry_auth == RegistryAuth(encoded="mine")
     refused = (deploy_stack, "shop", deployment("evil.example", ""), cluster.new_id)
     cluster.refused("stored registry login of service shop_web for evil.example", *refused)
+
+
+def test_a_token_records_the_nodes_of_paths_only_for_its_stacks(cluster: Cluster) -> None:
+    def record(tx: Transaction, stack: str) -> None:
+        assert tx.state.cluster is not None
+        home = PathHome(stack=stack, service="db", path="/d", node_id=NodeId("n1"), node_name="n1")
+        tx.update(replace(tx.state.cluster, path_homes=(home,)))
+
+    cluster.as_token(record, "shop")
+    cluster.refused("change a cluster", record, "other")
