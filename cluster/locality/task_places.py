@@ -10,6 +10,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import cached_property
+from shlex import quote
+
+from msgspec.structs import replace
 
 from cluster.locality.paths import (
     binds,
@@ -79,6 +82,9 @@ class TaskPlaces:
             "bring them together with `stack volume move`, or copy the path and name its node"
             " with `stack volume use PATH NODE`",
         )
+        if paths and own.nodes:
+            way_out = f"`stack volume use {quote(paths[0].name)} NODE` names another node"
+            own = replace(own, reason=f"{own.reason}: {way_out}")
         group = self.group_of(task) if not own.refusal and len(own.nodes) != 1 else None
         return own if group is None else self._in_group(group, task, own)
 

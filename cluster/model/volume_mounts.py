@@ -92,14 +92,6 @@ def volumes_of(task: Task, only: Mount | None = None) -> Iterator[MountedVolume]
     )
 
 
-def is_bound(service: Service) -> bool:
-    """Whether the tasks of a service are bound to volumes."""
-    if service.spec.is_global:
-        return False
-    is_one = is_single(service.spec)
-    return any(is_one or v.is_of_slot or v.is_shared for v in volumes_of_slot(service, 1))
-
-
 def volumes_of_service(service: Service) -> frozenset[str]:
     """Return the names of a service's local volumes, for each of its slots.
 

@@ -273,6 +273,20 @@ def test_a_user_can_give_up_the_node_of_a_path() -> None:
     assert model.where("db") == "c"
 
 
+def test_a_new_constraint_does_not_take_a_task_from_its_path() -> None:
+    model, path = Hosts(), bind("/srv/data")
+    model.deploy(mounting("db", path))
+    model.deploy(mounting("db", path, on="c"))
+    assert model.where("db") == "a"
+    assert model.wanted("db")[-1].status.error.endswith(
+        "path /srv/data is on a: `stack volume use /srv/data NODE` names another node)"
+    )
+    model.deploy(mounting("db", path, on="c", replicas=0))
+    model.do(lambda tx: use_path(tx, "/srv/data", model.node("c")))
+    model.deploy(mounting("db", path, on="c"))
+    assert model.where("db") == "c"
+
+
 def test_a_volume_that_only_a_step_mounts_keeps_the_task() -> None:
     mounts = [{"Type": "volume", "Source": "data", "Target": "/data"}]
     step = PreStartStep(template={"ContainerSpec": {"Mounts": mounts}})

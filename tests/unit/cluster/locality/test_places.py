@@ -20,6 +20,7 @@ from cluster.locality.homes import (
     report_volumes,
 )
 from cluster.locality.places import VolumePlaces
+from cluster.locality.storage import StorageMap
 from cluster.model.container import ContainerSpec, Driver, Mount, VolumeOptions
 from cluster.model.ids import NodeId, RevisionId
 from cluster.model.meta import Meta
@@ -29,7 +30,7 @@ from cluster.model.stack import StackRevision
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.model.volume import NodeVolume, VolumeHold, VolumeHome
-from cluster.model.volume_mounts import is_bound, volumes_of
+from cluster.model.volume_mounts import volumes_of
 from cluster.scheduler.schedule import PENDING_TASKS, Scheduler
 from cluster.store.change import StoredObject
 from cluster.store.transaction import Transaction
@@ -84,6 +85,10 @@ def schedule(*objects: StoredObject) -> dict[str, str]:
     """The node of each task that gets one, and the error of the others."""
     plan = Scheduler().reconcile(make_state(*objects), PENDING_TASKS, seconds(NOW), counting_ids())
     return {t.id: t.status.error or t.node_id for t in plan.update if isinstance(t, Task)}
+
+
+def is_bound(service: Service) -> bool:
+    return bool(StorageMap([service]).needs_of(service))
 
 
 def test_a_task_goes_to_the_node_with_its_data() -> None:
