@@ -38,6 +38,7 @@ from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.translate.stack_spec import StackSpec, stack_spec
 from tests.compat.memory_node import MANAGER_ID, MemoryNode
 from tests.support.all_routes import ROUTES
+from tests.support.builders import make_task
 from tests.support.growth import grows_too_fast, seconds_of
 from tests.support.manual_clock import ManualClock
 from tests.unit.cluster.api.api_client import HeaderClient, cluster_client
@@ -394,6 +395,20 @@ async def test_a_renamed_writer_needs_prune_also_in_a_plan(
         assert "so shop_db is removed first" in await shop(*command, code=10)
     assert "so shop_db is removed first" in await shop(*DEPLOY, "--plan", "plan.json")
     assert [one.spec.name for one in shop.state.services] == ["shop_pg"]
+
+
+async def test_a_token_may_rename_a_service_whose_path_has_no_record_yet(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("cluster.locality.claims.can_use_format", lambda *_: True)
+    monkeypatch.setenv("STACK_TOKEN", await shop.token(Allow=["host-binds"]))
+    old = "services: {db: {image: i, volumes: [/srv/db:/data]}}"
+    await shop(*DEPLOY, file=old)
+    task = make_task("t1", next(iter(shop.state.services)), node=MANAGER_ID)
+    await shop.node.store().update(lambda tx: tx.create(task))
+    await shop(*DRY_RUN, "--prune", code=10, file=old.replace("{db", "{pg"))
+    await shop(*DEPLOY, "--prune")
+    assert [one.node_id for one in shop.state.cluster.path_homes] == [MANAGER_ID]
 
 
 async def test_a_subnet_of_the_files_is_not_given_to_another_network(shop: Shop) -> None:
