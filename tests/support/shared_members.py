@@ -6,6 +6,8 @@ _SPEC = "a service has one mode; a rollout restores the specs of its stack, whic
 _RUNS = "a rollout restarts only jobs without a timetable"
 
 SHARED_MEMBERS = {
+    "Cluster.path_homes": "a home is only added where there is none",
+    "Cluster.volume_homes": "a home is only added where there is none",
     "Service.endpoint": "a rollout restores the ports, the allocator adds addresses",
     "Service.job_began_at": _RUNS,
     "Service.job_iteration": _RUNS,
