@@ -78,9 +78,6 @@ async def set_aside(
     await in_thread(_hand_over, root, Path((await engine.volume(aside))["Mountpoint"]))
     users = await engine.list_containers({"volume": [name]})
     of_tasks = [one for one in users if TASK_ID_LABEL in (one.get("Labels") or ())]
-    for one in of_tasks:  # `remove` spares those that never started, as their tasks may yet
-        if one["State"] == "created" and any(m.get("Name") == name for m in one["Mounts"] or ()):
-            await engine.remove_ended(one["Id"])
     try:
         await remove(name)
     except FailedPrecondition:

@@ -61,6 +61,8 @@ class FakeEngine:
         return {"State": {"Status": self.containers[0]["State"]}}
 
     async def remove(self, container: str) -> None:
+        if self.containers[0]["State"] == "removing":
+            raise FailedPrecondition("removal is already in progress")
         self.containers.clear()
 
     remove_ended = remove
@@ -149,9 +151,10 @@ def volume_with_container(root: Path, state: str, *labels: str) -> Any:
 
 
 async def test_setting_aside_fails_while_the_agent_removes_the_container_of_a_task(
-    tmp_path: Path,
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The leader repeats a step that fails, and forgets the volume after one that succeeds."""
+    monkeypatch.setattr("cluster.features.volumes.node.steps.RETRY_S", 0)
     engine = volume_with_container(tmp_path, "removing", TASK_ID_LABEL)
     remove = VolumeSteps(engine, tmp_path).remove
     with pytest.raises(FailedPrecondition, match="in use"):
