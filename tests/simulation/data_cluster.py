@@ -242,6 +242,8 @@ class DataCluster:
         error = None if task.cancelled() else task.exception()
         if isinstance(error, BaseExceptionGroup):
             error = error.split(NotLeader)[1]
+        while isinstance(error, BaseExceptionGroup):
+            error = error.exceptions[0]
         if error is not None and not isinstance(error, NotLeader):
             self.errors.append(error)
 

@@ -36,7 +36,7 @@ from cluster.rpc.messages import ResponsePart, TaskStatusUpdate, VolumesReport
 from cluster.store.change import Change, Deleted
 from stack.engine_api.backup_policy import without_policy
 from stack.engine_api.well_known import SHARED, VOLUME_LABEL
-from tests.simulation.data_ledger import EMPTY, Content, Use
+from tests.simulation.data_ledger import EMPTY, Content, Use, is_ruined
 
 if TYPE_CHECKING:
     from tests.simulation.data_cluster import DataCluster, Leader
@@ -293,7 +293,7 @@ class Host:
             self.report_soon()
 
     def _remove(self, name: str, how: str) -> None:
-        self._check_unused(name, (S.READY, S.RUNNING))
+        self._check_unused(name)
         self._content(name)
         self._ledger.remove(name, self.name, how)
         del self.volumes[name]
@@ -356,9 +356,7 @@ class Host:
                     self._ledger.remove(name, self.name, "emptied for a move")
             case steps.Push():
                 self._check_unused(name, (S.RUNNING,) * step.is_final)
-                content = self._mirrors[key] if step.is_mirrored else self._content(name)
-                target = self._cluster.hosts[step.link.rpartition(" ")[2]]
-                target._staged[key] = content, self.name
+                self._send(step, self._mirrors[key] if step.is_mirrored else self._content(name))
             case steps.Place():
                 self._place(step, *self._staged[key])
             case steps.KeepMirror():
@@ -366,6 +364,10 @@ class Host:
             case _:
                 known = steps.Stage | steps.SendPatches | steps.ApplyPatches | steps.Clean
                 assert isinstance(step, known), f"no host knows {step}"
+
+    def _send(self, step: steps.PipedStep, content: Content) -> None:
+        target = self._cluster.hosts[step.link.rpartition(" ")[2]]
+        target._staged[step.volume, step.transfer_id] = content, self.name
 
     def _place(self, step: steps.Place, content: Content, source: str) -> None:
         name = step.volume
@@ -388,7 +390,7 @@ class Host:
                 return FrozenVolume(
                     mark=self._marks[name],
                     digest=_digest(content),
-                    size_bytes=1,
+                    size_bytes=3 if is_ruined(content) else 1 << 20,
                     is_empty=not content,
                 )
             case backup_steps.SumBackup():
@@ -405,10 +407,17 @@ class Host:
                 self.report_soon()
             case backup_steps.RestoreBackup() if (name, step.record.id) in self._backups:
                 self._staged[key] = self._disk.backups[name, step.record.id], self.name
-            case backup_steps.RenewBackup() | backup_steps.RestoreBackup():
+            case backup_steps.SendBackup() if (name, step.record.id) in self._backups:
+                self._send(step, self._disk.backups[name, step.record.id])
+            case (
+                backup_steps.RenewBackup()
+                | backup_steps.RestoreBackup()
+                | backup_steps.SendBackup()
+            ):
                 raise NotFound(f"the backup of volume {name} is gone")
             case _:
-                assert isinstance(step, backup_steps.ReceiveBackup), f"no host knows {step}"
+                known = backup_steps.ReceiveBackup | backup_steps.CheckRestored
+                assert isinstance(step, known), f"no host knows {step}"
         return None
 
 

@@ -68,11 +68,16 @@ class Ledger:
         self._running: list[Use] = []
         self._accepted: defaultdict[str, dict[str, bool]] = defaultdict(dict)  # host: by a user
         self._given_up: defaultdict[str, set[str]] = defaultdict(set)  # hosts
+        self._before_ruin: dict[str, Content] = {}
         self._writes = count(1)
 
     def holders(self, name: str) -> list[str]:
         """Return the hosts that have the newest data of some storage; none if it has no data."""
         return [host for host in self.disks if self.newest[name] and self._is_newest(name, host)]
+
+    def may_use(self, name: str, host: str) -> bool:
+        """Whether a host has the newest data of some storage, or the user has accepted less."""
+        return self._is_newest(name, host) or host in self._accepted[name]
 
     # -- containers --------------------------------------------------------------------------
 
@@ -119,6 +124,12 @@ class Ledger:
         if counts and is_newest:
             self.newest[name] |= {number}
 
+    def ruin(self, name: str, host: str) -> None:
+        """Let a bug of the application replace all files; what they were is still the good data."""
+        if not is_ruined(self.newest[name]):
+            self._before_ruin[name] = self.newest[name]
+        self.disks[host].data[name] = self.newest[name] = frozenset({-next(self._writes)})
+
     def stop(self, use: Use) -> None:
         self._running.remove(use)
 
@@ -151,7 +162,8 @@ class Ledger:
 
     def drop_backup(self, name: str, run: str, host: str) -> None:
         """Judge that a host loses a backup: another one must have what it has of the data."""
-        good = self.disks[host].backups.pop((name, run), EMPTY) & self.newest[name]
+        data = self._before_ruin[name] if is_ruined(self.newest[name]) else self.newest[name]
+        good = self.disks[host].backups.pop((name, run), EMPTY) & data
         if good and name not in self.may_drop and not self._accepted[name]:
             kept = (c for d in self.disks.values() for (n, _), c in d.backups.items() if n == name)
             if not any(good <= content for content in kept):
@@ -162,6 +174,11 @@ class Ledger:
 
     def _fail(self, invariant: str, details: str) -> None:
         self.violations.append(Violation(invariant, details))
+
+
+def is_ruined(content: Content) -> bool:
+    """Whether `Ledger.ruin` has left only a few bytes."""
+    return min(content, default=0) < 0
 
 
 def _excludes(one: Use, other: Use) -> bool:

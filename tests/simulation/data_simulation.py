@@ -11,8 +11,10 @@ from __future__ import annotations
 import json
 import re
 import tempfile
+import traceback
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from pathlib import Path
 from random import Random
 from typing import Any, NamedTuple, TypeVar
 
@@ -21,6 +23,7 @@ from cluster.locality.policies import policy_of
 from cluster.model.container import Mount
 from cluster.model.service import Service
 from cluster.store.state import ClusterState
+from stack.engine_api.backup_policy import ID_CHARACTERS
 from tests.simulation.data_cluster import DOWN_AFTER_S, DataCluster
 from tests.simulation.data_hosts import Host, name_of
 from tests.simulation.data_ledger import Violation
@@ -36,6 +39,7 @@ _VOLUMES: dict[str, dict[str, Any]] = {
     "plain": {},
     "saved": {"x-stack": _BACKED_UP},
     "fenced": {"x-stack": {**_BACKED_UP, "failover_after": "10s"}},
+    "log": {"x-stack": {**_BACKED_UP, "failover_after": "10s"}},
     "shared": {"x-stack": {**_BACKED_UP, "shared": True}},
     "slot": {"x-stack": _BACKED_UP},
 }
@@ -43,6 +47,7 @@ _PROJECTS: tuple[dict[str, tuple[str, ...]], ...] = (
     {"db": ("plain",)},
     {"db": ("saved",)},
     {"db": ("fenced",)},
+    {"db": ("fenced", "log")},
     {"db": ("/srv/db",)},
     {"db": ("slot",)},
     {"web": ("shared",)},
@@ -66,21 +71,33 @@ _WEIGHTS = {
     "move": 4,
     "use": 1,
     "prune": 2,
-    "remove_volume": 0.5,
+    "remove_volume": 1,
     "remove_node": 1.5,
-    "join_again": 1.5,
-    "back_up": 1,
+    "back_up": 1.5,
+    "verify": 1,
+    "go_back": 1,
+    "ruin": 1,
     "recover": 2,
     "follow_advice": 1,
-    "back_up_cluster": 0.5,
-    "restore_cluster": 2,
+    "back_up_cluster": 1,
+    "restore_cluster": 1.5,
     "lose_node": 4,
-    "long_outage": 2,
+    "long_outage": 2.5,
     "heal": 5,
     "lose_leader": 2,
     "delay_reports": 2,
     "crash": 1,
 }
+_OF_BACKUPS = ("back_up", "verify", "go_back", "ruin", "recover", "long_outage", "follow_advice")
+_THEMES = (
+    "update rename_service scale roll_back lose_node heal",
+    "move drain prune lose_node lose_leader delay_reports heal",
+    "move use recover lose_node restore_cluster heal",
+    "back_up verify ruin go_back follow_advice use restore_cluster",
+    "long_outage recover lose_leader update heal",
+)
+"""Kinds of steps that meet in a scenario, beside some random ones."""
+
 _FAULTS = ("lose_node", "heal", "lose_leader", "crash")
 _WAITS_S = (0.0, 0.15, 0.3, 1.0, 6.0, 6.0, 6.0)
 
@@ -108,10 +125,14 @@ class Scenario(NamedTuple):
 
 
 def scenario_of(seed: int) -> Scenario:
-    """Return a random scenario; each leaves out some kinds of steps, so that others meet often."""
+    """Return a random scenario."""
     rng = Random(seed)
     project = rng.choice(_PROJECTS)
-    kinds = [kind for kind in _WEIGHTS if rng.random() < 0.6] or list(_WEIGHTS)
+    mounts = {mount for mounts in project.values() for mount in mounts}
+    unfit = set() if any(map(_VOLUMES.get, mounts)) else set(_OF_BACKUPS)
+    unfit |= set() if mounts & _VOLUMES.keys() else {"move", "prune", "remove_volume"}
+    share, theme = rng.choice((0.15, 0.5)), rng.choice(_THEMES).split()
+    kinds = [k for k in _WEIGHTS if k not in unfit and (k in theme or rng.random() < share)]
     steps = [Step("update", 0, rng.choice(_WAITS_S[1:]))]
     chosen = rng.choices(kinds, [_WEIGHTS[kind] for kind in kinds], k=STEPS)
     if "restore_cluster" in chosen:
@@ -125,7 +146,7 @@ def scenario_of(seed: int) -> Scenario:
     replicas = {"slot": (2, 3), "shared": (1, 2), "saved": (1,), "fenced": (1,)}
     return Scenario(
         project,
-        (*steps, Step("heal", 0, 10.0)),
+        (*steps, Step("heal", seed, 10.0)),
         replicas=rng.choice(replicas.get(first, (1, 1, 1, 2))),
         order=rng.choice(("stop-first", "start-first")),
         stops_s=tuple(rng.choice((0.3, 2.0)) for _ in HOSTS),
@@ -166,7 +187,9 @@ def story_of(scenario: Scenario) -> str:
     try:
         simulation.play()
     except Exception as error:
-        simulation.note(f"FAILED: {error}")
+        place = traceback.extract_tb(error.__traceback__)[-1]
+        where = f"{error!r} ({Path(place.filename).name}:{place.lineno})"
+        simulation.note(f"FAILED: {error if isinstance(error, Violation) else where}")
     return "\n".join(simulation.story)
 
 
@@ -319,7 +342,8 @@ class DataSimulation:
 
     def remove_volume(self) -> None:
         for name in self._some(self._volumes()):
-            self._removing({name}, f"volume rm {name}")
+            node = self._pick(("", f"--node {self._host().name}"))
+            self._removing({name}, f"volume rm {node} {name}")
 
     def remove_node(self) -> None:
         for node in self._some([n for n in self.cluster.state.nodes if n.status.state == "down"]):
@@ -331,13 +355,6 @@ class DataSimulation:
                 same = self.cluster.hosts[node.hostname]
                 if same.is_gone and not same.has_reported:
                     self._forget_data_of(same.name)
-
-    def join_again(self) -> None:
-        for host in self._some([one for one in self.cluster.hosts.values() if one.is_gone]):
-            if self.cluster.leader is not None:
-                self.note(f"{host.name} joins again")
-                self.seen["joins"] += 1
-                self.cluster.join(host)
 
     def _removing(self, names: set[str], command: str) -> None:
         self._ledger.may_remove = names
@@ -355,9 +372,21 @@ class DataSimulation:
             if all(host.is_connected for host in self._hosts()):
                 self.lose_node()
                 self.cluster.run_for(DOWN_AFTER_S + 1)
-            self._is_recovering = True
-            self._stack(f"backup restore {name}")
-            self._is_recovering = False
+            self._restore(name)
+
+    def verify(self) -> None:
+        for name in self._some(self._backed_up()):
+            self._stack(f"backup verify {name}")
+
+    def go_back(self) -> None:
+        """Restore any backup in place of data that is not lost."""
+        for backup in self._some([b for node in self.cluster.state.nodes for b in node.backups]):
+            self._restore(f"{backup.volume} --id {backup.id[:ID_CHARACTERS]}")
+
+    def _restore(self, arguments: str) -> None:
+        self._is_recovering = True
+        self._stack(f"backup restore {arguments}")
+        self._is_recovering = False
 
     def follow_advice(self) -> None:
         """Remove what the doctor advises to; nobody needs the backups that no service asks for."""
@@ -387,7 +416,7 @@ class DataSimulation:
         users = {service.id for service, _, one in mounted if one == name}
         fenced = {one for _, mount, one in mounted if policy_of(mount).failover_after_s}
         needed = {one for service, _, one in mounted if service.id in users}
-        lost = {one for one in needed if host not in (self._ledger.holders(one) or [host])}
+        lost = {one for one in needed if not self._ledger.may_use(one, host)}
         holders = (self.cluster.hosts[one] for one in self._ledger.holders(name))
         if lost <= fenced and not any(one.was_drained for one in holders):
             self._ledger.accept(name, host, by_user=False)
@@ -447,6 +476,11 @@ class DataSimulation:
         self.cluster.run_for(self._rng.uniform(20, 32))
 
     def heal(self) -> None:
+        for host in self.cluster.hosts.values():
+            if host.is_gone and self.cluster.leader is not None and self._rng.random() < 0.5:
+                self.note(f"{host.name} joins again")
+                self.seen["joins"] += 1
+                self.cluster.join(host)
         for host in self._hosts():
             if not host.is_connected or host.delays_statuses or host.delays_volumes:
                 self.note(f"{host.name} {'reports again' if host.is_connected else 'is back'}")
@@ -464,6 +498,14 @@ class DataSimulation:
         host, what = self._host(), self._pick(("volumes", "volumes", "statuses"))
         self.note(f"{host.name} delays its reports of {what}")
         setattr(host, f"delays_{what}", True)
+
+    def ruin(self) -> None:
+        uses = [use for host in self._hosts() for one in host.running() for use in one.uses]
+        for use in self._some([u for u in uses if u.is_written and u.name in self._backed_up()]):
+            if self._ledger.holders(use.name) == [use.host]:
+                self.note(f"{use.task} ruins {use.name}")
+                self.seen["ruins"] += 1
+                self._ledger.ruin(use.name, use.host)
 
     def crash(self) -> None:
         for host, one in self._some([(h, c) for h in self._hosts() for c in h.running()]):

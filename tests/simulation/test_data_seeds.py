@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.commands import stacks
-from cluster.features.backups.rules import failover, lost_volumes
+from cluster.features.backups.rules import failover, lost_volumes, retention
 from cluster.locality import storage
 from cluster.locality.task_places import TaskPlaces
 from cluster.orchestrator import restored_state
@@ -29,7 +29,7 @@ from tests.simulation.data_simulation import (
 )
 from tests.support.random_cases import cases
 
-SEEDS = cases(800)
+SEEDS = cases(1000)
 BUDGET = 200
 
 MUST_HAPPEN = (
@@ -110,6 +110,10 @@ def a_failover_leaves_other_storage_behind(monkeypatch: pytest.MonkeyPatch) -> N
     monkeypatch.setattr(failover, "check_target", lambda *_: None)
 
 
+def a_ruin_replaces_all_backups(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(retention, "_before_shrinking", lambda _: None)
+
+
 class Bug(NamedTuple):
     """A former bug, the invariant that it breaks, and the steps and mounts that it needs.
 
@@ -130,13 +134,14 @@ class Bug(NamedTuple):
 
 
 BUGS = (
-    Bug(a_renamed_service_runs_beside_the_old_one, SECOND_WRITER, "rename_service saved", 12),
-    Bug(a_bind_mount_keeps_no_task, OLDER_DATA, "/srv/db", 3),
-    Bug(scaling_back_keeps_any_task, OLDER_DATA, "scale lose_node", 126),
-    Bug(a_restored_cluster_believes_its_homes, OLDER_DATA, "move restore_cluster", 249),
-    Bug(a_home_waits_for_a_report, OLDER_DATA, "lose_node", 295),
-    Bug(a_drained_node_fails_over, OLDER_DATA, "reboot fenced", 773),
-    Bug(a_failover_leaves_other_storage_behind, LAST_COPY, "long_outage fenced plain", 263),
+    Bug(a_renamed_service_runs_beside_the_old_one, SECOND_WRITER, "rename_service saved", 89),
+    Bug(a_bind_mount_keeps_no_task, OLDER_DATA, "/srv/db", 13),
+    Bug(scaling_back_keeps_any_task, OLDER_DATA, "scale lose_node", 80),
+    Bug(a_restored_cluster_believes_its_homes, OLDER_DATA, "move restore_cluster", 1),
+    Bug(a_home_waits_for_a_report, OLDER_DATA, "lose_node rename_service /srv/db", 962),
+    Bug(a_drained_node_fails_over, OLDER_DATA, "reboot fenced", 1970),
+    Bug(a_failover_leaves_other_storage_behind, LAST_COPY, "long_outage fenced plain", 68),
+    Bug(a_ruin_replaces_all_backups, LAST_COPY, "ruin back_up saved", 147),
 )
 
 
