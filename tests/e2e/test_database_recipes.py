@@ -74,7 +74,7 @@ signal.signal(signal.SIGTERM, lambda *_: sys.exit())
 time.sleep(4)
 db = sqlite3.connect("/data/app.db")
 if not db.execute("select * from sqlite_master").fetchall():
-    db.executescript("pragma journal_mode = wal; begin; {TABLE} commit")
+    db.executescript("begin; {TABLE} commit; pragma journal_mode = wal")
 signal.pause()
 """
 

@@ -165,3 +165,9 @@ def test_restore_tests_come_at_their_time_and_say_what_they_have_not_verified(
     doctor = cluster.stack("cluster", "doctor", code=1).stdout
     assert "it exited with 7: no luck" in doctor
     assert "its health check failed after the restore" in doctor
+
+    volumes["good"]["x-stack"] |= {"dump": "no-such-program"}
+    path = cluster.compose_file({"services": services, "volumes": volumes})
+    cluster.stack("deploy", "-c", path, "--resolve-image", "never", "--stable", "0", "tested")
+    said = cluster.stack("backup", "run", "tested_good", code=1).stderr
+    assert "no-such-program cannot be run in the container: check that the image has it" in said
