@@ -11,10 +11,9 @@ move or a backup.
 | a node has it that is not its home, or several have it and it has none | wait for a choice |
 | otherwise | start |
 
-A task that still runs shows that the volume was not moved, so the old copies that the backup knew
-are still old. But the volume may have been restored elsewhere while its node was cut off, so the
-task is stopped if a further node reports it. The doubt also ends with a new home, as from
-`stack volume use` or a restore.
+A task that still runs shows that the volume was not moved. But it may have been restored elsewhere
+while its node was cut off, even over an old copy, so the task is stopped if another node reports
+the volume. The doubt also ends with a new home, as from `stack volume use` or a restore.
 """
 
 from __future__ import annotations
@@ -91,10 +90,7 @@ def settle_homes(tx: Transaction) -> None:
         if (doubt := home.doubt) is None:
             continue
         if not doubt.is_confirmed and _users_at_home(state, name, home):
-            former_nodes = tuple(dict.fromkeys((*home.former_nodes, *doubt.old_copies)))
-            homes[name] = replace(
-                home, former_nodes=former_nodes, doubt=HomeDoubt(is_confirmed=True)
-            )
+            homes[name] = replace(home, doubt=HomeDoubt(is_confirmed=True))
         if any(node.id != home.node_id for node in _nodes_with(state, name, homes[name])):
             for task in () if doubt.is_fetched else _users_at_home(tx.state, name, home):
                 tx.update(replace(task, desired_state=TaskState.SHUTDOWN))

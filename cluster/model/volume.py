@@ -131,7 +131,6 @@ class RestoreTest(ObjectStruct, frozen=True, kw_only=True, gc=False):
 class HomeDoubt(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """Marks a home that has come from a backup of the cluster; see `cluster.locality.restored`."""
 
-    old_copies: tuple[NodeId, ...] = ()  # the `former_nodes` in the backup
     is_confirmed: bool = False  # tasks need not wait for the reports that are missing
     is_fetched: bool = False  # from off-site since, as a user has asked: its tasks are not stopped
 

@@ -74,8 +74,7 @@ def _in_doubt(home: VolumeHome) -> VolumeHome:
     """Return a home whose volume may have been made, and whose old copies may be the data now."""
     if home.is_awaited:
         return home
-    doubt = HomeDoubt(old_copies=home.former_nodes)
-    return replace(home, may_create=False, former_nodes=(), doubt=doubt)
+    return replace(home, may_create=False, former_nodes=(), doubt=HomeDoubt())
 
 
 def _unrecorded_homes(state: ClusterState, now: Timestamp) -> dict[str, VolumeHome]:

@@ -18,6 +18,7 @@ from cluster.features.backups.rules.lost_volumes import lost_with, stops_after_s
 from cluster.features.volumes.rules import users_on, why_not_on
 from cluster.locality.homes import homes_of
 from cluster.locality.places import VolumePlaces
+from cluster.locality.restored import doubt_about
 from cluster.locality.storage import Storage, storage_map
 from cluster.model.hooks import runs_of
 from cluster.model.ids import NodeId
@@ -53,7 +54,7 @@ def is_due(state: ClusterState, name: str, seen: SeenDown, now_s: float) -> bool
     """Whether every lease for a volume has run out, and its containers have ended."""
     home = homes_of(state).get(name)
     node = state.node(home.node_id) if home is not None else None
-    if node is None or node.status.state != "down":
+    if node is None or node.status.state != "down" or doubt_about(state, name):
         return False
     down_s = now_s - seen.get((node.id, node.status.since), now_s)
     try:

@@ -9,6 +9,7 @@ from cluster.commands.lookup import find_node
 from cluster.commands.nodes import remove_node
 from cluster.errors import FailedPrecondition
 from cluster.features.backups.restored_findings import restored_findings
+from cluster.features.backups.rules import failover
 from cluster.features.volumes.convert import volumes_json
 from cluster.locality.homes import homes_of, report_volumes, use_volume
 from cluster.locality.restored import await_reports, check_certain
@@ -32,6 +33,7 @@ from tests.support.builders import (
     make_task,
     seconds,
 )
+from tests.unit.cluster.features.backups.test_recovery import World
 from tests.unit.cluster.locality.test_places import NOW, database, home, node, waiting
 
 DB = database()
@@ -103,17 +105,17 @@ def test_a_volume_that_no_other_node_has_keeps_its_home(*, is_removed: bool) -> 
     assert homes_of(tx.state) == {"data": home("a", generation=5)}, "its backups go on"
 
 
-def test_a_task_that_still_runs_confirms_the_home_and_the_old_copies() -> None:
-    nodes = node("a", "data"), node("b", "data"), node("c")
-    tx = restored(*nodes, RUNS, data=home("a", former_nodes=("b",)))
-    returns(tx, "b", "data")
-    assert "copy" not in {one["Use"] for one in volumes_json(tx.state, tx.now, {})}, "not pruned"
+@pytest.mark.parametrize("old_copies", [(), ("b",)])
+def test_a_task_that_still_runs_goes_on_until_another_node_has_its_volume(
+    old_copies: tuple[str, ...],
+) -> None:
+    tx = restored(node("a", "data"), node("b"), RUNS, data=home("a", former_nodes=old_copies))
     returns(tx, "a", "data", running="old")
     assert start(tx) == "a"
-    assert homes_of(tx.state)["data"].former_nodes == ("b",)
-    returns(tx, "c", "data")  # restored there while a was cut off
-    assert "`stack volume use data c`" in start(tx)
+    returns(tx, "b", "data")  # restored there while a was cut off
+    assert CHOOSE in start(tx)
     assert not any(task.is_wanted for task in tx.state.tasks)
+    assert "copy" not in {one["Use"] for one in volumes_json(tx.state, tx.now, {})}, "not pruned"
 
 
 def test_a_late_node_brings_a_fetched_volume_into_doubt() -> None:
@@ -188,3 +190,15 @@ def test_nobody_waits_for_a_release_that_reports_no_volumes() -> None:
     tx = restored(node("a", "data"), replace(node("b"), volumes=None), data=home("a"))
     returns(tx, "a", "data")
     assert start(tx) == "a"
+
+
+def test_no_failover_takes_a_backup_while_another_node_may_have_the_data() -> None:
+    def is_due() -> bool:
+        return failover.is_due(tx.state, "data", failover.seen_down(tx.state, {}, 0), 1000)
+
+    tx = Transaction(World(failover_after_s=10).store.view(), seconds(NOW))
+    assert is_due()
+    assert tx.state.cluster is not None
+    tx.update(tx.state.cluster.begun_anew(7))
+    begin_restored(tx)
+    assert not is_due()
