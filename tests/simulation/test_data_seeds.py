@@ -66,6 +66,15 @@ def test_no_data_is_lost_in_silence(only_seed: int | None) -> None:
     assert only_seed is not None or [name for name in MUST_HAPPEN if not seen[name]] == []
 
 
+def test_a_restored_cluster_does_not_take_a_recovered_volume_for_the_old_copy() -> None:
+    kinds = ("update", "move", "back_up", "back_up_cluster", "recover", "restore_cluster", "heal")
+    simulation = DataSimulation(Scenario({"db": ("saved",)}, tuple(Step(k, 4) for k in kinds)))
+    simulation.play()
+    story = "\n".join(simulation.story)
+    assert "volume move s_saved h2\n" in story
+    assert "a backup of s_saved is restored on h1" in story
+
+
 def test_a_seed_always_plays_the_same() -> None:
     first, second = (DataSimulation(scenario_of(1)) for _ in range(2))
     first.play()
