@@ -207,6 +207,7 @@ class DataSimulation:
         self._version = 0
         self._replicas = scenario.replicas
         self._renamed: set[str] = set()  # services and volumes that have their other name
+        self._printed: list[str] = []  # by the last command
         self._is_recovering = False
         self._backup: tuple[ClusterState, dict[str, list[str]]] | None = None
 
@@ -360,6 +361,9 @@ class DataSimulation:
         self._ledger.may_remove = names
         self._stack(command)
         self._ledger.may_remove = set()
+        for name in names:  # a host that is away keeps the files, but the user has given them up
+            if any(f"{name} on {host}" in self._printed for host in self._ledger.holders(name)):
+                self._ledger.forget(name)
 
     # -- backups -----------------------------------------------------------------------------
 
@@ -521,6 +525,7 @@ class DataSimulation:
         line = len(self.story) - 1
         code, printed = self.cluster.type([*words, *hidden.split()])
         assert code != 2, printed
+        self._printed = printed.splitlines()
         if code:
             self.story[line] += f"  -> {code}: {printed.strip().splitlines()[-1][:140]}"
         name = " ".join(words[: 2 if words[0] in ("service", "volume", "node", "backup") else 1])
