@@ -280,6 +280,8 @@ class Host:
         task = self._cluster.state.task(one.task.id)
         if task is None or not task.is_wanted or self.leader is None:
             return False
+        if task.node_id != self.node_id:  # it had no node yet in the backup of a restored cluster
+            return False
         for mount, use in zip(_mounts(task), one.uses, strict=True):
             use.is_single = self._is_single(task, mount)
         return True
