@@ -9,6 +9,7 @@ import msgspec
 
 from cluster.commands.lookup import find_node
 from cluster.errors import FailedPrecondition
+from cluster.locality.restored import check_no_choice
 from cluster.model.encryption import FEATURE
 from cluster.model.node import NodeSpec
 from cluster.orchestrator.node_removal import drop_node
@@ -46,7 +47,8 @@ def remove_node(tx: Transaction, node_text: str, *, force: bool) -> None:
 
     Raises:
         NotFound: the node does not exist.
-        FailedPrecondition: the node is a manager, or is not down and `force` is false.
+        FailedPrecondition: the node is a manager, is not down and `force` is false, or may have
+            the newest data of a volume since a restore.
     """
     node = find_node(tx.state, node_text)
     if node.role == "manager" or node.manager_status is not None:
@@ -58,4 +60,5 @@ def remove_node(tx: Transaction, node_text: str, *, force: bool) -> None:
         raise FailedPrecondition(
             f"node {node.id} is not down and can't be removed; let it leave first or use --force"
         )
+    check_no_choice(tx.state, node)
     drop_node(tx, node)

@@ -80,6 +80,24 @@ def check_certain(state: ClusterState, name: str) -> None:
         raise FailedPrecondition(doubt.refusal)
 
 
+def check_no_choice(state: ClusterState, node: Node) -> None:
+    """Refuse to remove a node whose volume may be the newest: the other one would win unasked.
+
+    Raises:
+        FailedPrecondition: a volume that it has reported waits for a choice.
+    """
+    homes = state.cluster.volume_homes if state.cluster is not None else {}
+    for name in (one.name for one in node.volumes or ()):
+        home = homes.get(name)
+        is_needed = storage_map(state).group_of(Storage("volume", name)).services
+        is_rival = home.node_id != node.id if home is not None else bool(is_needed)
+        if is_rival and doubt_about(state, name) and node in _nodes_with(state, name, home):
+            raise FailedPrecondition(
+                f"node {node.shown_name} may have the newest data of volume {name}: first choose"
+                f" the node to go on with, by `stack volume use {name} NODE`"
+            )
+
+
 def settle_homes(tx: Transaction) -> None:
     """Follow the reports: confirm homes, stop tasks whose volume has a rival, and end doubts."""
     state, cluster = tx.state, tx.state.cluster

@@ -118,6 +118,17 @@ def test_a_task_that_still_runs_goes_on_until_another_node_has_its_volume(
     assert "copy" not in {one["Use"] for one in volumes_json(tx.state, tx.now, {})}, "not pruned"
 
 
+def test_the_removal_of_a_node_makes_no_choice() -> None:
+    tx = restored(node("a", "data"), node("b"), RUNS, data=home("a"))
+    returns(tx, "a", "data")
+    returns(tx, "b", "data")
+    with pytest.raises(FailedPrecondition, match="`stack volume use data NODE`"):
+        remove_node(tx, "b", force=True)
+    use_volume(tx, "data", find_node(tx.state, "a"))
+    remove_node(tx, "b", force=True)
+    assert start(tx) == "a"
+
+
 def test_a_late_node_brings_a_fetched_volume_into_doubt() -> None:
     tx = restored(node("a"), node("b", "data"))
     returns(tx, "a", "data")
