@@ -143,7 +143,12 @@ def load_target(state: ClusterState, name: str, node: Node | None) -> Node:
 
 
 def forget_home(tx: Transaction, name: str, node_id: NodeId) -> None:
-    """Forget the home of a volume that was removed from a node."""
+    """Forget the home of a volume that was removed from a node, and that the node has it.
+
+    Until its next report, a task would otherwise go there for the data, and start empty.
+    """
+    if (node := tx.state.node(node_id)) is not None and node.volumes:
+        tx.update(replace(node, volumes=tuple(one for one in node.volumes if one.name != name)))
     homes = dict(homes_of(tx.state))
     if name in homes and homes[name].node_id == node_id:
         _forget(tx.state, homes, name)

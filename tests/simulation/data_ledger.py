@@ -106,7 +106,10 @@ class Ledger:
             self._accepted[name].clear()
         elif self._is_newest(name, host):
             self._given_up[name].discard(host)
-            self._accepted[name].clear()  # the service has gone on without that
+            # the service has gone on without a failover; a user's choice stands
+            self._accepted[name] = {
+                h: True for h, is_user in self._accepted[name].items() if is_user
+            }
         else:
             has = "an older" if self.disks[host].data.get(name) else "an empty"
             where = ", ".join(self.holders(name)) or "no host"

@@ -11,7 +11,7 @@ from cluster.errors import FailedPrecondition
 from cluster.features.backups.restored_findings import restored_findings
 from cluster.features.backups.rules import failover
 from cluster.features.volumes.convert import volumes_json
-from cluster.locality.homes import homes_of, report_volumes, use_volume
+from cluster.locality.homes import forget_home, homes_of, report_volumes, use_volume
 from cluster.locality.restored import await_reports, check_certain
 from cluster.model.ids import NodeId, TaskId
 from cluster.model.node import ManagerStatus, Node, NodeStatus
@@ -127,6 +127,14 @@ def test_the_removal_of_a_node_makes_no_choice() -> None:
     use_volume(tx, "data", find_node(tx.state, "a"))
     remove_node(tx, "b", force=True)
     assert start(tx) == "a"
+
+
+def test_the_removal_of_the_older_volume_leaves_the_other_one() -> None:
+    tx = restored(node("a", "data"), node("b"), RUNS, data=home("a"))
+    returns(tx, "a", "data")
+    returns(tx, "b", "data")
+    forget_home(tx, "data", NodeId("a"))  # a has not reported the removal yet
+    assert start(tx) == "b"
 
 
 def test_a_late_node_brings_a_fetched_volume_into_doubt() -> None:
