@@ -5,13 +5,14 @@ from __future__ import annotations
 import random
 import shutil
 from collections.abc import Iterator
+from typing import Any
 
 import msgspec
 import pytest
 
 from cluster.clock import SystemClock
 from cluster.features.backups.rules.retention import DAY_NS
-from tools.lab.cluster import MANAGER, WORKERS, Cluster, wait_for
+from tools.lab.cluster import MANAGER, WORKERS, Cluster, lean, wait_for
 from tools.soak.backups import VOLUMES, BackupSoak
 
 pytestmark = pytest.mark.timeout(900)  # many backup runs
@@ -112,3 +113,83 @@ def test_a_ruined_volume_goes_back_to_yesterday(cluster: Cluster, soak: BackupSo
     cluster.stack("backup", "rm", "--yes", VOLUMES[0], "--id", ruined)
     wait_for("the backup to go", lambda: ruined not in ids(""))
     assert yesterday in ids("")
+
+
+def deploy(cluster: Cluster, services: dict[str, Any], volumes: dict[str, Any]) -> None:
+    file = cluster.compose_file({"services": services, "volumes": volumes})
+    cluster.stack("deploy", "-c", file, "--stable", "0", "--resolve-image", "never", "kept")
+
+
+def backed_up(soak: BackupSoak, host: int, volume: str) -> set[str]:
+    """The names of the files in all backups of a volume on a host's disk."""
+    found = (soak.docker_dir(host) / "stackyard-copies").glob(f"{volume}/[!.]*/files/*")
+    return {one.name for one in found}
+
+
+def test_the_highest_slots_are_scaled_away_and_keep_their_volumes_and_backups(
+    cluster: Cluster, soak: BackupSoak
+) -> None:
+    def services_of() -> dict[str, list[str]]:
+        listed = cluster.api("GET", "/stackyard/volumes")["Volumes"]
+        return {one["Name"]: one["Services"] for one in listed}
+
+    def scale(replicas: int) -> list[tuple[int, str]]:
+        cluster.stack("service", "scale", f"kept_db={replicas}")
+        for container in cluster.wait_running("kept_db", replicas):
+            cluster.enter(container, "touch", f"/shard/one-of-{replicas}")
+        return sorted((one.slot, one.node) for one in cluster.running_tasks("kept_db"))
+
+    keys = {"backups": 1, "every": "744h", "verify": False}
+    volumes = {
+        "shard": {"name": "shard-{{.Task.Slot}}", "x-stack": keys},
+        "cache": {"name": "cache-{{.Task.Slot}}", "x-stack": {"scratch": True}},
+    }
+    db = {**lean(replicas=2), "volumes": ["shard:/shard", "cache:/cache"]}
+    for node in ("h1", "h3"):
+        cluster.stack("node", "update", "--availability", "pause", node)
+    deploy(cluster, {"db": db}, volumes)
+    cluster.stack("node", "update", "--availability", "active", "h3")
+    assert scale(3) == [(1, "h2"), (2, "h2"), (3, "h3")]
+    wait_for("the volumes to be reported", lambda: len(services_of()) == 6)
+    cluster.stack("backup", "run", "shard-3")
+
+    assert scale(2) == [(1, "h2"), (2, "h2")], "spreading would keep the slots 1 and 3"
+    cluster.stack("backup", "run", "shard-2")
+    assert "one-of-2" in backed_up(soak, 3, "shard-2")
+    doctor = cluster.stack("cluster", "doctor", code=None).stdout
+    assert "a backup of volume shard-3 is kept" in doctor
+    assert "backup rm" not in doctor
+
+    scale(1)
+    wait_for("the containers to go", lambda: len(cluster.containers(all_states=True)) == 1)
+    cluster.stack("volume", "rm", "--yes", "shard-2", "cache-2")
+    left = {f"{name}-{slot}": ["kept_db"] for name in volumes for slot in (1, 3)}
+    wait_for("the slot after the gap to keep its service", lambda: services_of() == left)
+    assert "nothing to remove" in cluster.stack("volume", "prune", "--all", "--yes").stdout
+    assert "one-of-3" in backed_up(soak, 2, "shard-3")
+    cluster.remove_services()
+    cluster.stack("backup", "rm", "--yes", "shard-1", "shard-2", "shard-3")
+
+
+def test_backups_go_only_where_every_service_of_the_volume_may_run(
+    cluster: Cluster, soak: BackupSoak
+) -> None:
+    trusted = {"constraints": ["node.labels.trusted==yes"]}
+    services = {
+        "app": {**lean(), "volumes": ["rows:/rows:ro"]},  # the first by name
+        "db": {**lean(placement=trusted), "volumes": ["rows:/rows"]},
+    }
+    cluster.stack("node", "update", "--label-add", "trusted=yes", "h2")
+    deploy(cluster, services, {"rows": {"x-stack": {"backups": 1, "verify": False}}})
+    [database] = cluster.wait_running("kept_db", 1)
+    cluster.enter(database, "touch", "/rows/confidential")
+    wait_for("the volume to be reported", lambda: cluster.rows("volume", "ls"))
+    assert "constraints" in cluster.stack("backup", "run", "kept_rows", code=1).stderr
+    cluster.stack("node", "update", "--label-add", "trusted=yes", "h3")
+    cluster.stack("backup", "run", "kept_rows")
+    assert [backed_up(soak, host, "kept_rows") for host in (MANAGER, 3)] == [
+        set(),
+        {"confidential"},
+    ]
+    cluster.remove_services()
+    cluster.stack("backup", "rm", "--yes", "kept_rows")

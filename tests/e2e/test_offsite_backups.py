@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import contextlib
 import shlex
+import signal
 import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -18,7 +20,7 @@ from tests.support.restic_keys import create_repository
 from tests.support.small_image import SMALL, import_small
 from tests.support.ssh_server import ssh_server
 from tools.lab.cluster import Cluster, wait_for
-from tools.lab.host import ROOT, environment
+from tools.lab.host import ROOT, environment, kill, members
 from tools.lab.lab import Lab
 from tools.lab.programs import tool
 from tools.lab.warm_start import WarmStarts
@@ -59,6 +61,14 @@ volumes:
 secrets:
   word: {environment: WORD}
 """
+TIMEOUT_S = 6
+IMPATIENT_CLIENT = f"""
+import stack.engine.transport as transport
+transport.TIMEOUT_S = {TIMEOUT_S}
+import stack.cli.main as cli, stack.features.backups.offsite as offsite
+offsite._SLOW_S = {TIMEOUT_S}
+cli.main()
+"""
 
 
 @pytest.fixture
@@ -92,6 +102,31 @@ def create_cheap_repositories(cluster: Cluster, directory: Path, *names: str) ->
     offsite = the_offsite(decrypt_backup(file.read_bytes(), password))
     for name in names:
         create_repository(directory / "volumes" / name, password, offsite.for_node(name).password)
+
+
+def outlast_the_client(cluster: Cluster, *words: str) -> None:
+    """Stall the bucket until a command has waited longer than its timeout and has been killed."""
+
+    def is_bucket(pid: int) -> bool:
+        with contextlib.suppress(OSError):
+            return Path(f"/proc/{pid}/comm").read_text() == "rclone\n"
+        return False
+
+    [bucket] = filter(is_bucket, members(cluster.lab.host(STORAGE)))
+    socket = f"unix://{cluster.lab.host(cluster.asked).stackd_socket}"
+    command = [sys.executable, "-uc", IMPATIENT_CLIENT, "-H", socket, *words]
+    output: dict[str, Any] = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
+    with contextlib.ExitStack() as afterwards:
+        kill(bucket, signal.SIGSTOP)
+        afterwards.callback(kill, bucket, signal.SIGCONT)
+        client = subprocess.Popen(command, env={**environment(), **SECRETS}, **output)
+        afterwards.enter_context(client)
+        afterwards.callback(client.kill)
+        assert client.stdout
+        first_step = client.stdout.readline()
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            client.wait(TIMEOUT_S + 2)
+        assert client.returncode is None, first_step + client.stdout.read()
 
 
 def test_a_destroyed_cluster_comes_back_on_other_hosts(
@@ -140,7 +175,9 @@ def test_a_destroyed_cluster_comes_back_on_other_hosts(
     assert "no service has a volume shop_row " in stack(
         "backup", "offsite", "run", "shop_row", code=1
     )
-    stack("backup", "offsite", "run", "shop_rows")
+    before = listed("snapshots", "shop_rows")
+    outlast_the_client(cluster, "backup", "offsite", "run", "shop_rows")
+    wait_for("the snapshot", lambda: listed("snapshots", "shop_rows")[-1] not in before, pause_s=2)
     inside("db", "echo second > /data/file")
     stack("backup", "offsite", "run")
     good = listed("snapshots", "shop_rows")
@@ -163,7 +200,10 @@ def test_a_destroyed_cluster_comes_back_on_other_hosts(
     )
     wrong_password = {**SECRETS, "STACK_BACKUP_PASSPHRASE": "not-the-one-of-before"}
     assert "the password is wrong" in stack(*restore, code=1, **wrong_password)
+    outlast_the_client(cluster, *restore)
     waiting = stack(*restore, code=1, **SECRETS)
+    assert "An earlier command has begun this restore." in waiting
+    assert "h1, h2" in waiting, "it lists the nodes that may have been removed since the backup"
     assert "shop_pages: back as of" in waiting
     assert "shop_rows: no node" in waiting
     cluster.wait_running("shop_web", 1)

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from tools.lab.client_host import ClientHost
-from tools.lab.cluster import MANAGER, WORKERS, Cluster, lean, wait_for
+from tools.lab.cluster import MANAGER, WORKERS, Cluster, idle, lean, wait_for
 from tools.lab.host import kill, members
 from tools.soak.recovery import RecoverySoak, newest_backups, workloads
 from tools.soak.volume_clients import Client
@@ -77,13 +77,13 @@ def test_a_node_out_of_reach_stops_only_what_asks_for_it_and_its_volumes_are_set
     file = {
         "services": {
             "auto": service("echo start >> /fenced/log", "fenced"),
-            "pair": service("echo start | tee -a /left/log >> /right/log", "left", "right"),
+            "pair": service("echo start | tee -a /left/log >> /eu_right/log", "left", "eu_right"),
             "dumped": service("true", "rows", "tries"),
         },
         "volumes": {
             "fenced": {"x-stack": {**backed_up, "failover_after": "15s"}},
             "left": {"x-stack": backed_up},
-            "right": {"x-stack": backed_up},
+            "eu_right": {"x-stack": backed_up},
             "rows": {
                 "x-stack": {**backed_up, "dump": "echo dumped", "restore": ["sh", "-c", restore]}
             },
@@ -95,7 +95,7 @@ def test_a_node_out_of_reach_stops_only_what_asks_for_it_and_its_volumes_are_set
     options = ("--stable", "0", "--resolve-image", "never")
     cluster.stack("deploy", "-c", cluster.compose_file(file), *options, "far")
     cluster.stack("node", "update", "--availability", "active", f"h{SPARE}")
-    names = {"far_fenced", "far_left", "far_right", "far_rows"}
+    names = {"far_fenced", "far_left", "far_eu_right", "far_rows"}
     wait_for("the backups to be reported", lambda: reported() >= names)
     assert "is not lost" in cluster.stack("backup", "restore", "far_left", code=1).stderr
     [fenced], [guard] = cluster.wait_running("far_auto", 1), guards()
@@ -115,7 +115,7 @@ def test_a_node_out_of_reach_stops_only_what_asks_for_it_and_its_volumes_are_set
     [kept] = lab.host(SPARE).directory.glob("data/stackyard-copies/far_left/*/files/log")
     for name in ("pair", "dumped", "auto"):
         wait_for(f"{name} to run again", partial(is_back, name))
-    assert run("pair", "cat /left/log /right/log", SPARE) == "start\n" * 4
+    assert run("pair", "cat /left/log /eu_right/log", SPARE) == "start\n" * 4
     assert kept.read_text() == "start\n", "the backup is not the volume"
     assert run("dumped", "cat /rows/all", SPARE) == "dumped\n"
     assert any(
@@ -139,6 +139,18 @@ def test_a_node_out_of_reach_stops_only_what_asks_for_it_and_its_volumes_are_set
     look = ("run", "--rm", "-v", f"{aside}:/old", "stackyard/test:1", "cat", "/old/log")
     assert cluster.docker(*look, host=LOST).stdout == "start\nlater\n"
     assert f"volume {aside} was set aside" in cluster.stack("cluster", "doctor", code=None).stdout
+
+    # by its name, this volume could be one of the stack far_eu
+    [aside] = (name for name in states(cluster) if name.startswith("far_eu_right-aside-"))
+    token = cluster.stack("token", "create", "eu", "--stack", "far_eu").stdout.strip()
+    key = aside.removeprefix("far_eu_")
+    file = {"services": {"web": {**idle(), "volumes": [f"{key}:/old"]}}, "volumes": {key: {}}}
+    deploy = ("deploy", "-c", cluster.compose_file(file), *options, "far_eu")
+    refused = cluster.stack(*deploy, code=None, env={"STACK_TOKEN": token})
+    cluster.stack("token", "rm", "eu")
+    assert f"may not give volume {aside} to service far_eu_web" in refused.stderr
+    assert "it is of stack far;" in refused.stderr
+    assert "far_eu_web" not in cluster.service_names()
 
 
 def _command_line(pid: int) -> bytes:

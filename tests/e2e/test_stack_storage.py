@@ -84,6 +84,22 @@ def test_a_database_on_a_bind_mount_is_renamed_and_comes_back_if_that_fails(
     assert "beside" not in Path(path, "starts").read_text()
 
 
+def test_a_deployment_warns_before_it_empties_an_anonymous_volume(cluster: Cluster) -> None:
+    def edition(name: str) -> dict[str, Any]:
+        service = lean(update_config={"monitor": "100ms"})
+        return {"services": {"db": {**service, "volumes": ["/data"], "environment": {"V": name}}}}
+
+    assert "so each update and restart starts it" in deploy(cluster, edition("1"))
+    [before] = cluster.wait_running("shop_db", 1)
+    cluster.enter(before, "touch", "/data/file")
+    warning = "a volume without a name at /data, so this update starts it with an empty one"
+    assert warning not in deploy(cluster, edition("1"))
+    assert warning in deploy(cluster, edition("2"), "--dry-run", code=10)
+    assert warning in deploy(cluster, edition("2"))
+    [after] = cluster.wait_running("shop_db", 1, without={before.id})
+    assert cluster.enter(after, "ls", "/data").stdout == ""
+
+
 def test_replicas_share_a_volume_with_backups_and_are_updated_without_a_gap(
     cluster: Cluster,
 ) -> None:
@@ -96,6 +112,8 @@ def test_replicas_share_a_volume_with_backups_and_are_updated_without_a_gap(
 
     said = deploy(cluster, site("1"), "--dry-run", "--strict", code=10)
     assert "the tasks of service shop_web do not share volume shop_uploads" in said
+
+    assert "shared: true" in deploy(cluster, site("1", backups=1), code=2)
 
     assert "warning" not in deploy(cluster, site("1", shared=True, backups=1), "--strict")
     old = cluster.wait_running("shop_web", 2)

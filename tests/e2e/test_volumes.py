@@ -7,6 +7,7 @@ import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from stack.engine_api.well_known import NAMESPACE_LABEL
 from tools.lab.cluster import HOSTS, WORKERS, Cluster, lean, wait_for
 from tools.soak.volume_moves import VOLUME, MoveSoak, query
 
@@ -116,3 +117,29 @@ def test_volumes_of_services_are_saved_in_one_pause_and_leave_a_drained_node_tog
         assert cluster.stack("volume", "rm", "/tmp").stdout.endswith("the files stay\n")
     finally:
         cluster.docker("node", "update", "--availability", "active", node)
+
+
+def test_huge_labels_of_one_stack_do_not_hide_the_volume_of_another(cluster: Cluster) -> None:
+    *others, home = HOSTS
+    labels = {NAMESPACE_LABEL: "pr", "huge": "x" * 900_000}
+    huge = {f"pr_{number}" for number in range(5)}  # together more than a report may have
+
+    def reported() -> set[str]:
+        listed = cluster.api("GET", "/stackyard/volumes")["Volumes"]
+        return {one["Name"] for one in listed if "Driver" in one}  # not only a known home
+
+    for name in huge:
+        cluster.lab.engine(home, "POST", "/volumes/create", {"Name": name, "Labels": labels})
+    for host in others:
+        cluster.stack("node", "update", "--availability", "pause", f"h{host}")
+    services = {"db": {**lean(), "volumes": ["rows:/rows"]}}
+    file = cluster.compose_file({"services": services, "volumes": {"rows": {}}})
+    cluster.stack("deploy", "-c", file, "--resolve-image", "never", "--stable", "0", "shop")
+    wait_for("all volumes to be reported", lambda: reported() >= {*huge, "shop_rows"})
+    cluster.stack("node", "update", "--availability", "active", f"h{others[0]}")
+    assert "shop_db cannot leave" in cluster.stack("node", "drain", f"h{home}").stderr
+    why = f"volume shop_rows is on h{home}"
+    wait_for("the task to wait", lambda: why in cluster.tasks("shop_db")[-1].error)
+    assert {one.node for one in cluster.tasks("shop_db")} <= {f"h{home}", ""}
+    for name in huge:
+        cluster.lab.engine(home, "DELETE", f"/volumes/{name}")
