@@ -76,7 +76,8 @@ class SlotReconciler:
         self._new_id = new_id
         self._places = TaskPlaces(state, now)
         is_asked = policy_in_force(service).order == "start-first"
-        self._is_start_first = is_asked and not self._places.volumes.has_one_writer(service)
+        self._is_overridden = is_asked and self._places.volumes.has_one_writer(service)
+        self._is_start_first = is_asked and not self._is_overridden
         self._goal = TaskState.COMPLETE if service.spec.is_job else TaskState.RUNNING
         self.only_prepares = only_prepares
 
@@ -310,6 +311,8 @@ class SlotReconciler:
             return not self._is_start_first or bool(self._places.needs_of(old))
         if self._is_start_first:
             return False
+        if self._is_overridden and replacement.desired_state is self._goal:
+            return True  # scaled to one meanwhile; the node lets the replacement wait for this stop
         return state >= TaskState.READY and replacement.start_after <= self._now
 
     def _stop_deadline(self, slot: Slot, task: Task) -> Timestamp:

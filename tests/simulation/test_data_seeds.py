@@ -75,6 +75,20 @@ def test_a_restored_cluster_does_not_take_a_recovered_volume_for_the_old_copy() 
     assert "a backup of s_saved is restored on h1" in story
 
 
+def test_scaling_to_one_during_a_start_first_rollback_leaves_one_writer() -> None:
+    steps = (
+        *(Step("update"), Step("update"), Step("scale", 715250395), Step("roll_back", 438894636)),
+        *(Step("scale", 675010258), Step("roll_back", 838796701, 0.15), Step("scale", 721533877)),
+    )
+    simulation = DataSimulation(Scenario({"db": ("plain",)}, steps, 1, "start-first", (0.3,) * 3))
+    simulation.play()
+    assert [line.split("  ")[-1] for line in simulation.story[-3:]] == [
+        "stack service scale s_db=2",
+        "stack rollback -d s",
+        "stack service scale s_db=1",
+    ]
+
+
 def test_a_seed_always_plays_the_same() -> None:
     first, second = (DataSimulation(scenario_of(1)) for _ in range(2))
     first.play()
