@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from stack.engine_api.well_known import NAMESPACE_LABEL
 from tools.lab.client_host import ClientHost
 from tools.lab.cluster import MANAGER, WORKERS, Cluster, idle, lean, wait_for
 from tools.lab.host import kill, members
@@ -142,14 +143,19 @@ def test_a_node_out_of_reach_stops_only_what_asks_for_it_and_its_volumes_are_set
 
     # by its name, this volume could be one of the stack far_eu
     [aside] = (name for name in states(cluster) if name.startswith("far_eu_right-aside-"))
+    assert lab.engine(LOST, "GET", f"/volumes/{aside}")["Labels"][NAMESPACE_LABEL] == "far"
     token = cluster.stack("token", "create", "eu", "--stack", "far_eu").stdout.strip()
-    key = aside.removeprefix("far_eu_")
-    file = {"services": {"web": {**idle(), "volumes": [f"{key}:/old"]}}, "volumes": {key: {}}}
-    deploy = ("deploy", "-c", cluster.compose_file(file), *options, "far_eu")
-    refused = cluster.stack(*deploy, code=None, env={"STACK_TOKEN": token})
+
+    def refusal(volume: str) -> str:
+        key = volume.removeprefix("far_eu_")
+        file = {"services": {"web": {**idle(), "volumes": [f"{key}:/old"]}}, "volumes": {key: {}}}
+        deploy = ("deploy", "-c", cluster.compose_file(file), *options, "far_eu")
+        return cluster.stack(*deploy, code=None, env={"STACK_TOKEN": token}).stderr
+
+    existing, future = refusal(aside), refusal("far_eu_right-aside-20990101-000000")
     cluster.stack("token", "rm", "eu")
-    assert f"may not give volume {aside} to service far_eu_web" in refused.stderr
-    assert "it is of stack far;" in refused.stderr
+    assert "it is of stack far;" in existing
+    assert "it is of stack far;" in future, "a service could wait for it on the node"
     assert "far_eu_web" not in cluster.service_names()
 
 

@@ -120,6 +120,11 @@ def test_a_token_deploys_only_its_own_stack(cluster: Cluster, directory: Path) -
     pipeline.refused(
         of_another, stack, "deploy", "-c", cluster.compose_file(content), *quick, "shop"
     )
+    many = idle(replicas=1001, placement={"constraints": ["node.hostname==none"]})
+    volumes = {"data": {"name": "shop_data-{{.Task.Slot}}"}}
+    content = {"services": {"many": {**many, "volumes": ["data:/data"]}}, "volumes": volumes}
+    too_many = ("deploy", "--detach", "-c", cluster.compose_file(content), *quick, "shop")
+    pipeline.refused("may have 1000 volumes", stack, *too_many)
     assert cluster.service_names() == {"shop_web", "shop_api", "other_web", "shop_eu_web"}
 
     # without, or with a wrong one
