@@ -82,7 +82,7 @@ def test_volumes_of_services_are_saved_in_one_pause_and_leave_a_drained_node_tog
     services = {
         "app": {**app, "command": ["sh", "-c", f"trap exit TERM; rm -rf /u/new; {count}"]},
         "worker": {**lean(), "volumes": ["assets:/u", "sockets:/s"]},
-        "front": {**lean(), "volumes": ["sockets:/s", "/tmp:/files"]},
+        "front": {**lean(), "volumes": ["sockets:/s", "/srv:/files"]},
     }
     volumes = {"assets": {}, "state": {}, "sockets": {"x-stack": {"scratch": True}}}
     file = cluster.compose_file({"services": services, "volumes": volumes})
@@ -103,9 +103,9 @@ def test_volumes_of_services_are_saved_in_one_pause_and_leave_a_drained_node_tog
     node = f"h{before.host}"
     try:
         held = cluster.stack("node", "drain", "--move-volumes", node, code=1).stderr
-        assert f"path /tmp keeps shop_front on {node}" in held
-        advice = re.findall(r"`stack (volume use /tmp h\d)`", held)[0].split()
-        assert "shop_front.1 writes to path /tmp" in cluster.stack(*advice, code=1).stderr
+        assert f"path /srv keeps shop_front on {node}" in held
+        advice = re.findall(r"`stack (volume use /srv h\d)`", held)[0].split()
+        assert "shop_front.1 writes to path /srv" in cluster.stack(*advice, code=1).stderr
         cluster.stack("service", "scale", "shop_front=0")
         cluster.stack(*advice)
         drained = cluster.stack("node", "drain", "--move-volumes", "--wait", node)
@@ -114,7 +114,7 @@ def test_volumes_of_services_are_saved_in_one_pause_and_leave_a_drained_node_tog
         hosts = {cluster.wait_running(f"shop_{name}", 1)[0].host for name in services}
         assert [f"h{host}" for host in hosts] == advice[-1:] != [node]
         cluster.stack("rm", "shop")
-        assert cluster.stack("volume", "rm", "/tmp").stdout.endswith("the files stay\n")
+        assert cluster.stack("volume", "rm", "/srv").stdout.endswith("the files stay\n")
     finally:
         cluster.docker("node", "update", "--availability", "active", node)
 
