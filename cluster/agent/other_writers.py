@@ -6,39 +6,30 @@ node is down. Only the node knows which containers still run.
 
 from __future__ import annotations
 
+from cluster.locality.storage import Storage, mounted_by
 from cluster.model.task import Task
-from cluster.model.volume_mounts import lasting_name, mounts_of
-from stack.engine_api.host_paths import may_hold_data, normal_path, overlap
+from cluster.model.task_state import TaskState
+from cluster.model.volume_mounts import is_shared
 
 
 def common_storage(task: Task, ending: Task) -> str:
-    """Return a volume or path that a task mounts and that one which is to end writes, or "".
+    """Return a volume or path that a task writes to and takes over from one that is to end, or "".
 
-    Other replicas of the task's own service do not count, as they run beside it anyway.
+    It may take over from the former task of its slot, and from a removed task of another service.
+    All others run beside it anyway, and may take long to stop.
     """
-    if ending.service_id == task.service_id and ending.place != task.place:
+    is_own = ending.service_id == task.service_id
+    if ending.place != task.place if is_own else ending.desired_state < TaskState.REMOVE:
         return ""
-    for kind, name in _storage(task, only_written=False):
-        for other_kind, other in _storage(ending, only_written=True):
-            if kind == other_kind and (name == other or (kind == "path" and overlap(name, other))):
-                return f"{kind} {name}"
-    return ""
+    written = _written(ending, with_shared=not is_own)
+    own = _written(task, with_shared=not is_own)
+    return next((str(one) for one in own if any(map(one.overlaps, written))), "")
 
 
-def _storage(task: Task, *, only_written: bool) -> list[tuple[str, str]]:
-    found = []
-    for mount in mounts_of(task.spec):
-        named = lasting_name(
-            mount.source,
-            slot=task.slot,
-            service_id=task.service_id,
-            service_name=task.service_name,
-            labels=task.service_labels,
-        )
-        if named is None or not named.name or (only_written and mount.read_only):
-            continue
-        if mount.type == "volume":
-            found.append(("volume", named.name))
-        elif mount.type == "bind" and may_hold_data(path := normal_path(named.name)):
-            found.append(("path", path))
-    return found
+def _written(task: Task, *, with_shared: bool) -> list[Storage]:
+    """Return what a task writes to; a path is the same for all stacks, as one may be renamed."""
+    return [
+        storage._replace(stack="")
+        for storage, mount in mounted_by(task)
+        if not mount.read_only and (with_shared or not is_shared(mount))
+    ]

@@ -17,7 +17,7 @@ What the worker guarantees:
   again meanwhile, the new runner starts when the old one has ended. So does a task with one of
   its volumes: the managers forget removed tasks of a node that is down, and cannot wait for them.
   The next process continues both the stop and the wait.
-- No container starts while one that is to end still writes to its storage (`other_writers`).
+- No container starts while one that it replaces still writes to its storage (`other_writers`).
 - After each complete set, and after each start, containers without an assigned task are removed.
   This includes tasks that were removed while this process did not run.
 """
