@@ -109,7 +109,8 @@ def load(
     environment = resolved.environment
     context = LoadContext(environment, source.read_file, notices.append)
     compose = _project(root, resolved.name, context)
-    compose = msgspec.structs.replace(compose, former=_former_reading(source, stack))
+    former = _former_reading(source, stack)
+    compose = msgspec.structs.replace(compose, former=former, disabled=resolved.disabled)
     order = [file.name for file in source.files]
     in_order = sorted(dict.fromkeys(notices), key=lambda notice: _position(notice, order))
     return Loaded(compose, tuple(in_order), root, found)

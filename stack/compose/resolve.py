@@ -87,6 +87,7 @@ class Resolved(msgspec.Struct, frozen=True):
     environment: AbstractMapping[str, str]  # the variables that were used for interpolation
     notices: tuple[Notice, ...]
     all_profiles: tuple[str, ...]  # of all services, sorted
+    disabled: tuple[str, ...]  # the services whose profiles are not enabled
 
 
 class Options(msgspec.Struct, frozen=True):
@@ -127,6 +128,7 @@ def resolve(source: Source, options: Options = Options()) -> Resolved:  # noqa: 
         environment={**loader.contents, **environment},
         notices=tuple(loader.notices),
         all_profiles=_all_profiles(whole),
+        disabled=tuple(sorted(disabled)),
     )
 
 

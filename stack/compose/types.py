@@ -336,4 +336,5 @@ class Compose(_Part, frozen=True, kw_only=True):
     configs: Mapping[str, FileObject] = {}
     secrets: Mapping[str, FileObject] = {}
     built_images: tuple[str, ...] = ()  # those of services with a `build` that is not carried out
+    disabled: tuple[str, ...] = ()  # the services whose profiles are not enabled
     former: FormerReading | None = None

@@ -14,6 +14,7 @@ from stack.engine.client import EngineClient
 from stack.engine.payloads import FileKind, Json
 from stack.errors import OutOfSequence
 from stack.translate.json_members import plain
+from stack.translate.stack_spec import StackSpec
 
 
 class Applied(msgspec.Struct, frozen=True):
@@ -126,10 +127,15 @@ def apply_at_once(
     )
 
 
-def deployment_request(steps: Sequence[Step], logins: Mapping[str, str]) -> Json:
-    """Return the objects that one request creates and updates, and all services of the files."""
-    named = [one.name for one in steps if one.kind == "service" and one.action != "remove"]
-    request: Json = {"Services": [], "Named": named}
+def named_services(wanted: StackSpec, *, prune: bool) -> Json:
+    """Return the members of a request that say which services stay; pruning takes disabled ones."""
+    names = [spec["Name"] for spec in wanted.services]
+    return {"Named": names if prune else [*names, *wanted.disabled], "Prune": prune}
+
+
+def deployment_request(steps: Iterable[Step], logins: Mapping[str, str]) -> Json:
+    """Return the objects that one request creates and updates."""
+    request: Json = {"Services": []}
     for step in steps:
         service = {"Spec": step.request, "RegistryAuth": logins.get(step.name, "")}
         match step.action, step.kind:

@@ -29,7 +29,7 @@ from typing import Protocol
 
 import msgspec
 
-from stack.deploy.apply import Applied, apply, apply_at_once
+from stack.deploy.apply import Applied, apply, apply_at_once, named_services
 from stack.deploy.converge import converge, list_ended
 from stack.deploy.deployment_status import pending_rollout
 from stack.deploy.events import AnyEvent, WarningEvent
@@ -304,7 +304,7 @@ class Deployment:
                 "EndLease": ends_lease,
                 "Atomic": self._watch_request(later),
                 "Remove": sorted(first),
-                "Prune": self._prunes,
+                **named_services(self._wanted, prune=self._prunes),
                 **({"Outgoing": sorted(outgoing)} if outgoing else {}),
             },
         )

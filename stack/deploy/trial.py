@@ -10,7 +10,7 @@ from collections.abc import Sequence
 import msgspec
 
 from stack.check.refusals import refusal_of
-from stack.deploy.apply import deployment_request
+from stack.deploy.apply import deployment_request, named_services
 from stack.deploy.file_versions import base_of
 from stack.deploy.plan import Step, make_plan, services_to_remove_first
 from stack.deploy.stack_reader import read_stack
@@ -64,8 +64,8 @@ def try_steps(
     if not changes:
         return Verdict()
     first = services_to_remove_first(changes, (one for one in steps if one.action == "remove"))
-    request = {**deployment_request(steps, {}), "Remove": sorted(first), "Prune": prune}
-    answer = client.try_stack(wanted.name, request)
+    request = {**deployment_request(changes, {}), "Remove": sorted(first)}
+    answer = client.try_stack(wanted.name, request | named_services(wanted, prune=prune))
     if answer is None:
         return Verdict(warnings=(_NOT_ASKED,))
     names = {(step.kind, step.name): base_of(step.request) for step in changes}

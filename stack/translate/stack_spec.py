@@ -11,7 +11,7 @@ from stack.compose.tree import Mapping as Tree
 from stack.compose.types import Compose, DeclaredObject, FormerReading
 from stack.engine.payloads import Json
 from stack.translate.networks import link_aliases, network_request
-from stack.translate.object_names import full_name, is_predefined
+from stack.translate.object_names import full_name, is_predefined, scoped
 from stack.translate.preparation import prepared
 from stack.translate.secrets_configs import object_request
 from stack.translate.service import service_spec
@@ -32,6 +32,7 @@ class StackSpec(msgspec.Struct, frozen=True):
     external_configs: tuple[str, ...] = ()  # must exist already
     notes: tuple[str, ...] = ()  # values that are not applied as they stand
     built_images: tuple[str, ...] = ()  # as in `Compose`
+    disabled: tuple[str, ...] = ()  # full names of the services whose profiles are not enabled
     former: FormerReading | None = None
     tree: Tree | None = None  # the merged files, where errors are to name lines
 
@@ -60,6 +61,7 @@ def stack_spec(compose: Compose, tree: Tree | None = None) -> StackSpec:
         external_configs=external_configs,
         notes=notes,
         built_images=compose.built_images,
+        disabled=tuple(scoped(compose.name, one) for one in compose.disabled),
         former=compose.former,
         tree=tree,
     )

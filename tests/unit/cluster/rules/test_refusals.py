@@ -621,3 +621,18 @@ async def test_every_refusal_of_the_managers_has_a_case(beside_other: Shop) -> N
     lacking = [text for text in without if not any(words in text for words in excused)]
     assert not lacking, "\n".join(lacking)
     assert [words for words in excused if not any(words in text for text in without)] == []
+
+
+async def test_the_files_name_a_writer_whose_profile_is_not_enabled(shop: Shop) -> None:
+    file = """
+services:
+  saver: {image: i, profiles: [night], volumes: ["data:/d"]}
+  importer: {image: j, profiles: [day], volumes: ["data:/d"]}
+  cleaner: {image: k, profiles: [weekend], volumes: ["data:/d"]}
+volumes: {data: }
+"""
+    deploy = ("deploy", "--detach", "--resolve-image", "never", "shop", "--profile")
+    await shop(*deploy, "night", file=file)
+    assert "write" not in await shop(*deploy, "day", "--dry-run", code=10)
+    assert "write" not in await shop(*deploy, "day")
+    assert "so shop_saver is removed first" in await shop(*deploy, "weekend", "--prune")
