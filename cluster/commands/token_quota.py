@@ -14,6 +14,7 @@ from typing import Final
 
 import msgspec
 
+from cluster.commands.name_owners import OtherStacks
 from cluster.errors import PermissionDenied
 from cluster.model.meta import Meta
 from cluster.model.service import Service
@@ -104,9 +105,13 @@ def _taken(state: ClusterState, token: DeployToken, sizes: Sizes) -> tuple[int, 
 
 
 def _volumes(state: ClusterState, token: DeployToken, services: Iterable[Service]) -> int:
-    """Count the names of volumes; one with a template may differ for each task."""
-    on_nodes = (volume for node in state.nodes for volume in node.volumes or ())
-    names = {one.name for one in on_nodes if token.covers(stack_of(one.labels))}
+    """Count the names of volumes; one with a template may differ for each task.
+
+    The name says whose a volume is: another token could have given it any label.
+    """
+    on_nodes = {volume.name for node in state.nodes for volume in node.volumes or ()}
+    others = OtherStacks(state, token)
+    names = {one for one in on_nodes if token.covers_name(one) and not others.owner_of_name(one)}
     planned = 0
     for service in services:
         mounts = mounts_of(service.spec.task_template)

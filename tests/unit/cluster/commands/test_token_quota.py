@@ -74,11 +74,15 @@ def test_volumes_count_also_when_their_stack_is_gone() -> None:
         spec = replace(stored.spec, task_template=replace(template, container_spec=container))
         return lambda tx: tx.create(replace(stored, spec=spec))
 
-    labels = {NAMESPACE_LABEL: "shop"}
-    left = tuple(NodeVolume(name=f"shop_{n}", labels=labels) for n in range(MOST_VOLUMES))
-    tx = Transaction(ClusterState(), seconds(1))
-    tx.create(replace(make_node("n1"), volumes=left))
-    full = ClusterState().apply(tx.changes)
+    def left_by(stack: str, *, labelled: str) -> ClusterState:
+        labels = {NAMESPACE_LABEL: labelled}  # whoever deploys a volume chooses them
+        left = tuple(NodeVolume(name=f"{stack}_{n}", labels=labels) for n in range(MOST_VOLUMES))
+        tx = Transaction(ClusterState(), seconds(1))
+        tx.create(replace(make_node("n1"), volumes=left))
+        return ClusterState().apply(tx.changes)
+
+    change_as_token(left_by("blog", labelled="shop"), mounting("shop_new"))
+    full = left_by("shop", labelled="blog")
     change_as_token(full, mounting("shop_7"))
     with pytest.raises(PermissionDenied, match=r"may have 1000 volumes, .* would have 1001"):
         change_as_token(full, mounting("shop_new"))
