@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition
-from cluster.locality.storage import Storage, slots_of, uses_of
+from cluster.locality.storage import PathIndex, Storage, slots_of, uses_of
 from cluster.model.ids import ServiceId
 from cluster.model.meta import Meta
 from cluster.model.service import Service, ServiceSpec
@@ -48,16 +48,23 @@ class SecondWriter(NamedTuple):
 def second_writers(
     state: ClusterState, unnamed: Iterable[Service], specs: Iterable[ServiceSpec]
 ) -> Iterator[SecondWriter]:
-    """Yield where services with these specs would write beside one that the files do not name."""
+    """Yield where services with these specs would write beside one that the files do not name.
+
+    Many services may have the same storage, so a pair comes only if it says more of one of them.
+    """
     writing = [(one, _written_now(state, one)) for one in unnamed if not _has_ended(state, one)]
+    writers = PathIndex((storage, old) for old, written in writing for storage in written)
+    said: set[tuple[str, bool, bool]] = set()
     for spec in specs if writing else ():
         present = state.service_by_name(spec.name)
-        known = written_by(present) if present is not None else ()
+        known = PathIndex((one, one) for one in (written_by(present) if present else ()))
         for storage in sorted(written_by(_with(spec, present))):
-            for old, written in writing:
-                if any(map(storage.overlaps, written)):
-                    is_new = not any(map(storage.overlaps, known))
-                    is_refused = not (spec.is_global and old.spec.is_global)
+            is_new, is_global = not known.find(storage), spec.is_global
+            for old in writers.find(storage):
+                is_refused = not (is_global and old.spec.is_global)
+                pair = (old.spec.name, is_new, is_refused), (spec.name, is_new, is_refused)
+                if not said.issuperset(pair):
+                    said.update(pair)
                     yield SecondWriter(old, spec.name, storage, is_new, is_refused)
 
 

@@ -10,9 +10,8 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from cluster.commands.second_writers import written_by
 from cluster.locality.homes import homes_of
-from cluster.locality.places import VolumePlaces
+from cluster.locality.places import VolumePlaces, suits
 from cluster.locality.storage import Storage, Use, storage_map, uses_of
-from cluster.model.constraint import node_fits
 from cluster.model.container import ContainerSpec
 from cluster.model.service import Service, ServiceSpec
 from cluster.model.stack import stack_of
@@ -121,19 +120,24 @@ def _other_writers(
     """Name the storage that a service begins to write to, beside one that it may not know of."""
     name, stack = service.spec.name, stack_of(service.spec.labels)
     known = written_by(former) if former is not None else set()
+    mounts = mounts_of(service.spec.task_template)
+    is_scaled = former is not None and mounts_of(former.spec.task_template) == mounts
     for storage in sorted(written_by(service) - known):
         for other in storage_map(state).group_of(storage).services:
             is_outside = stack_of(other.spec.labels) != stack
+            if other.id == service.id or (knows_files and not is_outside):
+                continue
             # Docker's client creates the services of a file one by one: few of them are copies
-            may_replace = former is not None or _program(other) == _program(service)
-            is_suspect = is_outside or (may_replace and not knows_files)
-            if is_suspect and other.id != service.id and storage in written_by(other):
+            is_suspect = is_outside or former is not None or _program(other) == _program(service)
+            written = written_by(other) if is_suspect else set()
+            if storage in written and not (is_scaled and written & known):
                 # a deploy token must not learn the names of others
                 who = "a service of another stack" if is_outside else f"service {other.spec.name}"
                 yield (
                     f"service {name} writes to {storage}, and so does {who}: two writers can "
                     "destroy a database. If one replaces the other, remove the old one"
                 )
+                break
 
 
 def _program(service: Service) -> object:
@@ -161,6 +165,6 @@ def _may_have_data(state: ClusterState, storage: Storage) -> bool:
 
 
 def _is_pinned(state: ClusterState, spec: ServiceSpec) -> bool:
-    placement = spec.task_template.placement
-    constraints = placement.constraints if placement is not None else ()
-    return bool(constraints) and sum(node_fits(constraints, node) for node in state.nodes) == 1
+    placement, template = spec.task_template.placement, spec.task_template
+    is_constrained = placement is not None and bool(placement.constraints)
+    return is_constrained and sum(suits(template, node) for node in state.nodes) == 1

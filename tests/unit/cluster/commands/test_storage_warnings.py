@@ -122,3 +122,18 @@ def test_a_writer_of_another_stack_is_mentioned_without_its_name() -> None:
     said = shop.files(mounting("db", volume(), image="other"))
     assert "service db writes to volume data, and so does a service of another stack" in said
     assert "hidden" not in said
+
+
+@pytest.mark.parametrize(("mount", "to"), [(volume(), 1), (volume("data-{{.Task.Slot}}"), 2)])
+def test_scaling_beside_a_writer_of_the_same_file_gets_no_warning(mount: Mount, to: int) -> None:
+    shop = Shop()
+    shop.files(mounting("db", mount, replicas=to), mounting("saver", mount, replicas=0))
+    scaled = mounting("saver", mount, replicas=to)
+    assert shop(update_service, "saver", shop.service("saver").meta.version, scaled).warnings == ()
+
+
+def test_many_writers_get_a_warning_each_and_not_one_for_each_pair() -> None:
+    shop, specs = Shop(), [mounting(f"s{number}", volume()) for number in range(10)]
+    assert shop.files(*specs, named=None).count("\n") < 10
+    half = (replace(one, update_config=UpdateConfig()) for one in specs[:5])
+    assert shop.files(*half).count("\n") < 10
