@@ -88,20 +88,23 @@ def observe(tx: Transaction, task: Task, status: TaskStatus) -> None:
     if cluster is None or has_run(task) or not (has_run(observed) or status.state.is_terminal):
         return
     mounted = [storage for storage, _ in mounted_by(task)]
-    if has_run(observed):
-        if paths := _claimed_paths(state, mounted, task):
-            records = list(cluster.path_homes)
-            for one in paths:
-                records[records.index(one)] = replace(one, is_used=True)
-            tx.update(replace(cluster, path_homes=tuple(records)))
+    names = {one.name for one in mounted if _is_claimed_volume(state, one, task)}
+    if not (paths := _claimed_paths(state, mounted, task)) and not names:
         return
-    own = state.tasks_of_service(task.service_id) if mounted else []
-    unused = [storage for storage in mounted if not any(has_used(one, storage) for one in own)]
-    names = {one.name for one in unused if _is_claimed_volume(state, one, task)}
-    if (paths := _claimed_paths(state, unused, task)) or names:
-        homes = {name: home for name, home in cluster.volume_homes.items() if name not in names}
-        kept = tuple(home for home in cluster.path_homes if home not in paths)
-        tx.update(replace(cluster, volume_homes=homes, path_homes=kept))
+    homes = dict(cluster.volume_homes)
+    if has_run(observed):
+        if (node := state.node(task.node_id)) and node.volumes is None:  # no report confirms them
+            homes |= {name: replace(homes[name], may_create=False) for name in names}
+        kept = [replace(h, is_used=True) if h in paths else h for h in cluster.path_homes]
+    else:
+        own, there = state.tasks_of_service(task.service_id), state.tasks_of_node(task.node_id)
+        unused = [storage for storage in mounted if not any(has_used(one, storage) for one in own)]
+        for volume in unused:
+            if volume.name in names and not any(has_used(one, volume) for one in there):
+                homes.pop(volume.name, None)
+        paths = _claimed_paths(state, unused, task)
+        kept = [home for home in cluster.path_homes if home not in paths]
+    tx.update(replace(cluster, volume_homes=homes, path_homes=tuple(kept)))
 
 
 def _needs_of_last(places: TaskPlaces, service: Service, tasks: Iterable[Task]) -> _Needs:
@@ -119,7 +122,8 @@ def _with_homes(
     state: ClusterState, needs: _Needs, places: TaskPlaces, volumes: dict[str, VolumeHome]
 ) -> Cluster | None:
     """Return the cluster with the missing homes and with `volumes`; None if there are none."""
-    for task, storage in needs if needs and has_homes(state) else ():
+    last = {storage: task for task, storage in needs}
+    for storage, task in last.items() if needs and has_homes(state) else ():
         node = state.node(task.node_id)
         if node and storage.kind == "volume" and _may_claim_volume(state, storage, task):
             may_create = node.id not in places.volumes.reported_on(storage.name)
@@ -178,11 +182,10 @@ def _claimed_paths(state: ClusterState, mounted: Iterable[Storage], task: Task) 
 
 
 def _is_claimed_volume(state: ClusterState, volume: Storage, task: Task) -> bool:
-    """Whether a volume has nothing but a claim on the node of a task, and nothing has used it."""
+    """Whether a volume has nothing but a claim on the node of a task."""
     home = homes_of(state).get(volume.name)
     return (
         home is not None
         and home == VolumeHome(node_id=task.node_id, node_name=home.node_name, may_create=True)
         and all(one.name != volume.name for node in state.nodes for one in node.volumes or ())
-        and not any(has_used(other, volume) for other in state.tasks_of_node(task.node_id))
     )

@@ -13,7 +13,7 @@ from functools import cached_property
 
 from msgspec.structs import replace
 
-from cluster.locality.storage import Storage, mounted_by, storage_map, uses_of
+from cluster.locality.storage import PathIndex, Storage, mounted_by, storage_map, uses_of
 from cluster.model.service import Service
 from cluster.model.task import Task
 from cluster.model.volume_mounts import is_shared, is_single
@@ -27,12 +27,14 @@ class FormerWriters:
         self._state = state
 
     def of(self, task: Task) -> Iterator[tuple[Task, Storage]]:
-        """Yield the tasks that must end before a task starts, each with the storage."""
+        """Yield the tasks that must end before a task starts, each with the storage.
+
+        Of the replicas of a removed service, one stands for all.
+        """
         for storage in _written_by(task):
-            for other, written in self._all.get(_key(storage), ()):
-                is_other = other.service_id != task.service_id and storage.overlaps(written)
-                if is_other and not self._writes_already(task, storage):
-                    yield other, storage
+            others = [one for one in self._all.find(storage) if one.service_id != task.service_id]
+            if others and not self._writes_already(task, storage):
+                yield from ((other, storage) for other in others)
 
     def given_away(self, task: Task) -> Iterator[tuple[Service, Storage]]:
         """Yield the storage that a task of an old spec would write, each with its new writer."""
@@ -48,13 +50,15 @@ class FormerWriters:
         return any(storage in _written_by(one) for one in live)
 
     @cached_property
-    def _all(self) -> dict[str, list[tuple[Task, Storage]]]:
-        found: dict[str, list[tuple[Task, Storage]]] = {}
-        for node in (one for one in self._state.nodes if one.status.state != "down"):
-            for task in self._state.tasks.find("load", carried_key(node.id)):
-                for storage in self._given_up(task):
-                    found.setdefault(_key(storage), []).append((task, storage))
-        return found
+    def _all(self) -> PathIndex[Task]:
+        found = {
+            (storage, task.id if task.is_wanted else task.service_id): task
+            for node in self._state.nodes
+            if node.status.state != "down"
+            for task in self._state.tasks.find("load", carried_key(node.id))
+            for storage in self._given_up(task)
+        }
+        return PathIndex((storage, task) for (storage, _), task in found.items())
 
     def _given_up(self, task: Task) -> list[Storage]:
         service = self._state.service(task.service_id)
@@ -70,8 +74,3 @@ class FormerWriters:
 
 def _written_by(task: Task) -> list[Storage]:
     return [storage for storage, mount in mounted_by(task) if not mount.read_only]
-
-
-def _key(storage: Storage) -> str:
-    """Return what all storage has in common that overlaps with this."""
-    return f"/{storage.stack}" if storage.kind == "path" else storage.name

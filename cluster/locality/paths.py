@@ -7,6 +7,7 @@ Nodes do not report paths, so the cluster goes by where tasks ran. A task may ru
 3. without records, where its slot ran last with the path, or else where those services did;
 4. if there are none, anywhere.
 
+Services that constraints keep apart each have their own data, and do not count for each other.
 Two kinds of paths keep no task: those on a network file system, and those of a service that an
 earlier release has stored, until it or another service with the path is changed.
 """
@@ -18,6 +19,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from shlex import quote
 
 from cluster.locality.place import Place, condition_of
+from cluster.locality.places import suits
 from cluster.locality.storage import PathIndex, Storage, mounted_by, storage_map
 from cluster.model.cluster import Cluster
 from cluster.model.ids import NodeId
@@ -73,7 +75,8 @@ def nodes_of_path(state: ClusterState, path: Storage, task: Task) -> dict[NodeId
     if service is None or not binds(state, path, service):
         return {}
     own = [one for one in homes if one.service == task.service_name]
-    found = {one.node_id: one.node_name for one in own or homes}
+    homes = own or [h for h in homes if not _is_of_another(state, h.service, h.node_id, service)]
+    found = {one.node_id: one.node_name for one in homes}
     if not own and not (homes and service.follows_storage):
         last = last_run_with(state, path, task)
         ran = [last] if last is not None else _last_runs_of_others(state, path, service)
@@ -83,6 +86,12 @@ def nodes_of_path(state: ClusterState, path: Storage, task: Task) -> dict[NodeId
             found[node_id] = node.shown_name
     is_anywhere = any(is_on_network(state, node_id, path) for node_id in found)
     return {} if is_anywhere else found
+
+
+def are_apart(state: ClusterState, one: Service, other: Service) -> bool:
+    """Whether no node meets the constraints of both services."""
+    first, second = one.spec.task_template, other.spec.task_template
+    return not any(suits(first, node) and suits(second, node) for node in state.nodes)
 
 
 def last_run_with(state: ClusterState, path: Storage, task: Task) -> Task | None:
@@ -123,7 +132,16 @@ def is_on_network(state: ClusterState, node_id: NodeId, path: Storage) -> bool:
 
 def _last_runs_of_others(state: ClusterState, path: Storage, service: Service) -> list[Task]:
     others = (one for one in storage_map(state).group_of(path).services if one.id != service.id)
-    return [task for one in others if (task := _last(state.tasks_of_service(one.id), path))]
+    last = (task for one in others if (task := _last(state.tasks_of_service(one.id), path)))
+    return [t for t in last if not _is_of_another(state, t.service_name, t.node_id, service)]
+
+
+def _is_of_another(state: ClusterState, name: str, node_id: NodeId, service: Service) -> bool:
+    """Whether the service `name` has a path on a node for itself, as it is apart from `service`."""
+    other, node = state.service_by_name(name), state.node(node_id)
+    if other is None or node is None or suits(service.spec.task_template, node):
+        return False
+    return suits(other.spec.task_template, node) and are_apart(state, other, service)
 
 
 def _last(tasks: Iterable[Task], path: Storage) -> Task | None:

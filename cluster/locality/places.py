@@ -32,10 +32,7 @@ from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.model.volume import FEATURE, VolumeHold, VolumeHome
-from cluster.model.volume_mounts import (
-    is_shared,
-    volumes_of,
-)
+from cluster.model.volume_mounts import is_shared, mounts_of, volumes_of
 from cluster.store.state import ClusterState, carried_key
 from cluster.store.table import Table
 
@@ -50,7 +47,8 @@ class VolumePlaces:
         self._homes: Mapping[str, VolumeHome] = state.cluster.volume_homes if state.cluster else {}
         self._placed: dict[str, NodeId] = {}
         self._runs: dict[ServiceId, defaultdict[int, list[Task]]] = {}  # by slot
-        self._ending: dict[NodeId, list[tuple[str, Task]]] = {}  # volumes of tasks that are to end
+        self._ending: dict[NodeId, set[tuple[str, bool]]] = {}  # see `_is_still_used`
+        self._in_use: dict[str, NodeId | None] = {}
 
     def bound_volumes(self, task: Task) -> tuple[str, ...]:
         """Return the volumes that bind a task; empty if it may run without data."""
@@ -243,7 +241,9 @@ class VolumePlaces:
 
     def _node_in_use(self, name: str) -> NodeId | None:
         """Return the node of a live task that is bound to the volume."""
-        return next(self._live_nodes(name), None)
+        if name not in self._in_use:
+            self._in_use[name] = next(self._live_nodes(name), None)
+        return self._in_use[name]
 
     def _live_nodes(self, name: str) -> Iterator[NodeId]:
         for service_id in self._services_by_volume.get(name, ()):
@@ -259,13 +259,14 @@ class VolumePlaces:
         """
         if node_id not in self._ending:
             carried = self._state.tasks.find("load", carried_key(node_id))
-            ending = (one for one in carried if not one.is_wanted)
-            self._ending[node_id] = [(v.name, one) for one in ending for v in volumes_of(one)]
-        return any(
-            not (_shares(task, name) and self._state.service(other.service_id))
-            for used, other in self._ending[node_id]
-            if used == name
-        )
+            self._ending[node_id] = {
+                (volume.name, self._state.service(one.service_id) is None)
+                for one in carried
+                if not one.is_wanted
+                for volume in volumes_of(one)
+            }
+        ending = self._ending[node_id]  # each volume, with whether the service was removed
+        return (name, True) in ending or ((name, False) in ending and not _shares(task, name))
 
     def _nodes_with(self, name: str) -> list[Node]:
         return _nodes_by_volume(self._state.nodes).get(name, [])
@@ -283,8 +284,7 @@ class VolumePlaces:
     def _services_by_volume(self) -> Mapping[str, list[ServiceId]]:
         found: defaultdict[str, list[ServiceId]] = defaultdict(list)
         for service in self._state.services:
-            container = service.spec.task_template.container_spec
-            for mount in container.mounts if container is not None else ():
+            for mount in mounts_of(service.spec.task_template):
                 if mount.type == "volume" and mount.source:
                     found[mount.source].append(service.id)
         return found

@@ -8,7 +8,7 @@ import msgspec
 
 from cluster.model.container import Mount
 from cluster.model.task import Task
-from cluster.model.volume_mounts import volumes_of
+from cluster.model.volume_mounts import mounts_of, volumes_of
 from stack.engine_api.backup_policy import BackupPolicy, policy_in
 
 
@@ -23,7 +23,6 @@ def policy_of(mount: Mount) -> BackupPolicy:
 
 def policies_of(task: Task) -> Iterator[tuple[str, BackupPolicy]]:
     """Yield the volumes of a task that get backups, with the policy that it was made with."""
-    container = task.spec.container_spec
-    for mount in container.mounts if container is not None else ():
+    for mount in mounts_of(task.spec):
         if mount.volume_options is not None and (policy := policy_of(mount)).is_wanted:
             yield from ((volume.name, policy) for volume in volumes_of(task, mount))

@@ -150,7 +150,7 @@ def has_storage_of_slots(service: Service) -> bool:
 
 
 class PathIndex(Generic[T]):
-    """Values by path, to find those whose paths overlap with another one."""
+    """Values by path or volume, to find those whose storage overlaps with some other."""
 
     def __init__(self, entries: Iterable[tuple[Storage, T]]) -> None:
         self._at: dict[tuple[str, str], list[T]] = {}

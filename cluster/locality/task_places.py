@@ -8,8 +8,9 @@ whole restricts nothing, so services that ran apart before go on.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections import defaultdict
 from functools import cached_property
+from itertools import islice
 from shlex import quote
 
 from msgspec.structs import replace
@@ -19,13 +20,12 @@ from cluster.locality.paths import (
     homes_of_path,
     is_on_network,
     nodes_of_path,
-    other_users,
     place_of_path,
 )
 from cluster.locality.place import Place, common_place, condition_of
 from cluster.locality.places import VolumePlaces, suits
 from cluster.locality.storage import Storage, StorageGroup, StorageMap, storage_map
-from cluster.model.ids import NodeId
+from cluster.model.ids import NodeId, ServiceId
 from cluster.model.node import Node
 from cluster.model.task import Task
 from cluster.model.units import Timestamp
@@ -33,6 +33,8 @@ from cluster.model.volume_mounts import all_mounts
 from cluster.store.state import ClusterState
 
 _NAMED = 5
+
+_Key = Storage | frozenset[Storage]  # some storage, or all that of a group
 
 
 class TaskPlaces:
@@ -43,7 +45,9 @@ class TaskPlaces:
         self.volumes = VolumePlaces(state, now)
         self._state = state
         self._now = now
-        self._placed: dict[Storage, NodeId] = {}
+        self._placed: defaultdict[_Key, set[NodeId]] = defaultdict(set)
+        self._data: dict[frozenset[Storage], list[Node]] = {}  # by group
+        self._users: dict[frozenset[Storage], dict[_Key, dict[NodeId, set[ServiceId]]]] = {}
         self._suited: dict[frozenset[Storage], list[Node]] = {}  # by group
 
     @cached_property
@@ -69,7 +73,8 @@ class TaskPlaces:
         self.volumes.note(task)
         for storage in self.needs_of(task):
             if not (storage.kind == "path" and is_on_network(self._state, task.node_id, storage)):
-                self._placed[storage] = task.node_id
+                for key in (storage, self.storages.group_of(storage).storage):
+                    self._placed[key].add(task.node_id)
 
     def place_of(self, task: Task) -> Place:
         """Return where a task may run, unless `VolumePlaces.hold_on` says that it must wait."""
@@ -126,33 +131,49 @@ class TaskPlaces:
         return self._suited[group.storage]
 
     def _in_group(self, group: StorageGroup, task: Task, own: Place) -> Place:
-        nodes = [node for node in self._nodes_for(group) if not own.nodes or node.id in own.nodes]
-        for storage in sorted(group.storage, key=lambda one: (one.kind == "temporary", one)):
-            having = set(self._nodes_of(storage, task))
-            there = [node for node in nodes if node.id in having]
-            if there or (having and storage.kind != "temporary"):
-                nodes = there
+        nodes = [node for node in self._with_data(group) if not own.nodes or node.id in own.nodes]
+        keys: list[_Key] = [*self.needs_of(task), group.storage]
+        for key in keys:
+            users = self._temporary_users(group).get(key, {})
+            running = {one for one, ids in users.items() if len(ids) > (task.service_id in ids)}
+            having = self._placed.get(key) or running
+            nodes = [node for node in nodes if node.id in having] or nodes
         if not nodes or len(nodes) == len(self._state.nodes):
             return own
-        others = [one.spec.name for one in group.services if one.id != task.service_id]
-        reason = f"it shares storage with {', '.join(others[:_NAMED])}"
+        others = (one.spec.name for one in group.services if one.id != task.service_id)
+        reason = f"it shares storage with {', '.join(islice(others, _NAMED))}"
         if len(nodes) == 1:
             reason += f" on {nodes[0].shown_name}"
             if not nodes[0].accepts_tasks:
                 return Place(refusal=f"{reason}, which {condition_of(nodes[0], self._now)}")
         return Place(nodes=frozenset(node.id for node in nodes), reason=reason)
 
-    def _nodes_of(self, storage: Storage, task: Task) -> Iterator[NodeId]:
-        """Yield the nodes that have some storage; none if it may be made anywhere."""
-        state = self._state
-        if storage in self._placed:
-            yield self._placed[storage]
-        elif storage.kind == "volume":
-            yield from self.volumes.nodes_with_data(storage.name)
-        elif storage.kind == "path":
-            homes = homes_of_path(state, storage)
-            yield from (h.node_id for h in homes if not is_on_network(state, h.node_id, storage))
-        else:
-            for user in other_users(state, storage, state.service(task.service_id)):
-                if (node := state.node(user.node_id)) is not None and node.keeps_tasks:
-                    yield node.id
+    def _with_data(self, group: StorageGroup) -> list[Node]:
+        """Return the nodes that suit a group, and have all its volumes and paths that exist."""
+        if (nodes := self._data.get(group.storage)) is None:
+            nodes = self._nodes_for(group)
+            for having in filter(None, map(self._nodes_of, group.storage)):
+                nodes = [node for node in nodes if node.id in having]
+            self._data[group.storage] = nodes
+        return nodes
+
+    def _nodes_of(self, storage: Storage) -> frozenset[NodeId]:
+        """Return the nodes that have the data of some storage; none if it may be made anywhere."""
+        if storage.kind == "volume":
+            return self.volumes.nodes_with_data(storage.name)
+        homes = homes_of_path(self._state, storage) if storage.kind == "path" else ()
+        nodes = {home.node_id for home in homes}
+        return frozenset(one for one in nodes if not is_on_network(self._state, one, storage))
+
+    def _temporary_users(self, group: StorageGroup) -> dict[_Key, dict[NodeId, set[ServiceId]]]:
+        """Return the services that run with the temporary storage of a group, by their nodes."""
+        if group.storage not in self._users:
+            found = self._users[group.storage] = {}
+            for task in (t for s in group.services for t in self._state.tasks_of_service(s.id)):
+                node = self._state.node(task.node_id)
+                needs = self.needs_of(task) if task.is_active and node and node.keeps_tasks else ()
+                for one in (n for n in needs if n.kind == "temporary" and n in group.storage):
+                    for key in (one, group.storage):
+                        users = found.setdefault(key, {})
+                        users.setdefault(task.node_id, set()).add(task.service_id)
+        return self._users[group.storage]

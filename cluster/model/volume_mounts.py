@@ -75,10 +75,7 @@ def _other_name(source: str, values: Mapping[str, str], labels: Labels) -> Mount
 
 def has_volumes(task: Task) -> bool:
     """Whether a task may have named volumes."""
-    container = task.spec.container_spec
-    return container is not None and any(
-        mount.type == "volume" and mount.source for mount in container.mounts
-    )
+    return any(mount.type == "volume" and mount.source for mount in mounts_of(task.spec))
 
 
 def volumes_of(task: Task, only: Mount | None = None) -> Iterator[MountedVolume]:
@@ -97,8 +94,8 @@ def volumes_of_service(service: Service) -> frozenset[str]:
 
     A service that is scaled to 0 still needs those of its first one.
     """
-    spec, container = service.spec, service.spec.task_template.container_spec
-    has_templates = container is not None and any("{{" in one.source for one in container.mounts)
+    spec = service.spec
+    has_templates = any("{{" in one.source for one in mounts_of(spec.task_template))
     slots = max(1, spec.replicas) if has_templates and not spec.is_global else 1
     return frozenset(
         volume.name for slot in range(1, slots + 1) for volume in volumes_of_slot(service, slot)
@@ -128,7 +125,7 @@ def all_volume_names(service: Service, places: Collection[tuple[Node, int]]) -> 
     sources = {
         mount.source
         for run in runs_of(spec)
-        for mount in (run.spec.task_template.container_spec or ContainerSpec()).mounts
+        for mount in mounts_of(run.spec.task_template)
         if mount.type == "volume" and mount.source
     }
     templates = {source for source in sources if "{{" in source}

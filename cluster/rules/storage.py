@@ -57,8 +57,7 @@ def _against_sharing(spec: ServiceSpec, mount: Mount) -> str:
 
 def backup_problems(spec: ServiceSpec) -> Iterator[Problem]:
     """Yield what keeps the volumes of a service from getting their backups."""
-    container = spec.task_template.container_spec
-    for number, mount in enumerate(container.mounts if container is not None else ()):
+    for number, mount in enumerate(mounts_of(spec.task_template)):
         if mount.volume_options is not None and BACKUPS_LABEL in (
             mount.volume_options.labels or ()
         ):

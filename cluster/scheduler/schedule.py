@@ -44,6 +44,7 @@ from cluster.errors import InvalidArgument
 from cluster.locality.claims import with_claims
 from cluster.locality.former_writers import FormerWriters
 from cluster.locality.place import Place
+from cluster.locality.storage import Storage
 from cluster.locality.task_places import TaskPlaces
 from cluster.model.cluster import Cluster
 from cluster.model.ids import NewId, NodeId, ServiceId
@@ -165,6 +166,7 @@ class _Pass:
         self.updated: list[Task] = []
         self.stopped: dict[str, Task] = {}  # former writers, by ID
         self._former_writers = FormerWriters(state)
+        self._roomy: dict[frozenset[Storage], frozenset[NodeId]] = {}  # by storage group
         self.ages: list[Timestamp] = []  # when a reason names another age of a backup
         self._state = state
         self._now = now
@@ -293,20 +295,25 @@ class _Pass:
             return place
         for service, storage in self._former_writers.given_away(task):
             return Place(refusal=f"{service.spec.name} has taken over {storage}", is_brief=True)
+        found = None
         for other, storage in self._former_writers.of(task):
-            if other.is_wanted:
+            if other.is_wanted and other.id not in self.stopped:
                 self.stopped[other.id] = replace(other, desired_state=TaskState.SHUTDOWN)
-            place = Place(refusal=f"{other.name} still writes to {storage}", is_brief=True)
-        return place
+            found = other, storage
+        if found is None:
+            return place
+        return Place(refusal=f"{found[0].name} still writes to {found[1]}", is_brief=True)
 
     def _with_room_for_group(self, task: Task, place: Place, places: TaskPlaces) -> Place:
         """Narrow a place down to the nodes that take the task's whole group, if there are such."""
         group = places.group_of(task)
         if group is None:
             return place
-        loads = [n for n in self._nodes.nodes.values() if not place.nodes or n.id in place.nodes]
-        loads = [load for load in loads if load.is_ready]
-        roomy = nodes_with_room(self._state, group, loads)
+        ready = [load for load in self._nodes.nodes.values() if load.is_ready]
+        if group.storage not in self._roomy:  # its first task decides for the others
+            self._roomy[group.storage] = nodes_with_room(self._state, group, ready)
+        loads = {load.id for load in ready if not place.nodes or load.id in place.nodes}
+        roomy = self._roomy[group.storage] & loads
         return replace(place, nodes=roomy) if 0 < len(roomy) < len(loads) else place
 
     def _assign_among(

@@ -19,6 +19,10 @@ _OF_THE_HOST: Final = (
     *("/dev", "/proc", "/sys", "/run", "/var/run"),
     *("/etc/localtime", "/etc/timezone", "/etc/machine-id", "/lib/modules"),
 )
+_FILLED_BY_THE_HOST: Final = frozenset(
+    {"/", "/tmp", "/var/tmp", "/var/log", "/var/lib/docker", "/var/lib/docker/containers"}  # noqa: S108
+)
+"""These as a whole are no service's data, although a directory in them may be."""
 
 
 def normal_path(path: str) -> str:
@@ -38,7 +42,7 @@ def overlap(one: str, other: str) -> bool:
 
 def may_hold_data(path: str) -> bool:
     """Whether a normal path is more than a part of the host, which every node has of its own."""
-    is_of_host = path == "/" or any(is_within(path, one) for one in _OF_THE_HOST)
+    is_of_host = path in _FILLED_BY_THE_HOST or any(is_within(path, one) for one in _OF_THE_HOST)
     return not is_of_host and not path.endswith(".sock")
 
 

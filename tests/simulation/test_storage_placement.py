@@ -12,6 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.commands.services import drop_service, with_spec
+from cluster.features.volumes.convert import volumes_json
 from cluster.features.volumes.paths import use_path
 from cluster.locality.homes import homes_of, report_volumes, set_home, use_volume
 from cluster.locality.paths import path_homes
@@ -580,3 +581,40 @@ def test_an_upgrade_moves_no_task_that_runs_apart_from_its_group_or_home() -> No
     model.upgrade_with(mounting("other", volume("data")), "b")
     for name in ("php", "nginx", "other"):
         assert [task.id for task in model.running(name)] == [f"{name}1"]
+
+
+@pytest.mark.parametrize("path", ["/tmp", "/var/log/", "/var/lib/docker"])
+def test_directories_that_every_host_fills_itself_keep_no_task(path: str) -> None:
+    model = Hosts()
+    model.deploy(mounting("cleaner", bind(path)))
+    model.lose("a")
+    assert model.where("cleaner") == "b"
+
+
+@pytest.mark.parametrize("is_upgraded", [False, True])
+def test_services_on_nodes_of_their_own_each_have_their_own_path(*, is_upgraded: bool) -> None:
+    model, path = Hosts(*map(host, "abcd")), bind("/srv/etcd")
+    if is_upgraded:
+        model.upgrade_with(mounting("etcd1", path, on="a"), "a")
+    else:
+        model.deploy(mounting("etcd1", path, on="a"))
+    model.deploy(mounting("etcd2", path, on="b"))
+    assert model.where("etcd1", "etcd2") == "ab"
+    model.lose("b")
+    model.deploy(mounting("etcd2", path, on="d"))
+    assert "`stack volume use /srv/etcd NODE`" in model.why("etcd2")
+    model.do(lambda tx: use_path(tx, "/srv/etcd", model.node("d")))
+    assert model.where("etcd1", "etcd2") == "ad"
+    model.deploy(mounting("renamed", path, on="c"), remove="etcd1")
+    assert "path /srv/etcd is on a" in model.why("renamed")
+
+
+def test_a_failed_start_keeps_the_home_on_a_node_that_reports_no_volumes() -> None:
+    model, data = Hosts(*map(make_node, "ab")), volume("data")
+    model.deploy(mounting("db", data))
+    [listed] = volumes_json(model.state, model.now, {})
+    assert (listed["IsMissing"], listed.get("NodeState")) == (False, "ready")
+    model.deploy(mounting("busy", on="a", replicas=3), remove="db")
+    model.deploy(mounting("db", data, image="missing"))
+    model.deploy(mounting("db", data))
+    assert model.where("db") == "a"

@@ -67,7 +67,8 @@ def volumes_json(state: ClusterState, now: Timestamp, sizes: Sizes) -> list[dict
         if (name, home.node_id) not in listed
     )
     left = {(one.name, node.id) for one, node in left_volumes(state)}
-    doubted = _in_doubt(state, Counter(one["Name"] for one in found))
+    single = (one["Name"] for one in found if one["Name"] in homes or one["Name"] not in apart)
+    doubted = _in_doubt(state, Counter(single))
     for one in found:
         held = homes.get(one["Name"])
         if held is not None and held.hold is not None and held.node_id == one["NodeID"]:
@@ -102,15 +103,17 @@ def _unreported(
     state: ClusterState, name: str, home: VolumeHome, services: Iterable[str]
 ) -> dict[str, Any]:
     node = state.node(home.node_id)
+    # a task has run with it on a node that reports nothing, as one of the first release
+    is_silent = node is not None and node.volumes is None and not home.may_create
     is_away = node is not None and node.status.state != "ready"  # a task may have made the volume
     return {
         "Name": name,
         "NodeID": home.node_id,
         "Node": home.node_name,
         "Use": "data",
-        "IsMissing": not home.may_create or node is None,
+        "IsMissing": node is None or not (home.may_create or is_silent),
         "Services": sorted(services),
-    } | ({"NodeState": node.status.state} if node and is_away else {})
+    } | ({"NodeState": node.status.state} if node and (is_away or is_silent) else {})
 
 
 def _in_doubt(state: ClusterState, nodes_with: Mapping[str, int]) -> set[str]:

@@ -13,7 +13,8 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
-from cluster.locality.paths import nodes_of_path, path_homes, path_of
+from cluster.locality.paths import are_apart, nodes_of_path, path_homes, path_of
+from cluster.locality.places import suits
 from cluster.locality.storage import Storage, storage_map, uses_of
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
@@ -59,6 +60,7 @@ def use_path(tx: Transaction, name: str, node: Node, stack: str | None = None) -
     """Let services use a path as it is on a node, with the directories above and below it.
 
     Return all those paths. `stack` is needed only if stacks have the path on different nodes.
+    Services that constraints keep apart from all those of the node stay with their own data.
 
     Raises:
         ClusterError: no service has the path, the stack is in doubt, or a task writes to it.
@@ -73,9 +75,13 @@ def use_path(tx: Transaction, name: str, node: Node, stack: str | None = None) -
     while more := {one for one in known - paths if any(map(one.overlaps, paths))}:
         paths |= more
     users = [(service, path) for service, _, path in needs if path in paths]
-    _check_unwritten(state, {service.id: service for service, _ in users}.values(), paths, node)
+    services = {service.spec.name: service for service, _ in users}
+    able = [one for one in services.values() if suits(one.spec.task_template, node)]
+    apart = {n for n, s in services.items() if able and all(are_apart(state, s, a) for a in able)}
+    _check_unwritten(state, (one for n, one in services.items() if n not in apart), paths, node)
     # also those of removed services, which a rollback would take back to the older files
     moved = {(one.service, path_of(one)) for one in path_homes(state) if path_of(one) in paths}
+    moved = {one for one in moved | {(s.spec.name, p) for s, p in users} if one[0] not in apart}
     there = (
         PathHome(
             stack=path.stack,
@@ -85,9 +91,10 @@ def use_path(tx: Transaction, name: str, node: Node, stack: str | None = None) -
             node_name=node.shown_name,
             is_used=True,
         )
-        for service, path in sorted(moved | {(one.spec.name, path) for one, path in users})
+        for service, path in sorted(moved)
     )
-    _write(tx, (*(one for one in path_homes(state) if path_of(one) not in paths), *there))
+    others = (one for one in path_homes(state) if (one.service, path_of(one)) not in moved)
+    _write(tx, (*others, *there))
     return sorted({path.name for path in paths})
 
 

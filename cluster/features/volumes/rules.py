@@ -14,14 +14,12 @@ from cluster.errors import FailedPrecondition, NotFound, Unavailable
 from cluster.features.volumes.paths import kept_paths
 from cluster.locality.homes import check_free, check_homes, homes_of
 from cluster.locality.paths import is_on_network
-from cluster.locality.places import VolumePlaces
+from cluster.locality.places import VolumePlaces, suits
 from cluster.locality.restored import check_certain
 from cluster.locality.storage import Storage, storage_map, uses_of
-from cluster.model.constraint import node_fits
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.node_step import check_release
-from cluster.model.placement import Placement
 from cluster.model.service import DEFAULT_STOP_GRACE_PERIOD_NS, Service
 from cluster.model.spec_struct import Labels
 from cluster.model.task import Task
@@ -180,7 +178,7 @@ def why_not_on(state: ClusterState, node: Node, names: Sequence[str]) -> str:
     if not node.accepts_tasks:
         return "it accepts no tasks"
     services = _services_of(state, names)
-    if unfit := next((one for one in services if not _suits(one, node)), None):
+    if unfit := next((one for one in services if not suits(one.spec.task_template, node)), None):
         return f"it does not meet the constraints of service {unfit.spec.name}"
     return _scheduling(state, node, services, names)
 
@@ -317,7 +315,8 @@ def _services_of(state: ClusterState, names: Sequence[str]) -> list[Service]:
     own = [one for one in state.services if not volumes_of_service(one).isdisjoint(names)]
     groups = (storage_map(state).group_of(Storage("volume", name)) for name in names)
     joined = {one.id: one for one in (*own, *(s for g in groups for s in g.services))}.values()
-    is_whole = any(all(_suits(one, node) for one in joined) for node in state.nodes)
+    specs = [one.spec.task_template for one in joined]
+    is_whole = any(all(suits(spec, node) for spec in specs) for node in state.nodes)
     return list(joined) if is_whole else own
 
 
@@ -332,10 +331,6 @@ def _tasks_of_group(
             is_mounted = any(volume.name in names for volume in volumes_of(task))
             if is_mounted or group & storages.needs_of_task(task, service):
                 yield task
-
-
-def _suits(service: Service, node: Node) -> bool:
-    return node_fits((service.spec.task_template.placement or Placement()).constraints, node)
 
 
 def _has_other_driver(state: ClusterState, name: str) -> bool:

@@ -308,7 +308,7 @@ def test_a_cron_job_shows_its_runs_and_is_run_by_a_button(shop: Shop) -> None:
 def test_the_backups_of_a_volume_and_their_restore_test_are_shown(shop: Shop) -> None:
     group = shop.group
     check = {"test": ["CMD", "true"], "interval": "1s"}
-    service = {**lean(), "volumes": ["rows:/rows", "/tmp:/files"], "healthcheck": check}
+    service = {**lean(), "volumes": ["rows:/rows", "/srv:/files"], "healthcheck": check}
     volumes = {"rows": {"x-stack": {"backups": 1, "offsite": True}}}
     file = group.compose_file({"services": {"db": service}, "volumes": volumes})
     group.stack("deploy", "--resolve-image", "never", "-c", file, "kept")
@@ -318,7 +318,7 @@ def test_the_backups_of_a_volume_and_their_restore_test_are_shown(shop: Shop) ->
     )
     with shop.dashboard_at(MANAGERS[0], PHONE) as view:
         view.go("volumes", "Kept on", "healthy", "It is not backed up off-site")
-        view.see("Bind mounts that keep services on a node", "/tmp")
+        view.see("Bind mounts that keep services on a node", "/srv")
         view.go("", "kept_rows", "is not backed up off-site")
     group.stack("rm", "kept")
     group.stack("backup", "rm", "--yes", "kept_rows")

@@ -249,7 +249,7 @@ async def _tested(
         one for one in await directories.list() if generations.get(one.volume) == one.generation
     ]
     for moment in [at] if at else sorted({one.taken_at for one in kept}, reverse=True):
-        shown = {one.volume: one for one in kept if one.same_since <= moment <= one.taken_at}
+        shown = {one.volume: one for one in kept if one.shows(moment)}
         if len(shown) == len(generations):
             return shown
     raise Unavailable(f"it has no backup of {', '.join(generations)} any more")

@@ -33,6 +33,7 @@ from tests.support.builders import (
     make_task,
     seconds,
 )
+from tests.support.storage_cases import mounting, volume
 from tests.unit.cluster.features.backups.test_recovery import World
 from tests.unit.cluster.locality.test_places import NOW, database, home, node, waiting
 
@@ -221,3 +222,11 @@ def test_no_failover_takes_a_backup_while_another_node_may_have_the_data() -> No
     tx.update(tx.state.cluster.begun_anew(7))
     begin_restored(tx)
     assert not is_due()
+
+
+def test_the_volumes_of_several_replicas_are_not_in_doubt_for_ever() -> None:
+    web = mounting("web", volume("cache"), replicas=2)
+    tx = restored(node("a"), node("b"), web, make_task("web1", web, node="a"))
+    for name in "ab":
+        returns(tx, name, "cache")
+    assert not any(one.get("IsInDoubt") for one in volumes_json(tx.state, tx.now, {}))

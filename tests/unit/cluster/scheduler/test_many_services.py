@@ -11,9 +11,10 @@ from cluster.model.container import Mount
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.scheduler.schedule import PENDING_TASKS, Scheduler
+from stack.engine_api.well_known import SCRATCH
 from tests.support.builders import counting_ids, make_cluster, make_state, make_task, seconds
 from tests.support.growth import grows_too_fast, seconds_of
-from tests.support.storage_cases import bind, host, mounting, volume
+from tests.support.storage_cases import bind, host, mounting, shared, volume
 
 
 @pytest.mark.parametrize("mount", [volume, bind])
@@ -31,3 +32,44 @@ def test_placing_services_with_storage_takes_linear_time(mount: Callable[[str], 
         return seconds_of(work)
 
     assert not grows_too_fast(placing, 150, noticeable_s=0)
+
+
+_TOO_MUCH = 10**15
+
+
+@pytest.mark.parametrize(
+    "mounts",
+    [
+        lambda _: [volume("data")],
+        lambda _: [volume("cache", role=SCRATCH)],
+        lambda number: [volume(f"data{number}"), volume(f"data{number + 1}")],
+    ],
+    ids=["volume", "scratch", "chain"],
+)
+def test_a_group_that_fits_no_node_takes_linear_time(mounts: Callable[[int], list[Mount]]) -> None:
+    def placing(count: int) -> float:
+        made = (mounting(f"s{n}", *mounts(n), memory=_TOO_MUCH) for n in range(count))
+        services = [replace(one, follows_storage=True) for one in made]
+        tasks = [make_task(one.id, one, state=TaskState.PENDING) for one in services]
+        state = make_state(make_cluster(), host("a"), host("b"), *services, *tasks)
+        return seconds_of(
+            lambda: Scheduler().reconcile(state, PENDING_TASKS, seconds(0), counting_ids())
+        )
+
+    assert not grows_too_fast(placing, 80, noticeable_s=0)
+
+
+def test_replicas_that_wait_for_a_removed_service_take_linear_time() -> None:
+    def placing(count: int) -> float:
+        old, new = (mounting(name, shared("data"), replicas=count) for name in ("old", "new"))
+        tasks = []
+        for slot in range(1, count + 1):
+            ending = make_task(f"old{slot}", old, slot=slot, node="a")
+            tasks.append(replace(ending, desired_state=TaskState.REMOVE))
+            tasks.append(make_task(f"new{slot}", new, slot=slot, state=TaskState.PENDING))
+        state = make_state(make_cluster(), host("a", "data"), new, *tasks)
+        return seconds_of(
+            lambda: Scheduler().reconcile(state, PENDING_TASKS, seconds(0), counting_ids())
+        )
+
+    assert not grows_too_fast(placing, 100, noticeable_s=0)
