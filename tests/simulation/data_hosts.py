@@ -205,7 +205,11 @@ class Host:
 
     async def _may_start(self, one: Container) -> bool:
         has_lease = await self._has_lease(one)
-        ending = (other.task for other in self.running() if not other.is_wanted)
+        ending = (
+            replace(other.task, desired_state=S.REMOVE) if other.is_dismissed else other.task
+            for other in self.running()
+            if not other.is_wanted
+        )
         is_free = not any(other_writers.common_storage(one.task, task) for task in ending)
         return has_lease and is_free and self.is_connected
 
