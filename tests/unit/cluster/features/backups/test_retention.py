@@ -100,7 +100,9 @@ class Days(SystemClock):
 
 
 @pytest.fixture
-def days(lab: Lab) -> Days:
+def days(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> Days:
+    # No power fails here, and each of the many runs would wait for all that the machine writes.
+    monkeypatch.setattr("cluster.features.volumes.node.files._libc.syncfs", lambda _: 0)
     for name in "abc":
         add_features(lab, name, RECOVERY, *FORMAT_FEATURES)
     return Days(lab)
