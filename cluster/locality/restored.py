@@ -70,6 +70,14 @@ def doubt_about(state: ClusterState, name: str) -> Place | None:
     )
 
 
+def has_begun_in_doubt(state: ClusterState, name: str, task: Task) -> bool:
+    """Whether a task has not waited for a volume in doubt, as it began as one of several."""
+    home = state.cluster.volume_homes.get(name) if state.cluster is not None else None
+    if home is None or home.doubt is None or home.doubt.is_fetched:
+        return False
+    return task.meta.created_at >= home.doubt.since and doubt_about(state, name) is not None
+
+
 def check_certain(state: ClusterState, name: str) -> None:
     """Refuse to take a volume's data for the newest while that is in doubt.
 
@@ -107,8 +115,9 @@ def settle_homes(tx: Transaction) -> None:
     for name, home in cluster.volume_homes.items():
         if (doubt := home.doubt) is None:
             continue
-        if not doubt.is_confirmed and _users_at_home(state, name, home):
-            homes[name] = replace(home, doubt=HomeDoubt(is_confirmed=True))
+        users = () if doubt.is_confirmed else _users_at_home(state, name, home)
+        if any(task.meta.created_at < doubt.since for task in users):
+            homes[name] = replace(home, doubt=replace(doubt, is_confirmed=True))
         if any(node.id != home.node_id for node in _nodes_with(state, name, homes[name])):
             for task in () if doubt.is_fetched else _users_at_home(tx.state, name, home):
                 tx.update(replace(task, desired_state=TaskState.SHUTDOWN))

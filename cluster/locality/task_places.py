@@ -24,6 +24,7 @@ from cluster.locality.paths import (
 )
 from cluster.locality.place import Place, common_place, condition_of
 from cluster.locality.places import VolumePlaces, suits
+from cluster.locality.restored import has_begun_in_doubt
 from cluster.locality.storage import Storage, StorageGroup, StorageMap, storage_map
 from cluster.model.ids import NodeId, ServiceId
 from cluster.model.node import Node
@@ -96,8 +97,9 @@ class TaskPlaces:
     def is_misplaced(self, task: Task) -> bool:
         """Whether a task runs on another node than the recorded one of its data.
 
-        That happens when a service with several replicas is scaled back to one. So is a task that
-        must follow another service, with which it has nothing but temporary storage.
+        That happens when a service with several replicas is scaled back to one, which also
+        counts if the recorded node is in doubt. So does a task that must follow another service,
+        with which it has nothing but temporary storage.
         """
         service = self._state.service(task.service_id)
         if service is None or not service.follows_storage:
@@ -106,6 +108,8 @@ class TaskPlaces:
             if storage.kind == "volume":
                 home = self.volumes.recorded_home(storage.name)
                 if home is not None and home.node_id != task.node_id and home.hold is None:
+                    return True
+                if has_begun_in_doubt(self._state, storage.name, task):
                     return True
             elif storage.kind == "path":
                 nodes = nodes_of_path(self._state, storage, task)

@@ -131,6 +131,7 @@ class RestoreTest(ObjectStruct, frozen=True, kw_only=True, gc=False):
 class HomeDoubt(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """Marks a home that has come from a backup of the cluster; see `cluster.locality.restored`."""
 
+    since: Timestamp = Timestamp(0)  # of the restore; older tasks are those of the backup
     is_confirmed: bool = False  # tasks need not wait for the reports that are missing
     is_fetched: bool = False  # from off-site since, as a user has asked: its tasks are not stopped
 

@@ -54,7 +54,7 @@ def begin_restored(tx: Transaction) -> None:
     tx.update(
         replace(
             tx.state.cluster,
-            volume_homes={name: _in_doubt(homes[name]) for name in sorted(homes)},
+            volume_homes={name: _in_doubt(homes[name], tx.now) for name in sorted(homes)},
             path_homes=tuple(replace(one, is_used=True) for one in backup.cluster.path_homes),
             left_volumes=(),  # their nodes may have got the data back since
         )
@@ -70,11 +70,11 @@ def _unheard(node: Node, now: Timestamp, *, has_left: bool) -> Node:
     return replace(node, status=status, is_unreported=reports)
 
 
-def _in_doubt(home: VolumeHome) -> VolumeHome:
+def _in_doubt(home: VolumeHome, now: Timestamp) -> VolumeHome:
     """Return a home whose volume may have been made, and whose old copies may be the data now."""
     if home.is_awaited:
         return home
-    return replace(home, may_create=False, former_nodes=(), doubt=HomeDoubt())
+    return replace(home, may_create=False, former_nodes=(), doubt=HomeDoubt(since=now))
 
 
 def _unrecorded_homes(state: ClusterState, now: Timestamp) -> dict[str, VolumeHome]:

@@ -89,6 +89,20 @@ def test_scaling_to_one_during_a_start_first_rollback_leaves_one_writer() -> Non
     ]
 
 
+def test_scaling_up_and_back_does_not_end_the_doubt_after_a_restore() -> None:
+    steps = (
+        *(Step("update"), Step("back_up_cluster"), Step("move", 920144666)),
+        *(Step("restore_cluster", 825040769), Step("scale", 269630805), Step("scale", 445330832)),
+    )
+    simulation = DataSimulation(Scenario({"db": ("plain",)}, steps))
+    simulation.play()
+    assert [line.split("  ")[-1] for line in simulation.story[-3:]] == [
+        "the manager h3 is lost; stack backup cluster restore on h2",
+        "stack service scale s_db=2",
+        "stack service scale s_db=1",
+    ]
+
+
 def test_a_seed_always_plays_the_same() -> None:
     first, second = (DataSimulation(scenario_of(1)) for _ in range(2))
     first.play()
@@ -112,7 +126,7 @@ def scaling_back_keeps_any_task(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def a_restored_cluster_believes_its_homes(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(restored_state, "_in_doubt", lambda home: home)
+    monkeypatch.setattr(restored_state, "_in_doubt", lambda home, _: home)
 
 
 def a_home_waits_for_a_report(monkeypatch: pytest.MonkeyPatch) -> None:
