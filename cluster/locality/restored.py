@@ -7,13 +7,13 @@ move or a backup.
 
 | the volume | its tasks |
 |---|---|
-| a node is unreported, and no task of the backup still runs at the home | wait for that node |
+| a node is unreported | wait for that node |
 | a node has it that is not its home, or several have it and it has none | wait for a choice |
 | otherwise | start |
 
-A task that still runs shows that the volume was not moved. But it may have been restored elsewhere
-while its node was cut off, even over an old copy, so the task is stopped if another node reports
-the volume. The doubt also ends with a new home, as from `stack volume use` or a restore.
+A task of the backup that still runs goes on, but proves nothing: while its node was cut off, the
+volume may have been restored or begun anew elsewhere. It is stopped if another node reports the
+volume. The doubt also ends with a new home, as from `stack volume use` or a restore.
 """
 
 from __future__ import annotations
@@ -45,8 +45,8 @@ def doubt_about(state: ClusterState, name: str) -> Place | None:
     home = state.cluster.volume_homes.get(name)
     if home is not None and home.doubt is None:
         return None
-    is_confirmed = home is not None and home.doubt is not None and home.doubt.is_confirmed
-    if not is_confirmed and (missing := unreported_nodes(state)):
+    is_fetched = home is not None and home.doubt is not None and home.doubt.is_fetched
+    if not is_fetched and (missing := unreported_nodes(state)):
         where = f"volume {name} may have newer data on {_listed(missing)} than the backup knew"
         gone = [node for node in missing if node.status.state == "down"]
         if not gone:
@@ -107,7 +107,7 @@ def check_no_choice(state: ClusterState, node: Node) -> None:
 
 
 def settle_homes(tx: Transaction) -> None:
-    """Follow the reports: confirm homes, stop tasks whose volume has a rival, and end doubts."""
+    """Follow the reports: stop tasks whose volume has a rival, and end doubts."""
     state, cluster = tx.state, tx.state.cluster
     if cluster is None:
         return
@@ -115,21 +115,18 @@ def settle_homes(tx: Transaction) -> None:
     for name, home in cluster.volume_homes.items():
         if (doubt := home.doubt) is None:
             continue
-        users = () if doubt.is_confirmed else _users_at_home(state, name, home)
-        if any(task.meta.created_at < doubt.since for task in users):
-            homes[name] = replace(home, doubt=replace(doubt, is_confirmed=True))
-        if any(node.id != home.node_id for node in _nodes_with(state, name, homes[name])):
+        if any(node.id != home.node_id for node in _nodes_with(state, name, home)):
             for task in () if doubt.is_fetched else _users_at_home(tx.state, name, home):
                 tx.update(replace(task, desired_state=TaskState.SHUTDOWN))
         elif is_complete:
-            homes[name] = replace(homes[name], doubt=None)
+            homes[name] = replace(home, doubt=None)
     tx.update(replace(cluster, volume_homes=homes))
 
 
 def await_reports(tx: Transaction, names: Sequence[str]) -> None:
     """Let tasks use volumes that a user has restored, but doubt them if a late node has one."""
     if (cluster := tx.state.cluster) is not None and unreported_nodes(tx.state):
-        doubt, homes = HomeDoubt(is_confirmed=True, is_fetched=True), cluster.volume_homes
+        doubt, homes = HomeDoubt(is_fetched=True), cluster.volume_homes
         changed = {name: replace(homes[name], doubt=doubt) for name in names if name in homes}
         tx.update(replace(cluster, volume_homes={**homes, **changed}))
 

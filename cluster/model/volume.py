@@ -132,8 +132,7 @@ class HomeDoubt(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """Marks a home that has come from a backup of the cluster; see `cluster.locality.restored`."""
 
     since: Timestamp = Timestamp(0)  # of the restore; older tasks are those of the backup
-    is_confirmed: bool = False  # tasks need not wait for the reports that are missing
-    is_fetched: bool = False  # from off-site since, as a user has asked: its tasks are not stopped
+    is_fetched: bool = False  # from off-site since, as a user has asked: tasks start and run on
 
 
 class VolumeHome(ObjectStruct, frozen=True, kw_only=True, gc=False):

@@ -155,6 +155,8 @@ class DataCluster:
         )
         for one in self.hosts.values():
             one.has_reported = False
+            for container in one.running():
+                container.has_outlived_cluster = True
         host.node_id, self.manager = membership.node_id, host
         store = MemoryStore()
         store._committed = store._head = state

@@ -56,6 +56,7 @@ class Container:
     reported: TaskState = S.ASSIGNED
     has_run: bool = False
     is_dismissed: bool = False  # the managers have forgotten the task
+    has_outlived_cluster: bool = False  # it has run since before a restore
     stops_at_s: float = 0.0
     lease_ends: asyncio.TimerHandle | None = field(default=None, repr=False)
 
@@ -114,7 +115,10 @@ class Host:
         for one in self.running():
             is_wanted = self._refresh(one)
             for use in one.uses:
-                if is_wanted:
+                # Nobody has started it, and it is stopped when the newer data is reported.
+                holders = (self._cluster.hosts[h] for h in self._ledger.holders(use.name))
+                is_unknown = one.has_outlived_cluster and not any(h.has_reported for h in holders)
+                if is_wanted and not (is_unknown and not self._ledger.may_use(use.name, self.name)):
                     self._ledger.check(use)
                 self._ledger.write(use)
 

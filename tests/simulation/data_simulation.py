@@ -22,6 +22,7 @@ from cluster.daemon.feature_list import FEATURES
 from cluster.locality.policies import policy_of
 from cluster.model.container import Mount
 from cluster.model.service import Service
+from cluster.model.volume_mounts import is_shared
 from cluster.store.state import ClusterState
 from stack.engine_api.backup_policy import ID_CHARACTERS
 from tests.simulation.data_cluster import DOWN_AFTER_S, DataCluster
@@ -427,14 +428,25 @@ class DataSimulation:
 
     def back_up_cluster(self) -> None:
         self.note("stack backup cluster save")
-        paths = {name: self._ledger.holders(name) for name in self._storage() if name[0] == "/"}
-        self._backup = self.cluster.state, paths
+        self._backup = (
+            self.cluster.state,
+            {n: self._ledger.holders(n) for n in self._unreportable()},
+        )
+
+    def _unreportable(self) -> set[str]:
+        """Return the storage of which no report tells the newest: paths, and volumes of replicas."""
+        several = {
+            name
+            for service, mount, name in self._mounted()
+            if service.spec.replicas > 1 and name == mount.source and not is_shared(mount)
+        }
+        return several | {name for name in self._storage() if name[0] == "/"}
 
     def restore_cluster(self) -> None:
         """Restore the cluster on the manager's host, or on a worker after that host is lost."""
         if self._backup is None:
             return
-        (state, paths), former = self._backup, self.cluster.manager
+        (state, holders), former = self._backup, self.cluster.manager
         host = self._pick([former, *(one for one in self._hosts() if one.is_connected)])
         self.note(f"the manager {former.name} is lost; stack backup cluster restore on {host.name}")
         self.seen["restores of the cluster"] += 1
@@ -450,8 +462,8 @@ class DataSimulation:
                 self.cluster.cut(one)
             if one is not host and all(n.hostname != one.name for n in self.cluster.state.nodes):
                 self._forget_data_of(one.name)  # the cluster cannot miss its report
-        for name in self._storage():  # no node reports paths: only the backup can know of them
-            if name[0] == "/" and self._ledger.holders(name) != paths.get(name):
+        for name in self._unreportable():  # only the backup can know of it
+            if self._ledger.holders(name) != holders.get(name):
                 self._ledger.forget(name)
 
     def _forget_data_of(self, host: str) -> None:

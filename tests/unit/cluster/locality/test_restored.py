@@ -112,7 +112,8 @@ def test_a_task_that_still_runs_goes_on_until_another_node_has_its_volume(
 ) -> None:
     tx = restored(node("a", "data"), node("b"), RUNS, data=home("a", former_nodes=old_copies))
     returns(tx, "a", "data", running="old")
-    assert start(tx) == "a"
+    assert [task.id for task in tx.state.tasks if task.is_wanted] == ["old"]
+    assert "may have newer data on b" in start(tx), "its successor waits"
     returns(tx, "b", "data")  # restored there while a was cut off
     assert CHOOSE in start(tx)
     assert not any(task.is_wanted for task in tx.state.tasks)
