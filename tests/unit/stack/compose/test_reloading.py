@@ -51,7 +51,8 @@ def deployed(source: Source, profiles: tuple[str, ...] = ()) -> object:
         spec = stack_spec(load(source, profiles=profiles).compose)
     except ComposeError:
         return "refused"
-    objects = msgspec.to_builtins(msgspec.structs.replace(spec, notes=()))
+    # the services of profiles that are not enabled are neither sent nor printed
+    objects = msgspec.to_builtins(msgspec.structs.replace(spec, notes=(), disabled=()))
     for kind in ("services", "networks"):
         objects[kind] = {one["Name"]: one for one in objects[kind]}
     for service in objects["services"].values():

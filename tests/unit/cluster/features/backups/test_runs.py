@@ -453,8 +453,10 @@ async def test_backups_of_a_volume_that_was_moved_and_removed_are_not_replaced(l
     [(node, old)], before = lab.backups(), digest(lab.a.data())
     moved = replace(homes_of(lab.store.view())["data"], mark="", former_nodes=(NodeId("c"),))
     await lab.store.update(lambda tx: set_home(tx, "data", moved))
+    with_volume = lab.store.view().node(NodeId("a"))
     await lab.store.update(lambda tx: forget_home(tx, "data", NodeId("a")))
     (lab.a.data() / "file").write_text("as an image begins")
+    lab.store.put(with_volume)  # it reports the new one
     assert await lab.back_up() == ""
     assert (node, old) in lab.backups()
     assert digest(lab.files(node, old)) == before
