@@ -1,6 +1,6 @@
 """Makes a node's report of its volumes and backups small enough to be accepted.
 
-Whoever deploys a stack chooses the labels and options of its volumes. These must not keep the
+A stack's author chooses the labels and options of its volumes. These must not keep the
 managers from learning about the volumes of other stacks, so what is too long is left out.
 """
 

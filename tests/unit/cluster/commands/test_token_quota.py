@@ -75,7 +75,7 @@ def test_volumes_count_also_when_their_stack_is_gone() -> None:
         return lambda tx: tx.create(replace(stored, spec=spec))
 
     def left_by(stack: str, *, labelled: str) -> ClusterState:
-        labels = {NAMESPACE_LABEL: labelled}  # whoever deploys a volume chooses them
+        labels = {NAMESPACE_LABEL: labelled}  # the token's holder chooses them
         left = tuple(NodeVolume(name=f"{stack}_{n}", labels=labels) for n in range(MOST_VOLUMES))
         tx = Transaction(ClusterState(), seconds(1))
         tx.create(replace(make_node("n1"), volumes=left))
