@@ -79,6 +79,31 @@ class BlockIo(ExtensionStruct, frozen=True, kw_only=True, gc=False):
     device_write_iops: tuple[DeviceRate, ...] = ()
 
 
+class ProjectFile(ExtensionStruct, frozen=True, kw_only=True, gc=False):
+    """A file or directory of the project that is mounted read-only at `target`.
+
+    It is the top `path` of an archive (`stack.engine_api.project_files`), or `subpath` below that.
+    `archive` is the target of the service's secret that holds it.
+    """
+
+    archive: str
+    path: str
+    target: str
+    subpath: str = ""
+
+
+class VolumeFill(ExtensionStruct, frozen=True, kw_only=True, gc=False):
+    """A mounted volume that stands for a `path` of the project, and that the node makes ready.
+
+    The node gives it to the container's user, and brings in the files of `archive`, if there is one
+    (see `ProjectFile`). A path that is a file lies in the volume under its own name.
+    """
+
+    volume: str
+    path: str
+    archive: str = ""
+
+
 class ContainerExtensions(ExtensionStruct, frozen=True, kw_only=True, gc=False):
     """Settings of the container; sizes in bytes, processor times in microseconds.
 
@@ -108,12 +133,14 @@ class ContainerExtensions(ExtensionStruct, frozen=True, kw_only=True, gc=False):
     oom_kill_disable: bool = False
     pid: Literal["", "host"] = ""
     privileged: bool = False
+    project_files: tuple[ProjectFile, ...] = ()
     runtime: str = ""
     security_opt: tuple[str, ...] = ()  # those that ContainerSpec.Privileges cannot say
     shm_size: int = 0  # where other containers are to see it; else a tmpfs on /dev/shm says it
     storage_opt: Mapping[str, str] = {}
     userns_mode: Literal["", "host"] = ""
     uts: Literal["", "host"] = ""
+    volume_fills: tuple[VolumeFill, ...] = ()
 
 
 CLUSTER_SOURCE: Final = "cluster"
