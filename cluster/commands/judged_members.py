@@ -81,7 +81,10 @@ JUDGED: Final[Mapping[str, str]] = {
     "ContainerExtensions": "annotations blkio cgroup cgroup_parent cpu_count cpu_percent "
     "cpu_period cpu_quota cpu_rt_period cpu_rt_runtime cpu_shares cpuset device_cgroup_rules "
     "device_requests devices domainname ipc mac_address mem_swappiness memswap_limit "
-    "oom_kill_disable pid runtime security_opt shm_size storage_opt userns_mode uts",
+    "oom_kill_disable pid runtime security_opt shm_size storage_opt userns_mode uts "
+    "project_files volume_fills",
+    "ProjectFile": "archive path target subpath",
+    "VolumeFill": "volume path archive",
     "BlockIo": "weight weight_device device_read_bps device_read_iops device_write_bps "
     "device_write_iops",
     "DeviceWeight": "path weight",

@@ -59,7 +59,8 @@ from cluster.executor.network_payload import JoinedNetwork, further_endpoints, j
 from cluster.executor.node_policy import check_policy
 from cluster.executor.node_volumes import check_volumes
 from cluster.executor.observed_container import failed_check, without_secrets
-from cluster.executor.task_files import TaskFiles
+from cluster.executor.project_files import mounted_trees
+from cluster.executor.task_files import Mounted, TaskFiles
 from cluster.executor.volume_hooks import VolumeHooks
 from cluster.log import log
 from cluster.model.hooks import HookResult, extensions_of, step_task
@@ -382,8 +383,9 @@ class ContainerController:
         self._on_change()
 
     def _write_files(self, node: NodeDescription) -> list[dict[str, Any]]:
-        """Write the task's secrets and configs to memory, and return the mounts for them."""
-        files = mounted_files(self._task, node, self._node.source)
+        """Write the task's secrets, configs and project files to memory; return their mounts."""
+        plain = mounted_files(self._task, node, self._node.source)
+        files: list[Mounted] = [*plain, *mounted_trees(self._task, self._node.source, plain)]
         if files:
             is_mapped = extensions_of(self._task.spec).container.userns_mode != "host"
             self._files.write(self._task.id, files, is_mapped=is_mapped)

@@ -45,6 +45,7 @@ from cluster.model.node_images import ImagesOrder, ImagesReport
 from cluster.model.observed_container import RunningContainer
 from cluster.model.port_guard import FEATURE as PORTS
 from cluster.model.task import Task
+from stack.engine_api.project_files import FEATURE as FILES
 
 STEP_PAUSE_S: Final = 0.5
 """Before a followed log looks again whether the next step, or the container, has started."""
@@ -112,7 +113,7 @@ class DockerExecutor:
         self._files.rules = file_rules(info)
         self._description = replace(
             node_description(info),
-            features=(HOOKS, PORTS, CONTAINERS, IPV6, ENCRYPTION, ANNOUNCES_RESTART),
+            features=(HOOKS, PORTS, CONTAINERS, IPV6, ENCRYPTION, ANNOUNCES_RESTART, FILES),
         )
         self.engine_directory = str(info.get("DockerRootDir") or "")
         self.directories = engine_directories(info)

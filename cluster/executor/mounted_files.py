@@ -18,6 +18,7 @@ from cluster.model.spec_struct import ObjectStruct
 from cluster.model.task import Task
 from cluster.model.task_templates import Function, fill_file
 from stack.engine_api.go_template.values import from_bytes
+from stack.engine_api.project_files import TARGETS
 
 SECRETS_DIRECTORY: Final = "/run/secrets"
 """The directory of secrets whose target is a relative path."""
@@ -84,6 +85,8 @@ def mounted_files(task: Task, node: NodeDescription, source: TaskSource) -> tupl
 
     files = []
     for secret_reference in spec.secrets:
+        if secret_reference.file is not None and secret_reference.file.name.startswith(TARGETS):
+            continue  # `project_files` unpacks it
         name = secret_reference.secret_name
         secret = source.secret(SecretId(secret_reference.secret_id), name)
         filled = content(secret, f"secret {name}")

@@ -1,7 +1,7 @@
-"""Writes the secrets and configs of tasks (`mounted_files`) to memory: one tmpfs for each task.
+"""Writes the secrets, configs and project files of tasks to memory: one tmpfs for each task.
 
-So no secret is written to a disk. From Linux 6.4 on that includes swap space; older kernels may
-write the files there.
+`mounted_files` and `project_files` compute them. So no secret is written to a disk. From Linux 6.4
+on that includes swap space; older kernels may write the files there.
 
 The mounts outlive this process: containers keep their files while it is restarted, and it finds
 them again. Writing to memory does not block, so this happens in the event loop, which keeps the
@@ -19,10 +19,12 @@ from typing import Any, Final, NamedTuple
 
 from cluster.errors import FailedPrecondition, Unavailable
 from cluster.executor.mounted_files import MountedFile
+from cluster.executor.project_files import MountedTree
 from cluster.log import log
 from cluster.model.ids import TaskId
 
 Json = dict[str, Any]
+Mounted = MountedFile | MountedTree
 
 # <sys/mount.h>. Not MS_NOEXEC: scripts are often delivered as configs and run.
 _MS_NOSUID: Final = 2
@@ -91,9 +93,7 @@ class TaskFiles:
         """Whether the task has files."""
         return os.path.ismount(self._directory(task_id))
 
-    def write(
-        self, task_id: TaskId, files: Sequence[MountedFile], *, is_mapped: bool = True
-    ) -> None:
+    def write(self, task_id: TaskId, files: Sequence[Mounted], *, is_mapped: bool = True) -> None:
         """Write the task's files, replacing existing ones.
 
         With `is_mapped` the container uses the engine's user namespace, if that has one.
@@ -103,13 +103,18 @@ class TaskFiles:
         """
         self.discard(task_id)
         directory = self._directory(task_id)
+        parts = (p for f in files for p in (f.entries if isinstance(f, MountedTree) else (f,)))
         try:
             self._root.mkdir(mode=0o700, parents=True, exist_ok=True)
             directory.mkdir(mode=0o700)
-            _mount_tmpfs(directory, sum(len(f.content) + 2 * _PAGE_BYTES for f in files))
+            _mount_tmpfs(directory, sum(len(f.content) + 2 * _PAGE_BYTES for f in parts))
             root = (self.rules.root_uid, self.rules.root_gid) if is_mapped else (0, 0)
             for number, file in enumerate(files):
-                _write(directory / str(number), file, root)
+                path = directory / str(number)
+                if isinstance(file, MountedTree):
+                    _write_tree(path, file, root)
+                else:
+                    _write(path, file.content, (root[0] + file.uid, root[1] + file.gid), file.mode)
         except OSError as error:
             self.discard(task_id)
             raise FailedPrecondition(
@@ -117,17 +122,18 @@ class TaskFiles:
                 "stackd must run as root and may not be confined to its own view of /run"
             ) from error
 
-    def mounts(self, task_id: TaskId, files: Iterable[MountedFile]) -> list[Json]:
+    def mounts(self, task_id: TaskId, files: Iterable[Mounted]) -> list[Json]:
         """Return the mounts of the files for the task's container."""
         directory = self._directory(task_id)
         return [
             {
                 "Type": "bind",
-                "Source": str(directory / str(number)),
-                "Target": file.target,
+                "Source": str(directory / str(number) / subpath),
+                "Target": target,
                 "ReadOnly": True,
             }
             for number, file in enumerate(files)
+            for subpath, target in _targets(file)
         ]
 
     def label(self, task_id: TaskId, label: str) -> None:
@@ -137,8 +143,8 @@ class TaskFiles:
             FailedPrecondition: SELinux does not allow it.
         """
         try:
-            for path in self._directory(task_id).iterdir():
-                os.setxattr(path, _SELINUX, label.encode())
+            for path in _all_below(self._directory(task_id)):
+                os.setxattr(path, _SELINUX, label.encode(), follow_symlinks=False)
         except OSError as error:
             if error.errno != errno.ENOTSUP:
                 raise FailedPrecondition(
@@ -174,9 +180,36 @@ def _mount_tmpfs(directory: Path, size_bytes: int) -> None:
     raise OSError(number, os.strerror(number))
 
 
-def _write(path: Path, file: MountedFile, root: tuple[int, int]) -> None:
+def _targets(file: Mounted) -> list[tuple[str, str]]:
+    """Return the parts of something that are mounted, each with its place in the container."""
+    if isinstance(file, MountedTree):
+        return [(mount.subpath, mount.target) for mount in file.mounts]
+    return [("", file.target)]
+
+
+def _all_below(directory: Path) -> list[Path]:
+    """Return everything in a directory, without following links."""
+    return [Path(top, name) for top, some, more in os.walk(directory) for name in (*some, *more)]
+
+
+def _write_tree(top: Path, tree: MountedTree, owner: tuple[int, int]) -> None:
+    """Write entries with the modes of a usual checkout, which copies of them keep."""
+    for entry in tree.entries:
+        path = top / entry.path
+        if entry.kind == "file":
+            _write(path, entry.content, owner, 0o755 if entry.is_executable else 0o644)
+            continue
+        if entry.kind == "link":
+            path.symlink_to(os.fsdecode(entry.content))
+        else:
+            path.mkdir()
+            path.chmod(0o755)
+        os.lchown(path, *owner)
+
+
+def _write(path: Path, content: bytes, owner: tuple[int, int], mode: int) -> None:
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     with os.fdopen(descriptor, "wb") as opened:
-        opened.write(file.content)
-        os.fchown(descriptor, root[0] + file.uid, root[1] + file.gid)
-        os.fchmod(descriptor, file.mode)
+        opened.write(content)
+        os.fchown(descriptor, *owner)
+        os.fchmod(descriptor, mode)

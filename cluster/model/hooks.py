@@ -52,6 +52,14 @@ def has_hooks(spec: TaskSpec) -> bool:
     return spec.extensions is not None and spec.extensions.has_hooks
 
 
+def has_project_files(spec: TaskSpec) -> bool:
+    """Whether tasks of this spec, or their steps, need a node that unpacks files of a project."""
+    if spec.extensions is None:
+        return False
+    containers = (spec.extensions.container, *(one.container for one in spec.extensions.pre_start))
+    return any(one.project_files or one.volume_fills for one in containers)
+
+
 def step_task(task: Task, number: int) -> Task:
     """Return a task whose container is that of a step.
 

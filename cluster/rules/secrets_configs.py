@@ -9,6 +9,7 @@ from typing import Final
 from cluster.errors import InvalidArgument
 from cluster.model.secrets_configs import ConfigSpec, SecretSpec
 from cluster.rules.problem import Problem, of_error, unplaced
+from stack.engine_api.project_files import ARCHIVE_LABEL, MOST_BYTES, unpack
 
 _MAX_NAME_LENGTH: Final = 64
 _LIMITS_BYTES: Final = {"secret": 512_000, "config": 1_024_000}
@@ -32,6 +33,9 @@ def secret_or_config_problems(spec: SecretSpec | ConfigSpec) -> Iterator[Problem
             "invalid name, only 64 [a-zA-Z0-9-_.] characters allowed, and the start and end "
             "character must be [a-zA-Z0-9]",
         )
+    if kind == "secret" and ARCHIVE_LABEL in (spec.labels or ()):
+        yield from _of_archive(spec.data)
+        return
     limit = _LIMITS_BYTES[kind]
     if not 0 < len(spec.data) < limit:
         text = f"{kind} data must be larger than 0 and less than {limit} bytes"
@@ -47,3 +51,13 @@ def secret_or_config_problems(spec: SecretSpec | ConfigSpec) -> Iterator[Problem
             yield of_error(error, "Data")
     elif templating:
         yield Problem("Templating.Name", f"{templating!r} is unknown: use {_TEMPLATING}")
+
+
+def _of_archive(data: bytes) -> Iterator[Problem]:
+    if len(data) > MOST_BYTES:
+        yield Problem("Data", f"is too long: files of a project may have {MOST_BYTES} bytes")
+        return
+    try:
+        unpack(data)
+    except ValueError as error:
+        yield Problem("Data", f"{error}: send it without the label {ARCHIVE_LABEL}")

@@ -42,7 +42,7 @@ from cluster.rules.http_routes import route_problems
 from cluster.rules.problem import Problem, of_error, shown, unplaced
 from cluster.rules.schedules import schedule_problems
 from cluster.rules.spec_forms import form_problems
-from cluster.rules.storage import storage_problems
+from cluster.rules.storage import project_problems, storage_problems
 from cluster.rules.value_checks import value_problems
 from stack.engine_api.extensions import (
     CLUSTER_SOURCE,
@@ -126,6 +126,10 @@ def _problems(spec: ServiceSpec, former: ServiceSpec | None) -> Iterator[Problem
         yield from _of_extensions(extensions, spec.name, endpoint)
     yield from route_problems(extensions.http, spec)
     yield from file_problems(container)
+    yield from (
+        replace(one, place=f"{PLACE}.{one.place}")
+        for one in project_problems(extensions.container, container)
+    )
     yield from _of_networks(template, endpoint)
     template = replace(template, extensions=TaskExtensions(container=extensions.container))
     yield from engine_problems(template)
@@ -451,12 +455,14 @@ def _of_step(place: str, step: PreStartStep, template: TaskSpec) -> Iterator[Pro
         yield of_error(error, place)
         return
     assert own.container_spec is not None
+    whole = step_spec(template, step)
     for problems in (
         value_problems(own),
         form_problems(ServiceSpec(task_template=own)),
         container_problems(own.container_spec),
         resource_problems(own.resources),
-        engine_problems(step_spec(template, step)),
+        engine_problems(whole),
+        project_problems(step.container, whole.container_spec or ContainerSpec()),
     ):
         yield from (problem.below(place) for problem in problems)
 

@@ -1,4 +1,4 @@
-"""Validates what a service says of its storage: backups, shared volumes, and paths on all nodes."""
+"""Validates what a service says of its storage: backups, sharing, paths and project files."""
 
 from __future__ import annotations
 
@@ -6,16 +6,18 @@ from collections.abc import Iterator
 
 import msgspec
 
-from cluster.model.container import Mount
+from cluster.model.container import ContainerSpec, Mount
 from cluster.model.service import ServiceSpec
 from cluster.model.timetable import schedule_of
 from cluster.model.volume import is_own
 from cluster.model.volume_mounts import is_shared, mounts_of
 from cluster.rules.containers import CONTAINER
-from cluster.rules.problem import Problem
+from cluster.rules.problem import Problem, shown
 from cluster.rules.schedules import schedule_problems
 from stack.engine_api.backup_policy import BACKUPS_LABEL, policy_in
-from stack.engine_api.host_paths import SAME_PATHS_LABEL, same_paths_in
+from stack.engine_api.extensions import ContainerExtensions
+from stack.engine_api.host_paths import SAME_PATHS_LABEL, normal_path, same_paths_in
+from stack.engine_api.project_files import TARGETS
 from stack.engine_api.well_known import SCRATCH, VOLUME_LABEL
 
 
@@ -31,6 +33,30 @@ def storage_problems(spec: ServiceSpec) -> Iterator[Problem]:
     except msgspec.DecodeError:
         text = 'must be a JSON list of paths, such as ["/srv/media"]'
         yield Problem(f'Labels["{SAME_PATHS_LABEL}"]', text, "limit")
+
+
+def project_problems(settings: ContainerExtensions, container: ContainerSpec) -> Iterator[Problem]:
+    """Yield what is wrong with the files that a container is to get from its project."""
+    archives = {one.file.name for one in container.secrets if one.file is not None}
+    lacks = f"is not the target of a secret below {TARGETS}: deploy the stack from its files"
+    targets = {normal_path(mount.target) for mount in container.mounts}
+    for number, file in enumerate(settings.project_files):
+        place, target = f"container.project_files[{number}]", normal_path(file.target)
+        if file.archive not in archives or not file.archive.startswith(TARGETS):
+            yield Problem(f"{place}.archive", f"{shown(file.archive)} {lacks}")
+        if not file.target.startswith("/") or target == "/":
+            yield Problem(f"{place}.target", f"{shown(file.target)} is no absolute path below /")
+        elif target in targets:
+            yield Problem(f"{place}.target", f"{shown(file.target)} has another mount: remove one")
+        targets.add(target)
+    volumes = {mount.source for mount in container.mounts if mount.type == "volume"} - {""}
+    for number, fill in enumerate(settings.volume_fills):
+        place = f"container.volume_fills[{number}]"
+        if fill.archive and (fill.archive not in archives or not fill.archive.startswith(TARGETS)):
+            yield Problem(f"{place}.archive", f"{shown(fill.archive)} {lacks}")
+        if fill.volume not in volumes:
+            text = f"{shown(fill.volume)} is not mounted: change the compose file, and deploy it"
+            yield Problem(f"{place}.volume", text)
 
 
 def _against_sharing(spec: ServiceSpec, mount: Mount) -> str:

@@ -24,6 +24,7 @@ from cluster.model.resources import GenericResource
 from cluster.model.task import Task
 from cluster.scheduler.node_load import NodeLoad
 from cluster.scheduler.requirements import Requirements, SlotId, reservations_of, slot_id_of
+from stack.engine_api.project_files import FEATURE as PROJECT_FILES
 from stack.engine_api.proxy import FEATURE as ENTRY
 
 NO_SUITABLE_NODE = "no suitable node"
@@ -138,6 +139,11 @@ def _has_ipv6(load: NodeLoad, _: Requirements, __: Allowance) -> bool:
     return load.node.supports(IPV6)
 
 
+def _has_project_files(load: NodeLoad, _: Requirements, __: Allowance) -> bool:
+    """The node unpacks the files that come from the project's directory."""
+    return load.node.supports(PROJECT_FILES)
+
+
 def _takes_entry(load: NodeLoad, _: Requirements, __: Allowance) -> bool:
     """The node lets the leader into the proxy's container, and the proxy to the services."""
     return load.node.supports(ENTRY)
@@ -211,6 +217,12 @@ FILTERS = (
         "stackd is too old for pre_start, post_start and pre_stop on {}",
     ),
     Filter("IPv6", lambda r: r.node.needs_ipv6, _has_ipv6, "stackd is too old for IPv6 on {}"),
+    Filter(
+        "project files",
+        lambda r: r.node.needs_project_files,
+        _has_project_files,
+        "stackd is too old for mounts from the project's directory on {}",
+    ),
     Filter(
         "entry", lambda r: r.node.is_proxy, _takes_entry, "stackd is too old or forbids exec on {}"
     ),

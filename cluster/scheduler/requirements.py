@@ -11,7 +11,7 @@ from cluster.model.generic_resources import (
     claims_of,
     shared_kinds_of,
 )
-from cluster.model.hooks import has_hooks
+from cluster.model.hooks import has_hooks, has_project_files
 from cluster.model.ids import NetworkId, ServiceId
 from cluster.model.ipv6 import has_ipv6
 from cluster.model.placement import Placement, Platform
@@ -48,6 +48,7 @@ class NodeRequirements(ObjectStruct, frozen=True, kw_only=True, gc=False):
     needs_encryption: bool = False
     needs_hooks: bool = False
     needs_ipv6: bool = False
+    needs_project_files: bool = False
     is_proxy: bool = False
     needs_disk: bool = True  # False for a task that is no new data there
 
@@ -98,6 +99,7 @@ def requirements_of(task: Task, state: ClusterState) -> Requirements:
             ),
             is_proxy=(entry := proxy_service(state)) is not None and entry.id == task.service_id,
             needs_hooks=has_hooks(task.spec),
+            needs_project_files=has_project_files(task.spec),
             needs_ipv6=any(
                 (network := state.network(one.network_id)) and has_ipv6(network)
                 for one in task.networks

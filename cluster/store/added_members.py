@@ -32,6 +32,8 @@ ADDED: Final[Mapping[str, tuple[int, str]]] = {
     "VolumeHome.failover_error": (2, "failover"),
     "TaskExtensions.has_http": (2, "domains"),
     "Cluster.path_homes": (3, "the nodes of bind mounts"),
+    "ContainerExtensions.project_files": (3, "files of a project"),
+    "ContainerExtensions.volume_fills": (3, "files of a project"),
 }
 """Kinds ("Class") and members ("Class.member") with their format, and the feature's name in errors.
 

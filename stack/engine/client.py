@@ -244,6 +244,14 @@ class EngineClient(Connection):
         except NotFound:  # also from an older leader behind this manager
             return None
 
+    def has_project_files(self, stack: str) -> bool:
+        """Whether all managers take files of a project; Docker Swarm does not."""
+        try:
+            found = self.request("GET", f"/stacks/{quote(stack, safe='')}", {"try": "true"})
+        except NotFound:
+            return False
+        return bool(found.get("CanTakeFiles"))
+
     def roll_back_stack(self, stack: str, request: Json) -> Json:
         """Roll back a stack to a revision; returns and raises the same as `deploy_stack`."""
         return self.request("POST", f"/stacks/{quote(stack, safe='')}/rollback", body=request)

@@ -15,8 +15,11 @@ import msgspec
 ARCHIVE_LABEL: Final = "com.stackyard.project-files"
 """On a secret that holds an archive: a JSON list of the paths at its top, such as ``conf.d``."""
 
+FEATURE: Final = "project files"
+"""Nodes that list it in their description unpack archives; no others get such tasks."""
+
 TARGETS: Final = "/.project-files/"
-MOST_BYTES: Final = 10 << 20
+MOST_BYTES: Final = 8 << 20
 """The limit of an archive, and of all archives of a stack, which must fit into one request."""
 MOST_ENTRIES: Final = 5000
 

@@ -109,7 +109,7 @@ def node(node_id: NodeId, hostname: str, *, is_manager: bool = False) -> Node:
             platform=Platform(architecture="x86_64", os="linux"),
             resources=Resources(nano_cpus=2_000_000_000, memory_bytes=8 << 30),
             engine=EngineDescription(engine_version="20.10.24"),
-            features=("ipv6", *FORMAT_FEATURES),
+            features=("ipv6", "project files", *FORMAT_FEATURES),
             tls_info=TlsInfo(
                 trust_root=root, cert_issuer_subject="c3ViamVjdA==", cert_issuer_public_key="a2V5"
             ),

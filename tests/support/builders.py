@@ -73,7 +73,7 @@ def make_node(
     generic: tuple[Any, ...] = (),
     arch: str = "x86_64",
     since: float = 0,
-    features: Sequence[str] = (FEATURE, *FORMAT_FEATURES),
+    features: Sequence[str] = (FEATURE, "project files", *FORMAT_FEATURES),
 ) -> Node:
     return Node(
         id=NodeId(node_id),

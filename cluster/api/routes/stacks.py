@@ -45,6 +45,7 @@ from cluster.model.service import TaskSpec
 from cluster.model.stack import stack_of
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.project_files import FEATURE as PROJECT_FILES
 from stack.engine_api.well_known import taken_by_local_network
 
 ROUTES = Routes()
@@ -64,13 +65,15 @@ async def list_stacks(api: RequestContext, request: ApiRequest) -> web.StreamRes
 
 @ROUTES.add("GET", "/stacks/{name}", tokens="stack", dashboard="look")
 async def inspect_stack(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Show one stack, or with ``try`` only whether the caller can use `try_revision`.
+    """Show one stack, or with ``try`` only whether `try_revision` and project files work.
 
     A client cannot just try, for the reason that `reserve_stack` gives.
     """
     state, name = api.state, request.parameter("name")
     if strict_flag(request.query, "try"):
-        return json_response({"CanTry": api.caller.sees_values})
+        managers = (node for node in state.nodes if node.role == "manager")
+        takes_files = all(node.supports(PROJECT_FILES) for node in managers if node.description)
+        return json_response({"CanTry": api.caller.sees_values, "CanTakeFiles": takes_files})
     services = [service.spec.name for service in services_of_stack(state, name)]
     if not services and state.stack_by_name(name) is None:
         raise NotFound(f"stack {name} not found")

@@ -228,7 +228,14 @@ def _isolated(task: Task) -> Task:
     return replace(task, spec=spec, endpoint_spec=None, networks=(), steps=())
 
 
-_KEPT_SETTINGS: Final = ("domainname", "memswap_limit", "runtime", "security_opt", "shm_size")
+_KEPT_SETTINGS: Final = (
+    "domainname",
+    "memswap_limit",
+    "project_files",
+    "runtime",
+    "security_opt",
+    "shm_size",
+)
 
 
 def _harmless(mount: Mount) -> Mount | None:

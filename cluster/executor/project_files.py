@@ -1,0 +1,95 @@
+"""Computes the files and directories that a container gets from its project, read-only.
+
+They arrive as archives in secrets (`stack.engine_api.project_files`), and `task_files` writes them
+to memory beside the other secrets.
+"""
+
+from __future__ import annotations
+
+import posixpath
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from cluster.errors import InvalidArgument
+from cluster.executor.mounted_files import MountedFile, TaskSource
+from cluster.model.hooks import extensions_of
+from cluster.model.ids import SecretId
+from cluster.model.task import Task
+from cluster.model.volume_mounts import mounts_of
+from stack.engine_api.extensions import ProjectFile
+from stack.engine_api.host_paths import is_within, normal_path
+from stack.engine_api.project_files import Entry, unpack
+
+
+class MountedTree(NamedTuple):
+    """One path of the project with all that it contains, and the mounts of it or of its parts."""
+
+    entries: Sequence[Entry]
+    mounts: Sequence[ProjectFile]
+
+
+def archive_of(task: Task, source: TaskSource, target: str) -> Sequence[Entry]:
+    """Return the entries of the archive in the task's secret with this target.
+
+    Raises:
+        Unavailable: it has not arrived yet; retry.
+        ClusterError: there is no such secret, or it is no archive.
+    """
+    for one in task.spec.container_spec.secrets if task.spec.container_spec else ():
+        if one.file is not None and one.file.name == target:
+            try:
+                return unpack(source.secret(SecretId(one.secret_id), one.secret_name).data)
+            except ValueError as error:
+                raise InvalidArgument(f"secret {one.secret_name}: {error}") from None
+    raise InvalidArgument(f"the service has no secret with the target {target}")
+
+
+def mounted_trees(
+    task: Task, source: TaskSource, files: Iterable[MountedFile]
+) -> list[MountedTree]:
+    """Return the project's files of a task, whose secrets and configs are `files`.
+
+    Raises:
+        ClusterError: as `archive_of` does, or an archive lacks a mounted path.
+    """
+    mounts: defaultdict[tuple[str, str], list[ProjectFile]] = defaultdict(list)
+    for mount in extensions_of(task.spec).container.project_files:
+        mounts[mount.archive, mount.path].append(mount)
+    trees: defaultdict[tuple[str, str], dict[str, Entry]] = defaultdict(dict)
+    for archive in {archive for archive, _ in mounts}:
+        for entry in archive_of(task, source, archive):
+            trees[archive, entry.top][entry.path] = entry
+    is_file = {one.target: False for one in mounts_of(task.spec)}
+    is_file |= {one.target: True for one in files}
+    for key, of_path in mounts.items():
+        for mount in of_path:
+            found = trees[key].get(mount.subpath)
+            if found is None or found.kind == "link":  # the engine would follow it on the host
+                path = posixpath.join(mount.path, mount.subpath).rstrip("/")
+                raise InvalidArgument(f"{path} is not among the files that were sent")
+            is_file[mount.target] = found.kind == "file"
+    for key, of_path in mounts.items():
+        for mount in of_path:
+            for path, kind in _inner_mounts(mount, is_file):
+                _add_mount_point(trees[key], path, is_file=kind)
+    return [MountedTree(list(trees[key].values()), of_path) for key, of_path in mounts.items()]
+
+
+def _inner_mounts(mount: ProjectFile, is_file: Mapping[str, bool]) -> Iterator[tuple[str, bool]]:
+    """Yield the paths in a tree at which something else is mounted."""
+    outer = normal_path(mount.target)
+    for target, kind in is_file.items() if not is_file[mount.target] else ():
+        if (inner := normal_path(target)) != outer and is_within(inner, outer):
+            yield posixpath.join(mount.subpath, inner[len(outer) :].lstrip("/")), kind
+
+
+def _add_mount_point(tree: dict[str, Entry], path: str, *, is_file: bool) -> None:
+    """Add what the engine cannot create in a read-only directory, and git does not keep."""
+    above = tree[""]
+    for name in path.split("/"):
+        if above.kind != "directory":
+            return
+        inner = posixpath.join(above.path, name)
+        made = Entry(above.top, inner, "file" if is_file and inner == path else "directory")
+        above = tree.setdefault(inner, made)
