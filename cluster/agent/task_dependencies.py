@@ -25,6 +25,7 @@ class TaskDependencies:
         self._secrets: dict[SecretId, Secret] = {}
         self._configs: dict[ConfigId, Config] = {}
         self._auths: dict[ServiceId, RegistryAuth] = {}
+        self._coming: tuple[SecretId, ...] = ()
         self._is_complete = False
 
     def apply(self, message: AssignmentsMessage) -> None:
@@ -34,6 +35,7 @@ class TaskDependencies:
             self._configs.clear()
             self._auths.clear()
             self._is_complete = True
+        self._coming = message.more_secrets
         self._secrets.update((secret.id, secret) for secret in message.secrets)
         self._configs.update((config.id, config) for config in message.configs)
         self._auths.update((login.service_id, login.auth) for login in message.logins)
@@ -46,6 +48,8 @@ class TaskDependencies:
 
     def secret(self, secret_id: SecretId, name: str) -> SecretSpec:
         secret = self._secrets.get(secret_id)
+        if secret is None and secret_id in self._coming:
+            raise Unavailable(f"secret {name} not received yet: a manager is sending it")
         if secret is None:
             raise self._missing(f"secret {name}")
         return secret.spec

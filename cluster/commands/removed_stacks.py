@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import base64
 import hashlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 import msgspec
@@ -50,7 +50,7 @@ _FILE: Final = ":file"
 """Service name of a registry login that holds a secret or config instead. Logins are encrypted
 wherever they are stored, and never shown."""
 
-_LARGEST: Final = 8 << 20
+_LARGEST: Final = 16 << 20  # in Base64; room for the project files of the last revision
 _files = msgspec.msgpack.Decoder(Secret | Config)
 
 
@@ -141,18 +141,18 @@ class RemovedStacks:
 
 
 def _files_of(
-    state: ClusterState, name: str, revisions: Iterable[StackRevision]
+    state: ClusterState, name: str, revisions: Sequence[StackRevision]
 ) -> Iterator[ServiceLogin]:
-    """Yield the stack's own secrets and configs that its revisions use, up to `_LARGEST` bytes."""
-    revisions = list(revisions)
-    found: list[File | None] = [
-        state.secret(one) for one in dict.fromkeys(i for r in revisions for i in r.secrets)
-    ]
-    found += [state.config(one) for one in dict.fromkeys(i for r in revisions for i in r.configs)]
+    """Yield the stack's own secrets and configs that its revisions use, up to `_LARGEST` bytes.
+
+    Those of newer revisions come first.
+    """
+    found: dict[str, File] = {}
+    for revision in reversed(revisions):
+        used = (*map(state.secret, revision.secrets), *map(state.config, revision.configs))
+        found |= {one.id: one for one in used if one and stack_of(one.spec.labels) == name}
     size = 0
-    for item in found:
-        if item is None or stack_of(item.spec.labels) != name:
-            continue
+    for item in found.values():
         encoded = base64.b64encode(msgspec.msgpack.encode(item)).decode()
         size += len(encoded)
         if size <= _LARGEST:

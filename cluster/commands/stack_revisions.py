@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from msgspec.structs import replace
@@ -20,7 +20,12 @@ from cluster.model.service import Service
 from cluster.model.stack import KEPT_REVISIONS, ServiceLogin, Stack, StackRevision, stack_of
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.project_files import ARCHIVE_LABEL, MOST_BYTES
 from stack.engine_api.well_known import CONTENT_LABEL
+
+KEPT_FILE_BYTES: Final = 2 * MOST_BYTES
+"""The project files of all revisions of a stack. Managers keep them in memory, and more would fill
+the quota of a deploy token, which could then never deploy again."""
 
 _LONGEST_NAME: Final = 63  # the limit for services, whose names begin with it
 _NAME: Final = re.compile(rf"[a-zA-Z0-9][a-zA-Z0-9_.-]{{0,{_LONGEST_NAME - 1}}}")
@@ -30,7 +35,8 @@ def record_revision(tx: Transaction, name: str, new_id: NewId, *, message: str, 
     """Record the stack's present state as a new revision, unless it equals the newest one.
 
     In that case only the registry logins of the newest revision are updated. Revisions beyond
-    `KEPT_REVISIONS` are deleted, and old versions of secrets and configs that only they needed.
+    `KEPT_REVISIONS` or `KEPT_FILE_BYTES` are deleted, and old versions of secrets and configs that
+    only they needed.
 
     Returns:
         The number of the newest revision.
@@ -44,11 +50,32 @@ def record_revision(tx: Transaction, name: str, new_id: NewId, *, message: str, 
         return stack.revision
     tx.create(replace(revision, message=message, author=author))
     tx.update(replace(stack, revision=revision.number))
-    for old in revisions[: max(0, len(revisions) + 1 - KEPT_REVISIONS)]:
+    first_kept = max(0, len(revisions) + 1 - KEPT_REVISIONS)
+    if not set(revision.secrets) <= {one for old in revisions for one in old.secrets}:
+        first_kept = max(first_kept, _first_that_fits(tx.state, stack, [*revisions, revision]))
+    for old in revisions[:first_kept]:
         tx.delete(old)
     for item in _unused_versions(tx.state, name):
         tx.delete(item)
     return revision.number
+
+
+def _first_that_fits(state: ClusterState, stack: Stack, revisions: Sequence[StackRevision]) -> int:
+    """Return the index of the oldest revision that `KEPT_FILE_BYTES` leaves room for.
+
+    The previous revision always stays, and so does the one that a rollout may return to.
+    """
+    needed = stack.revision
+    if stack.rollout is not None and stack.rollout.is_pending:
+        needed = min(needed, stack.rollout.former)
+    sizes: dict[SecretId, int] = {}
+    for index, revision in reversed(list(enumerate(revisions))):
+        for secret in filter(None, map(state.secret, revision.secrets)):
+            if ARCHIVE_LABEL in (secret.spec.labels or ()):
+                sizes[secret.id] = len(secret.spec.data)
+        if revision.number < needed and sum(sizes.values()) > KEPT_FILE_BYTES:
+            return index + 1
+    return 0
 
 
 def has_drifted(state: ClusterState, name: str) -> bool:

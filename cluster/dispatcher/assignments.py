@@ -2,13 +2,14 @@
 
 A task is sent again only when something changes that the node acts upon; its own status reports do
 not count. A node has a secret, config or registry login only while one of its active tasks needs
-it. After the first message only the tasks that have changed are looked at.
+it. After the first message only the tasks that have changed are looked at. Archives of project
+files may be too large for one message together, so some of them follow in further ones.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Generic, TypeVar
+from typing import Final, Generic, TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -18,14 +19,17 @@ from cluster.model.meta import Meta
 from cluster.model.network_view import NodeView
 from cluster.model.network_view_change import ViewChange, difference
 from cluster.model.registry_login import RegistryLogin
+from cluster.model.secrets_configs import Secret
 from cluster.model.task import Task, TaskStatus
 from cluster.model.task_state import TaskState
 from cluster.rpc.messages import AssignmentsMessage
 from cluster.store.state import ClusterState
+from stack.engine_api.project_files import ARCHIVE_LABEL
 
 K = TypeVar("K", bound=str)
 V = TypeVar("V")
 
+_ARCHIVE_BYTES: Final = 8 << 20  # a message takes archives until it has this much
 _NO_META = Meta()
 _NO_STATUS = TaskStatus()
 
@@ -41,6 +45,7 @@ class Assignments:
         self._secrets = _Needed(_secrets_of, ClusterState.secret, _is_same_file)
         self._configs = _Needed(_configs_of, ClusterState.config, _is_same_file)
         self._logins = _Needed(lambda task: (task.service_id,), _login, lambda a, b: a == b)
+        self._unsent: dict[SecretId, Secret] = {}
         self._view: NodeView | None = None
         self._sequence = 0
         self.drained: frozenset[TaskId] = frozenset()  # those sent that still do not serve
@@ -75,6 +80,7 @@ class Assignments:
             self._changed.update(task.id for task in state.tasks_of_node(self._node_id))
         tasks, removed = self._task_changes(state)
         secrets, removed_secrets = self._secrets.changes(state)
+        secrets = self._fitting(secrets, removed_secrets)
         configs, removed_configs = self._configs.changes(state)
         logins, removed_logins = self._logins.changes(state)
         sent_view, self._view = self._view, view
@@ -87,6 +93,7 @@ class Assignments:
             removed=removed,
             secrets=secrets,
             removed_secrets=removed_secrets,
+            more_secrets=tuple(self._unsent),
             configs=configs,
             removed_configs=removed_configs,
             logins=logins,
@@ -98,6 +105,19 @@ class Assignments:
             return None
         self._sequence += 1
         return message
+
+    def _fitting(self, new: Iterable[Secret], removed: Iterable[SecretId]) -> tuple[Secret, ...]:
+        """Return the secrets for this message, and keep the other archives for the next."""
+        self._unsent.update((secret.id, secret) for secret in new)
+        for secret_id in removed:
+            self._unsent.pop(secret_id, None)
+        fitting, size = [], 0
+        for secret in list(self._unsent.values()):
+            is_archive = ARCHIVE_LABEL in (secret.spec.labels or ())
+            if not is_archive or size < _ARCHIVE_BYTES:
+                fitting.append(self._unsent.pop(secret.id))
+                size += len(secret.spec.data) * is_archive
+        return tuple(fitting)
 
     def _task_changes(self, state: ClusterState) -> tuple[tuple[Task, ...], tuple[TaskId, ...]]:
         """Return the tasks to send, and those to remove."""

@@ -242,7 +242,8 @@ class Dispatcher:
                 term.update_drained()
                 if message is not None:
                     yield message
-                await session.tasks_changed.wait()
+                if message is None or not message.more_secrets:
+                    await session.tasks_changed.wait()
         finally:
             session.streams.remove(stream)
 

@@ -154,6 +154,7 @@ class AssignmentsMessage(ObjectStruct, frozen=True, kw_only=True, gc=False):
     removed_logins: tuple[ServiceId, ...] = ()
     view: ViewChange | None = None
     drained: tuple[TaskId, ...] = ()
+    more_secrets: tuple[SecretId, ...] = ()  # too large for this message; the next ones have them
 
 
 class AcknowledgeViewRequest(ObjectStruct, frozen=True, kw_only=True, gc=False):

@@ -12,8 +12,11 @@ from typing import Any
 import pytest
 
 from cluster.executor.mounted_files import MountedFile
+from cluster.executor.project_files import MountedTree
 from cluster.executor.task_files import FileRules, TaskFiles, file_rules
 from cluster.model.ids import TaskId
+from stack.engine_api.extensions import ProjectFile
+from stack.engine_api.project_files import Entry
 
 ONE, TWO = TaskId("one"), TaskId("two")
 FILE = MountedFile(target="/run/secrets/a", content=b"canary", uid=7, gid=8, mode=0o440)
@@ -124,3 +127,32 @@ def test_the_largest_config_fits(files: TaskFiles, tmp_path: Path) -> None:
     big = MountedFile(target="/a", content=b"x" * 1_023_999, uid=0, gid=0, mode=0o400)
     files.write(ONE, (big,) * 3)
     assert (tmp_path / "tasks/one/2").stat().st_size == 1_023_999
+
+
+def test_a_directory_of_the_project_is_written_with_links_and_execute_bits(
+    files: TaskFiles,
+) -> None:
+    entries = (
+        Entry("bin", "", "directory"),
+        Entry("bin", "empty", "file", is_private=True),
+        Entry("bin", "lib", "directory"),
+        Entry("bin", "lib/run", "file", b"#!/bin/sh\n", is_executable=True),
+        Entry("bin", "start", "link", b"lib/run"),
+    )
+    mounts = [
+        ProjectFile(archive="a", path="bin", target=target, subpath=subpath)
+        for target, subpath in (("/bin", ""), ("/run.sh", "lib/run"))
+    ]
+    files.rules = FileRules(root_uid=100000, root_gid=200000)
+    mounted = (FILE, MountedTree(entries, mounts))
+    files.write(ONE, mounted)
+    files.label(ONE, "system_u:object_r:container_file_t:s0")
+    _, whole, part = files.mounts(ONE, mounted)
+    assert (whole["Target"], part["Target"], whole["ReadOnly"]) == ("/bin", "/run.sh", True)
+    top = Path(whole["Source"])
+    assert Path(part["Source"]) == (top / "start").resolve()
+    assert (top / "start").read_bytes() == b"#!/bin/sh\n"
+    seen = [(top / entry.path).lstat() for entry in entries]
+    assert [stat.S_IMODE(one.st_mode) for one in seen] == [0o755, 0o644, 0o755, 0o755, 0o777]
+    assert {(one.st_uid, one.st_gid) for one in seen} == {(100000, 200000)}
+    assert os.getxattr(top / "lib/run", "security.selinux").startswith(b"system_u")

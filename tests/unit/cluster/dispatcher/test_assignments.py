@@ -7,7 +7,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from cluster.agent.task_dependencies import TaskDependencies
 from cluster.dispatcher.assignments import Assignments
+from cluster.errors import NotFound, Unavailable
 from cluster.model.container import ConfigReference, ContainerSpec, SecretReference
 from cluster.model.ids import ConfigId, NodeId, SecretId, ServiceId, TaskId
 from cluster.model.meta import Meta
@@ -16,6 +18,7 @@ from cluster.model.secrets_configs import Config, ConfigSpec, Secret, SecretSpec
 from cluster.model.service import Service, ServiceSpec, TaskSpec
 from cluster.model.task import Task, TaskStatus
 from cluster.model.task_state import TaskState
+from stack.engine_api.project_files import ARCHIVE_LABEL, MOST_BYTES
 from tests.support.memory_store import MemoryStore
 
 NODE = NodeId("n1")
@@ -220,3 +223,29 @@ def test_registry_credentials_are_sent_to_nodes_with_tasks_of_the_service() -> N
     assert news() == (["bob"], [])
     store.put(task("t1", container=ContainerSpec(), desired=TaskState.SHUTDOWN))
     assert news() == ([], ["web"])
+
+
+def test_large_archives_follow_in_further_messages_and_tasks_wait_for_them() -> None:
+    archive = SecretSpec(labels={ARCHIVE_LABEL: "[]"}, data=bytes(MOST_BYTES))
+    names = [f"a{number}" for number in range(9)]  # more than the largest message
+    secrets = [
+        Secret(id=SecretId(one), meta=Meta(), spec=msgspec.structs.replace(archive, name=one))
+        for one in names
+    ]
+    tasks = [
+        task(one, container=ContainerSpec(secrets=(SecretReference(secret_id=one),)))
+        for one in names
+    ]
+    store = store_with_files(*secrets, *tasks, task("plain", container=WITH_FILES))
+    stream, held = Stream(store), TaskDependencies()
+    held.apply(first := stream.next())
+    assert [one.id for one in first.secrets] == ["a0", "s1"]
+    with pytest.raises(Unavailable, match="a manager is sending it"):
+        held.secret(SecretId("a8"), "a8")
+    store.remove(tasks[4])
+    while message := stream.next():
+        assert len(message.secrets) == 1
+        held.apply(message)
+    assert held.secret(SecretId("a8"), "a8").data == archive.data
+    with pytest.raises(NotFound):
+        held.secret(SecretId("a4"), "a4")

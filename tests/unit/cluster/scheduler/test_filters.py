@@ -20,7 +20,7 @@ from cluster.scheduler.filters import Allowance, Pipeline, allowance_on
 from cluster.scheduler.node_load import NodeLoad
 from cluster.scheduler.requirements import requirements_of
 from cluster.store.state import ClusterState
-from stack.engine_api.extensions import PreStartStep
+from stack.engine_api.extensions import ContainerExtensions, PreStartStep, VolumeFill
 from tests.support.builders import GIB, make_node, make_service, make_state, make_task
 
 
@@ -261,4 +261,14 @@ def test_a_task_with_hooks_needs_a_node_that_supports_them() -> None:
     pipeline = Pipeline(requirements_of(pending(make_service("web", steps=steps)), ClusterState()))
     assert "stackd is too old for pre_start, post_start and pre_stop on 1 node" in (
         pipeline.explain([older])
+    )
+
+
+def test_a_task_with_files_of_its_project_needs_a_node_that_unpacks_them() -> None:
+    fills = ContainerExtensions(volume_fills=(VolumeFill(volume="v", path="data"),))
+    steps = [PreStartStep(container=fills)]
+    assert accepts(busy(), steps=steps)
+    pipeline = Pipeline(requirements_of(pending(make_service("web", steps=steps)), ClusterState()))
+    assert pipeline.explain([busy(features=("hooks",))]) == (
+        "no suitable node (stackd is too old for mounts from the project's directory on 1 node)"
     )
