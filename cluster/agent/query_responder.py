@@ -15,6 +15,7 @@ from cluster.log import log
 from cluster.model.diagnosis import DiagnosisOrder
 from cluster.model.network_counters import CountersOrder
 from cluster.model.node_images import ImagesOrder
+from cluster.model.node_paths import PathsOrder
 from cluster.model.usage import UsageOrder
 from cluster.rpc.messages import DiagnosisRequest, Empty, ReportRequest, SessionMessage
 from cluster.rpc.methods import Method
@@ -24,7 +25,7 @@ REPORT_TIMEOUT_S: Final = 8.0
 REPORT_TRIES: Final = 10
 REPORT_PAUSE_S: Final = 0.5
 
-Order = DiagnosisOrder | CountersOrder | ImagesOrder | UsageOrder
+Order = DiagnosisOrder | CountersOrder | ImagesOrder | PathsOrder | UsageOrder
 T = TypeVar("T", bound=Order)
 _Report = Method[Any, Empty]
 
@@ -47,7 +48,7 @@ class QueryResponder:
     def receive(self, message: SessionMessage) -> None:
         """Queue the new orders in a session's message."""
         diagnoses = () if message.diagnosis is None else (message.diagnosis,)
-        orders = (*diagnoses, *message.counters, *message.images, *message.usage)
+        orders = (*diagnoses, *message.counters, *message.images, *message.usage, *message.paths)
         for order in orders:
             if order.id not in self._received and type(order) in self._handlers:
                 self._orders.put_nowait(order)

@@ -11,6 +11,7 @@ from collections.abc import (
     AsyncIterable,
     Awaitable,
     Callable,
+    Iterable,
     Mapping,
     Sequence,
 )
@@ -29,11 +30,13 @@ from cluster.model.logs import LogLine, LogOptions, LogSelection
 from cluster.model.manager_lag import ManagerLag
 from cluster.model.network_view import NodeView
 from cluster.model.node import Availability, Node
+from cluster.model.node_paths import PathsOrder, PathsReport
 from cluster.model.offsite import Destination
 from cluster.model.pushed_image import PushedImage
 from cluster.model.service import Service
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.task import Task
+from cluster.model.token import DeployToken
 from cluster.model.units import Timestamp
 from cluster.rpc.messages import ForwardPart, ForwardRequest, ManagerAddress
 from cluster.store.admission import Admission
@@ -281,6 +284,12 @@ class LocalManager(Protocol):
 
     def pushed_images(self, name: str) -> tuple[PushedImage, ...]:
         """Return the images that were pushed to the cluster under a name."""
+        ...
+
+    async def find_paths(
+        self, nodes: Iterable[Node], order: PathsOrder, token: DeployToken | None
+    ) -> Mapping[NodeId, PathsReport]:
+        """Return what nodes say of some paths, as far as a token may know; only on the leader."""
         ...
 
     def leave_warning(self) -> str:

@@ -47,6 +47,7 @@ from cluster.dispatcher.attachments import Attachments
 from cluster.dispatcher.dispatcher import Dispatcher
 from cluster.dispatcher.host_check import host_responds
 from cluster.dispatcher.log_broker import LogBroker
+from cluster.dispatcher.node_paths import NodePaths
 from cluster.dispatcher.volume_reports import ReportedVolumes
 from cluster.errors import (
     FailedPrecondition,
@@ -164,6 +165,7 @@ class ManagerRole:
         )
         self.dispatcher.serve_on(self.server)
         self._heartbeat_server = HeartbeatServer(credentials, self.dispatcher.beat_with_key)
+        self.find_paths = NodePaths(self.dispatcher, new_id).find_paths
         Attachments(self.store, new_id).serve_on(self.server)
         self.logs = LogBroker(self.store, clock=clock, new_id=new_id)
         self.logs.serve_on(self.server)

@@ -16,6 +16,7 @@ import msgspec
 from cluster.agent.local_state import LocalState
 from cluster.agent.node_lines import NodeLines
 from cluster.agent.node_networks import NodeNetworks
+from cluster.agent.path_lookup import PathLookup
 from cluster.agent.plain_containers import PlainContainerMonitor, PlainContainers
 from cluster.agent.query_responder import QueryResponder
 from cluster.agent.session import Session
@@ -42,10 +43,12 @@ from cluster.executor.network_mounts import read_network_mounts
 from cluster.executor.node_volumes import NodeVolumes
 from cluster.features.interface import Feature, NodeContext
 from cluster.log import log
+from cluster.model import node_paths
 from cluster.model.ids import NewId
 from cluster.model.node import NETWORK_PLUGIN, Node, NodeDescription
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import SessionMessage
+from cluster.rpc.methods import REPORT_PATHS
 from cluster.rpc.settings import SESSION_OPTIONS
 from cluster.store.formats import FORMAT_FEATURES
 from cluster.task_group import TaskGroup
@@ -164,6 +167,9 @@ class WorkerRole:
             run_directory=run_directory,
             forbidden=config.forbidden,
         )
+        if "host-binds" not in config.forbidden:
+            self._queries.handle(node_paths.PathsOrder, PathLookup().respond, REPORT_PATHS)
+            self.features.capabilities.append(node_paths.FEATURE)
         for feature in context.features:
             feature.on_node(self.features)
         self._engine_client = EngineClient(config.engine_socket)

@@ -169,6 +169,7 @@ class Dispatcher:
         server.handle(methods.REPORT_DIAGNOSIS, self.report_diagnosis)
         server.handle(methods.REPORT_COUNTERS, self.report_answer)
         server.handle(methods.REPORT_IMAGES, self.report_answer)
+        server.handle(methods.REPORT_PATHS, self.report_answer)
         server.handle(methods.REPORT_USAGE, self.report_answer)
         server.handle(methods.ORDER_LINE, self.order_line)
 

@@ -14,12 +14,13 @@ from cluster.model.diagnosis import DiagnosisOrder
 from cluster.model.ids import NetworkId, NodeId, TaskId
 from cluster.model.network_counters import CountersOrder
 from cluster.model.node_images import ImagesOrder
+from cluster.model.node_paths import PathsOrder
 from cluster.model.units import SECOND_NS
 from cluster.model.usage import UsageOrder
 from cluster.rpc.messages import LineOrder, ManagerAddress, SessionMessage
 from cluster.store.state import ClusterState
 
-Order = DiagnosisOrder | CountersOrder | ImagesOrder | UsageOrder | LineOrder
+Order = DiagnosisOrder | CountersOrder | ImagesOrder | PathsOrder | UsageOrder | LineOrder
 """What a node is told in its session's messages, until it has responded."""
 
 
@@ -121,6 +122,7 @@ def session_message(
         usage=tuple(one for one in orders if isinstance(one, UsageOrder)),
         lines=tuple(one for one in orders if isinstance(one, LineOrder)),
         heartbeat_key=session.heartbeat_key,
+        paths=tuple(one for one in orders if isinstance(one, PathsOrder)),
     )
 
 

@@ -31,6 +31,7 @@ from cluster.model.network_counters import CountersOrder
 from cluster.model.network_view_change import ViewChange
 from cluster.model.node import Node, NodeDescription
 from cluster.model.node_images import ImagesOrder
+from cluster.model.node_paths import PathsOrder
 from cluster.model.pushed_image import PushedImage
 from cluster.model.registry_login import RegistryLogin
 from cluster.model.secrets_configs import Config, Secret
@@ -79,9 +80,10 @@ class SessionMessage(ObjectStruct, frozen=True, kw_only=True, gc=False):
     `root_ca_pem` is the root to trust, `issuer_pem` the one that signs certificates: a node with a
     certificate of another issuer renews it at once. `diagnosis` orders the node to run a diagnosis,
     `counters` to report its network counters, `images` to count or remove its images, `usage` to
-    report what it uses, `lines` to open lines to managers, once for each ID. `generation` is that
-    of the cluster: a node ignores managers of an older generation than it knows. `heartbeat_key` is
-    the secret for `cluster.rpc.heartbeat_connection`, "" from earlier releases.
+    report what it uses, `paths` to look for paths, `lines` to open lines to managers, once for each
+    ID. `generation` is that of the cluster: a node ignores managers of an older generation than it
+    knows. `heartbeat_key` is the secret for `cluster.rpc.heartbeat_connection`, "" from earlier
+    releases.
     """
 
     session_id: str
@@ -97,6 +99,7 @@ class SessionMessage(ObjectStruct, frozen=True, kw_only=True, gc=False):
     usage: tuple[UsageOrder, ...] = ()
     lines: tuple[LineOrder, ...] = ()
     heartbeat_key: str = ""
+    paths: tuple[PathsOrder, ...] = ()
 
 
 class ReportRequest(ObjectStruct, Generic[Report], frozen=True, kw_only=True, gc=False):

@@ -11,6 +11,7 @@ from cluster.ca.credentials import Issued
 from cluster.model.network_counters import CountersReport
 from cluster.model.node import Role
 from cluster.model.node_images import ImagesReport
+from cluster.model.node_paths import PathsReport
 from cluster.model.usage import UsageReport
 from cluster.model.volume_recovery import Lease
 from cluster.rpc import messages
@@ -141,6 +142,9 @@ REPORT_COUNTERS = Method(
 )
 REPORT_IMAGES = Method(
     "Dispatcher/ReportImages", messages.ReportRequest[ImagesReport], messages.Empty, roles=ANY_NODE
+)
+REPORT_PATHS = Method(
+    "Dispatcher/ReportPaths", messages.ReportRequest[PathsReport], messages.Empty, roles=ANY_NODE
 )
 REPORT_USAGE = Method(
     "Dispatcher/ReportUsage", messages.ReportRequest[UsageReport], messages.Empty, roles=ANY_NODE

@@ -333,6 +333,7 @@ OWN_OPERATIONS: dict[str, str] = {
     "GET /stackyard/usage": "unit/cluster/features/usage/test_routes.py::test_the_newest_samples_are_listed_by_node_and_task",
     "GET /stackyard/usage/history": "unit/cluster/features/usage/test_routes.py::test_a_history_has_a_value_or_null_for_each_time",
     "GET /stackyard/entry": "e2e/test_proxy.py::test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_lost",
+    "POST /stackyard/paths": "unit/cluster/api/test_node_paths.py::test_nodes_say_which_paths_they_have",
     "POST /stackyard/diagnosis": "e2e/network/test_doctor.py::test_closed_ports_are_found_between_the_affected_nodes",
 }  # fmt: skip
 """The other operations that are served here, the project's own among them."""

@@ -4,9 +4,19 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Iterable,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 from contextlib import contextmanager
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import msgspec
@@ -31,6 +41,7 @@ from cluster.commands.networks import create_network
 from cluster.daemon.feature_list import FEATURES
 from cluster.daemon.process import extensions_of
 from cluster.dispatcher.attachments import attach
+from cluster.dispatcher.node_paths import NodePaths
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import (
     FailedPrecondition,
@@ -72,6 +83,7 @@ from cluster.model.node import (
     TlsInfo,
 )
 from cluster.model.node_images import ImagesOnNode, ImagesReport
+from cluster.model.node_paths import PathsOrder, PathsReport
 from cluster.model.placement import Platform
 from cluster.model.pushed_image import PushedImage
 from cluster.model.resources import Resources
@@ -166,6 +178,7 @@ class MemoryNode:
         self.images_dir = Path("/nonexistent")  # where pushed images are kept
         self.images_clock: Clock = SystemClock()
         self._images: ImageReplication | None = None
+        self.path_lookups: dict[NodeId, Callable[[PathsOrder], Awaitable[PathsReport]]] = {}
         self.view: NodeView | None = None  # what a worker knows of the cluster's networks
 
     def info(self) -> LocalNodeInfo:
@@ -201,6 +214,17 @@ class MemoryNode:
         return made[kind]() if kind in made else self
 
     leading_part = part
+
+    async def find_paths(self, *query: Any) -> Mapping[NodeId, PathsReport]:
+        async def run(orders: Mapping[NodeId, PathsOrder], *_: Any, **__: Any) -> Any:
+            return {
+                key: SimpleNamespace(content=await self.path_lookups[key](order))
+                for key, order in orders.items()
+                if key in self.path_lookups
+            }
+
+        dispatcher: Any = SimpleNamespace(queries=SimpleNamespace(run=run))
+        return await NodePaths(dispatcher, counting_ids()).find_paths(*query)
 
     def pushed_images(self, name: str) -> tuple[PushedImage, ...]:
         return self.images().named(name)

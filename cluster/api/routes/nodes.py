@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any
 
 import msgspec
@@ -12,17 +12,20 @@ from aiohttp import web
 
 from cluster.api.context import RequestContext
 from cluster.api.convert.nodes import node_json, node_summary_json
-from cluster.api.error_response import empty_response, raw_json_response
+from cluster.api.error_response import empty_response, json_response, raw_json_response
 from cluster.api.filters import Filters
 from cluster.api.json_cache import json_list
+from cluster.api.payloads.decoding import decode_body
 from cluster.api.payloads.swarm import decode_node_spec
 from cluster.api.query import lenient_flag, object_version
 from cluster.api.request import ApiRequest
-from cluster.api.routing import Routes
+from cluster.api.routing import NOT_AUDITED, Routes
 from cluster.commands.lookup import find_node
 from cluster.commands.nodes import remove_node, update_node
 from cluster.errors import InvalidArgument, NotFound
 from cluster.model.node import Node
+from cluster.model.node_paths import MOST_CHARACTERS, MOST_PATHS, PathsOrder, PathsReport
+from cluster.model.spec_struct import SpecStruct
 
 ROUTES = Routes()
 
@@ -42,6 +45,36 @@ async def list_nodes(api: RequestContext, request: ApiRequest) -> web.StreamResp
     nodes = [node for node in state.nodes if _fits(node, filters)]
     api.json_cache.trim(len(state.nodes) + len(state.tasks) + len(state.services))
     return raw_json_response(json_list(encoded_node(api, node) for node in nodes))
+
+
+class _PathsRequest(SpecStruct, frozen=True, kw_only=True, gc=False):
+    paths: tuple[str, ...] = ()
+    identities: Mapping[str, str] = {}
+    hostname: str = ""
+
+
+@ROUTES.add("POST", "/stackyard/paths", audit=NOT_AUDITED, tokens="stack")
+async def find_paths(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Say of each node, or of those with a host name, whether it has some absolute paths."""
+    api.node.store()  # only the leader can ask
+    asked = decode_body(await request.body(), _PathsRequest)
+    identities = {one: asked.identities[one] for one in asked.paths if one in asked.identities}
+    size = sum(map(len, (*asked.paths, *identities.values())))
+    if len(asked.paths) > MOST_PATHS or size > MOST_CHARACTERS:
+        raise InvalidArgument(f"Paths: at most {MOST_PATHS}, with {MOST_CHARACTERS} characters")
+    for number, path in enumerate(asked.paths):
+        if not path.startswith("/"):
+            raise InvalidArgument(f"Paths[{number}]: {path[:80]!r} is not an absolute path")
+    nodes = [node for node in api.state.nodes if asked.hostname in {"", node.hostname}]
+    order = PathsOrder(paths=asked.paths, identities=identities)
+    reports = await api.node.manager().find_paths(nodes, order, api.caller.token)
+    silent = PathsReport(states=tuple("unknown" for _ in asked.paths))
+    shown = [
+        {"ID": node.id, "Name": node.shown_name, "States": report.states, "Same": report.same}
+        for node in nodes
+        for report in [reports.get(node.id, silent)]
+    ]
+    return json_response({"Nodes": shown})
 
 
 @ROUTES.add("GET", "/nodes/{id}", tokens="stack", dashboard="look", is_plain=True)

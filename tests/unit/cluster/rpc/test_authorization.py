@@ -200,6 +200,7 @@ def test_workers_may_call_only_what_a_node_needs() -> None:
         "Dispatcher/ReportDiagnosis",
         "Dispatcher/ReportCounters",
         "Dispatcher/ReportImages",
+        "Dispatcher/ReportPaths",
         "Dispatcher/ReportUsage",
         "Networks/Attach",
         "Networks/PlainContainers",

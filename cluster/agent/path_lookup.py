@@ -1,0 +1,70 @@
+"""Tells the leader whether this node has some paths; it opens none and reads nothing of them.
+
+`cluster.dispatcher.node_paths` is the leader's side.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from cluster.model.node_paths import PathsOrder, PathsReport, PathState
+from cluster.task_group import wait_at_most
+from stack.engine_api.path_identity import path_identity
+
+LOOKUP_TIMEOUT_S: Final = 2.0
+MOST_THREADS: Final = 32
+
+
+class PathLookup:
+    """Looks at paths in threads of its own, since a dead network mount blocks one for ever."""
+
+    def __init__(self) -> None:
+        self._threads: dict[threading.Thread, str] = {}  # with the path at which each is
+        self._late: set[threading.Thread] = set()
+
+    async def respond(self, order: PathsOrder) -> PathsReport:
+        """Return what is known in time; a path that still blocks an earlier order is left out."""
+        self._late = {thread for thread in self._late if thread.is_alive()}
+        blocking = {self._threads.get(thread) for thread in self._late}
+        paths = [one for one in order.paths if one not in blocking]
+        states: dict[str, PathState] = {}
+        same: list[str] = []
+        loop, ended = asyncio.get_running_loop(), asyncio.Event()
+
+        def look() -> None:
+            for path in paths:
+                self._threads[thread] = path
+                states[path], identity = _look_at(path)
+                if identity and identity == order.identities.get(path):
+                    same.append(path)
+            del self._threads[thread]
+            with suppress(RuntimeError):  # the loop has ended meanwhile
+                loop.call_soon_threadsafe(ended.set)
+
+        if len(self._threads) < MOST_THREADS:
+            thread = threading.Thread(target=look, name="paths", daemon=True)
+            self._threads[thread] = ""
+            thread.start()
+            await wait_at_most(LOOKUP_TIMEOUT_S, ended.wait())
+            self._late.add(thread)
+        known = tuple(states.get(path, "unknown") for path in order.paths)
+        return PathsReport(states=known, same=tuple(same))
+
+
+def _look_at(path: str) -> tuple[PathState, str]:
+    """Return the state of a path and its identity; like the engine, this follows links."""
+    try:
+        found = Path(path).stat()
+    except (FileNotFoundError, NotADirectoryError):
+        return "missing", ""
+    except (OSError, ValueError):
+        return "unknown", ""
+    with suppress(OSError):
+        boot_id = Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii")
+        namespace = Path("/proc/self/ns/net").stat().st_ino
+        return "present", path_identity(boot_id, namespace, found.st_dev, found.st_ino)
+    return "present", ""

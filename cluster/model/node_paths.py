@@ -1,0 +1,32 @@
+"""The messages with which the leader asks nodes whether they have some paths."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final, Literal
+
+from cluster.model.spec_struct import ObjectStruct
+
+FEATURE: Final = "paths"
+"""Of nodes that respond; those that forbid host-binds do not."""
+
+MOST_PATHS: Final = 500
+MOST_CHARACTERS: Final = 65_536
+"""Of all paths of one query together."""
+
+PathState = Literal["present", "missing", "unknown"]
+
+
+class PathsOrder(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """Absolute paths to look for, and for some the `stack.engine_api.path_identity` of a client."""
+
+    id: str = ""
+    paths: tuple[str, ...] = ()
+    identities: Mapping[str, str] = {}
+
+
+class PathsReport(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """A state for each path of the order, and the paths that are the very files of the client."""
+
+    states: tuple[PathState, ...] = ()
+    same: tuple[str, ...] = ()

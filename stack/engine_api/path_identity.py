@@ -1,0 +1,14 @@
+"""Names a file so that a client and a node can tell whether they see the very same one."""
+
+from __future__ import annotations
+
+import hashlib
+
+
+def path_identity(boot_id: str, network_namespace: int, device: int, inode: int) -> str:
+    """Return a digest that is equal for two processes of one host that see the same file.
+
+    Device and inode are equal on machines that were cloned from one disk, which the boot ID tells
+    apart. Hosts and containers that share a kernel differ in the inode of their network namespace.
+    """
+    return hashlib.sha256(f"{boot_id} {network_namespace} {device} {inode}".encode()).hexdigest()
