@@ -1,6 +1,6 @@
 """Nodes keep older backups, give up the oldest on a full disk, and restore the one that is named.
 
-Files, rsync and connections are real, as in `test_runs`.
+Files, rsync and connections are real.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from cluster.features.backups.leader.restores import BackupRestores
 from cluster.features.backups.rules import groups, plans
 from cluster.features.backups.rules.groups import backup_sets, check_backups, desired_backups
 from cluster.features.backups.rules.lost_volumes import choose_backups
-from cluster.features.backups.rules.retention import DAY_NS, expendable
+from cluster.features.backups.rules.retention import DAY_NS, SHRUNK_FROM_BYTES, expendable
 from cluster.features.backups.steps import ReceiveBackup, VerifyChecksums
 from cluster.features.volumes.leader.transfers import VolumeTransfers
 from cluster.features.volumes.node.handlers import Action, plain
@@ -43,12 +43,13 @@ from stack.engine_api.backup_policy import BACKUPS_LABEL, KEEP_LABEL, BackupPoli
 from stack.engine_api.well_known import NAMESPACE_LABEL, SHARED, VOLUME_LABEL
 from tests.support.builders import counting_ids, make_node, make_service, make_task
 from tests.support.volume_trees import MIB, fill
-from tests.unit.cluster.features.backups.test_runs import NAMES, Lab, lab
+from tests.unit.cluster.features.backups.backup_lab import NAMES, Lab
 
-__all__ = ["lab"]
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
 
 HOUR_NS = DAY_NS // 24
+
+with_two_volumes = pytest.mark.parametrize("names", [NAMES], ids=["two volumes"])
 
 
 class Days(SystemClock):
@@ -65,11 +66,11 @@ class Days(SystemClock):
     async def run(self, day: int, hour: int = 12, *, changes: bool = True) -> str:
         """Back up at that time, and return the ID of the newest backup of `data`."""
         self.at = self.first + day * DAY_NS + hour * HOUR_NS
-        for name in NAMES if changes else ():
+        for name in self.lab.names if changes else ():
             (self.lab.a.data(name) / "written").write_text(f"day {day}, {hour} h")
             os.utime(self.lab.a.data(name) / "written", ns=(self.at, self.at))
         assert await self.lab.back_up() == ""
-        return backup_sets(self.lab.store.view(), NAMES)[0].backups[0].id
+        return backup_sets(self.lab.store.view(), self.lab.names)[0].backups[0].id
 
     def kept(self) -> dict[tuple[str, int, int], str]:
         """The reasons of the backups of `data` by node, day and hour."""
@@ -89,7 +90,7 @@ class Days(SystemClock):
         await restores.restore(name, backup_id, None, lab.said.append)
 
     async def verified(self) -> None:
-        at = backup_sets(self.lab.store.view(), NAMES)[0].taken_at
+        at = backup_sets(self.lab.store.view(), self.lab.names)[0].taken_at
         test = RestoreTest(at=at, worked_at=at, taken_at=at)
         for name, home in homes_of(self.lab.store.view()).items():
             done = replace(home, restore_test=test)
@@ -97,6 +98,17 @@ class Days(SystemClock):
 
     def findings(self) -> list[str]:
         return [f"{f.text}: {f.remedy}" for f in backup_findings(self.lab.store.view(), self.now())]
+
+
+@pytest.fixture
+def names() -> tuple[str, ...]:
+    """One volume, unless a test is about a group: a second one doubles the cost of each run."""
+    return NAMES[:1]
+
+
+@pytest.fixture
+def size_bytes() -> int:
+    return 2 * SHRUNK_FROM_BYTES
 
 
 @pytest.fixture
@@ -147,6 +159,7 @@ async def test_a_volume_that_was_unchanged_for_days_has_a_yesterday(lab: Lab, da
     assert days.kept() == {("b", 9, 1): "daily", ("b", 9, 2): "newest"}
 
 
+@with_two_volumes
 async def test_a_ruin_is_a_warning_and_its_remedy_undoes_it(lab: Lab, days: Days) -> None:
     (lab.a.data() / "tree").mkdir()
     fill(lab.a.data() / "tree")
@@ -228,6 +241,7 @@ async def test_a_former_node_keeps_the_days_that_its_successor_lacks(lab: Lab, d
     assert list(days.kept()) == [("c", 1, 3), ("c", 2, 12)]
 
 
+@with_two_volumes
 async def test_a_backup_is_restored_with_the_others_of_its_moment(lab: Lab, days: Days) -> None:
     await days.run(0)
     (lab.a.data("logs") / "more").write_text("day 1")
@@ -245,7 +259,14 @@ async def test_a_backup_is_restored_with_the_others_of_its_moment(lab: Lab, days
 
 
 @pytest.mark.parametrize(
-    "why", ["is damaged", "which is down", "upgrade stackd on b", "no backup", "several", "a dump"]
+    ("why", "names"),
+    [
+        ("is damaged", NAMES),
+        *(
+            (why, NAMES[:1])
+            for why in ("which is down", "upgrade stackd on b", "no backup", "several", "a dump")
+        ),
+    ],
 )
 async def test_a_restore_that_fails_changes_nothing(lab: Lab, days: Days, why: str) -> None:
     backup_id = await days.run(0)
@@ -283,6 +304,7 @@ def limit_disk(lab: Lab, most: int) -> None:
     lab.c.mark("down")
 
 
+@with_two_volumes
 async def test_a_full_disk_gives_up_the_oldest_and_says_so(lab: Lab, days: Days) -> None:
     await days.run(0)
     await days.verified()
@@ -348,6 +370,7 @@ async def test_a_full_disk_costs_no_other_stack_its_backups(lab: Lab, days: Days
     assert not expendable(state, groups.group_of(state, "theirs"), state.node(NodeId("b")))
 
 
+@with_two_volumes
 async def test_nobody_is_advised_to_remove_the_last_backup(lab: Lab, days: Days) -> None:
     await days.run(0)
     await days.verified()
@@ -357,6 +380,7 @@ async def test_nobody_is_advised_to_remove_the_last_backup(lab: Lab, days: Days)
     assert not any(" rm " in one for one in days.findings())
 
 
+@with_two_volumes
 async def test_stale_backups_stay_while_a_volume_has_no_others(lab: Lab, days: Days) -> None:
     await days.run(0)
     await days.verified()
@@ -377,6 +401,7 @@ async def test_the_constraints_of_every_service_of_a_volume_hold(lab: Lab) -> No
     assert [n.id for n in plans.targets(state, lab.group, state.node(NodeId("a")))] == ["c"]
 
 
+@with_two_volumes
 async def test_replicas_have_one_group_on_shared_volumes_and_one_for_each_slot(lab: Lab) -> None:
     labels = BackupPolicy(backups=1).labels()
     shared = VolumeOptions(labels={**labels, VOLUME_LABEL: SHARED})

@@ -7,33 +7,23 @@ from __future__ import annotations
 
 import asyncio
 import os
-import random
 import shutil
 import socket
-from collections.abc import AsyncIterator
-from functools import partial
 from pathlib import Path
-from typing import Any
 from unittest.mock import AsyncMock, Mock
 
 import pytest
 from msgspec.structs import replace
 
-from cluster.agent.node_lines import NodeLines
 from cluster.clock import SystemClock
-from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import (
     RUN_AGAIN,
-    ClusterError,
     FailedPrecondition,
-    NotFound,
-    NotLeader,
     PermissionDenied,
     Unavailable,
 )
 from cluster.features.backups.findings import backup_findings
 from cluster.features.backups.leader import runs
-from cluster.features.backups.leader.control import BackupControl
 from cluster.features.backups.leader.offsite import OffsiteBackups
 from cluster.features.backups.leader.runs import BackupRuns
 from cluster.features.backups.node.checksums import damaged_files
@@ -44,156 +34,34 @@ from cluster.features.backups.rules.groups import (
     MOST_OF_VOLUME,
     Group,
     backup_sets,
-    groups_of,
     with_backups,
 )
-from cluster.features.backups.steps import Dump, PublishBackup
+from cluster.features.backups.steps import Dump
 from cluster.features.volumes.leader.control import VolumeControl
-from cluster.features.volumes.node.direct_links import DirectLinks
 from cluster.features.volumes.node.handlers import plain
 from cluster.features.volumes.steps import Create, Freeze, Push
 from cluster.locality.homes import forget_home, homes_of, set_home
-from cluster.model.container import ContainerSpec, Mount, VolumeOptions
-from cluster.model.container_request import FEATURE as CONTAINERS
 from cluster.model.ids import NodeId
 from cluster.model.node_step import NodeStep
 from cluster.model.offsite import Destination, Offsite, OffsiteSnapshot
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import (
-    BACKUPS_FEATURE,
-    FEATURE,
     LINK_PORT,
     LINKED,
     LISTEN,
     MAX_PAUSE_HINT,
-    NodeVolume,
     VolumeBackup,
-    VolumeHold,
     VolumeHome,
 )
 from cluster.rpc.bounded_stream import BoundedStream
-from cluster.rpc.channel import NodeChannel
-from cluster.rpc.messages import LineOrder
-from stack.engine_api.backup_policy import RATE_LABEL, BackupPolicy
+from stack.engine_api.backup_policy import RATE_LABEL
 from stack.engine_api.well_known import NAMESPACE_LABEL
-from tests.support.builders import counting_ids, make_cluster, make_node, make_service, make_task
-from tests.support.identities import credentials
-from tests.support.memory_store import MemoryStore
+from tests.support.builders import counting_ids, make_node, make_task
 from tests.support.volume_trees import MIB, digest, fill
-from tests.unit.cluster.features.volumes.volume_nodes import FakeNode, connected
+from tests.unit.cluster.features.backups.backup_lab import NAMES, Lab
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
-
-NAMES = ("data", "logs")
-
-
-class Lab:
-    """Node a has the volumes of one service, b and c can keep backups."""
-
-    def __init__(self, directory: Path) -> None:
-        homes = dict.fromkeys(NAMES, VolumeHome(node_id=NodeId("a"), node_name="a"))
-        self.store = MemoryStore(replace(make_cluster(), volume_homes=homes))
-        self.requests = NodeRequests(self.store, self.order_line, counting_ids("o"))
-        self.runs = BackupRuns(self.store, self.requests, SystemClock(), counting_ids("r"))
-        self.said: list[str] = []
-        self.new_id, self.addr, self.sent = counting_ids("l"), "", 0
-        self.nodes = {name: self.add_node(name, directory) for name in "abc"}
-        self.a, self.b, self.c = self.nodes.values()
-        for name in NAMES:
-            self.a.data(name).mkdir(parents=True)
-            (self.a.data(name) / "file").write_bytes(os.urandom(2 * MIB))
-        self.ask(backups=1)
-        pace = self.runs._pace
-
-        async def count(size_bytes: int) -> None:
-            self.sent += size_bytes
-            await pace(size_bytes)
-
-        self.runs._pace = count
-
-    def add_node(self, name: str, directory: Path) -> FakeNode:
-        address = "127.{}.{}.{}".format(*random.SystemRandom().sample(range(2, 250), 3))
-        made = make_node(name, features=(CONTAINERS, FEATURE, BACKUPS_FEATURE), addr=address)
-        volumes = tuple(NodeVolume(name=one) for one in NAMES if name == "a")
-        self.store.put(replace(made, volumes=volumes))
-        node, identity = FakeNode(name, directory, self.store), credentials(name, "worker")
-        node.links = DirectLinks(node.carry_out, lambda: identity, partial(str, address))
-        node.lines = NodeLines(
-            lambda to: NodeChannel(to, identity), Mock(), node.links.carry_out, node.steps.kinds
-        )
-        return node
-
-    async def order_line(self, node_id: NodeId) -> None:
-        self.nodes[node_id].lines.receive((LineOrder(id=self.new_id(), addr=self.addr),))
-
-    def ask(self, *constraints: str, **policy: Any) -> None:
-        options = VolumeOptions(labels=BackupPolicy(**policy).labels())
-        mounts = tuple(Mount(source=n, target=f"/{n}", volume_options=options) for n in NAMES)
-        service = make_service("db", constraints=constraints)
-        container = ContainerSpec(image="db", mounts=mounts)
-        template = replace(service.spec.task_template, container_spec=container)
-        self.store.put(replace(service, spec=replace(service.spec, task_template=template)))
-
-    @property
-    def group(self) -> Group:
-        [group] = groups_of(self.store.view())
-        return group
-
-    async def report(self) -> None:
-        for node in self.nodes.values():
-            backups, state = await node.backups.directories.list(), self.store.view()
-            self.store.put(with_backups(state, state.node(node.id), backups))
-
-    async def back_up(self) -> str:
-        self.sent = 0
-        error = await self.runs._back_up(self.group, self.said.append)
-        await self.report()
-        return error
-
-    async def run_now(self, name: str = "data") -> None:
-        """Back up as a user asks for it, while the nodes report."""
-        running = asyncio.ensure_future(self.runs.run_now(name, self.said.append))
-        while not (await asyncio.wait([running], timeout=0.05))[0]:
-            await self.report()
-        await self.report()  # of what the run has removed at its end
-        running.result()
-
-    def backups(self, name: str = "data") -> list[tuple[str, VolumeBackup]]:
-        return [(n.id, c) for n in self.store.view().nodes for c in n.backups if c.volume == name]
-
-    def files(self, node: str, backup: VolumeBackup) -> Path:
-        return (
-            self.nodes[node].engine.root.parent
-            / f"stackyard-copies/{backup.volume}/{backup.id}/files"
-        )
-
-    def newest(self) -> list[Any]:
-        """The digests of the newest backups of one moment; they agree with their checksums."""
-        found = backup_sets(self.store.view(), NAMES)[0]
-        directories = [self.files(found.node.id, backup) for backup in found.backups]
-        assert not any(damaged_files(one, one.with_name("checksums")) for one in directories)
-        return [digest(one) for one in directories]
-
-    def present(self) -> list[Any]:
-        return [digest(self.a.data(name)) for name in NAMES]
-
-    def change(self) -> None:
-        for name in NAMES:
-            with (self.a.data(name) / "file").open("r+b") as file:
-                file.seek(MIB)
-                file.write(os.urandom(4096))
-
-    def findings(self, later_s: int = 0) -> list[str]:
-        now = Timestamp(SystemClock().now() + later_s * SECOND_NS)
-        return [one.text for one in backup_findings(self.store.view(), now)]
-
-
-@pytest.fixture
-async def lab(tmp_path: Path) -> AsyncIterator[Lab]:
-    lab = Lab(tmp_path)
-    async with connected(lab.requests, lab.nodes.values()) as lab.addr:
-        yield lab
 
 
 async def test_only_changes_travel_and_nothing_for_an_unchanged_volume(lab: Lab) -> None:
@@ -542,156 +410,6 @@ async def test_runs_of_one_stack_that_never_end_leave_room_for_others(
         await asyncio.sleep(0)
     running.cancel()
     assert groups[-1] in begun
-
-
-async def test_a_user_gets_a_backup_that_is_not_due_and_sees_it_at_once(lab: Lab) -> None:
-    await lab.run_now()
-    lab.change()
-    assert not plans.is_due(lab.store.view(), lab.group, SystemClock().now())
-    await lab.run_now("logs")
-    assert lab.newest() == lab.present()
-    assert lab.said == ["backed up data, logs on b"] * 2
-
-
-async def test_a_run_that_a_user_asks_for_waits_for_the_one_under_way(lab: Lab) -> None:
-    leading = asyncio.ensure_future(lab.runs.run())
-    while not lab.a.actions:
-        await asyncio.sleep(0)
-    lab.a.before = lambda step: lab.b.actions.append(f"a: {step.action}")
-    await lab.run_now()
-    leading.cancel()
-    assert lab.said[0] == "waiting for another backup run to end"
-    order = [one for one in lab.b.actions if one in ("a: freeze", "publish", "renew")]
-    assert order == ["a: freeze", "publish", "publish", "a: freeze", "renew", "renew"]
-
-
-async def test_a_failed_run_tells_the_user_and_is_recorded(lab: Lab) -> None:
-    await lab.run_now()
-    (lab.a.data() / "file").unlink()
-    with pytest.raises(FailedPrecondition, match="backup of volume data failed: volume data is em"):
-        await lab.run_now()
-    assert "is empty" in homes_of(lab.store.view())["data"].backup_error
-
-
-@pytest.mark.parametrize(
-    "why",
-    ["no backups on nodes", "no task has used", "a, which is down", "is being moved", "has 0"],
-)
-async def test_a_run_that_cannot_begin_is_refused_and_is_no_failure(lab: Lab, why: str) -> None:
-    cluster = lab.store.view().cluster
-    if why == "no backups on nodes":
-        lab.ask(offsite=True)
-    elif why == "no task has used":
-        lab.store.put(replace(cluster, volume_homes={}))
-    elif why == "a, which is down":
-        lab.a.mark("down")
-    elif why == "is being moved":
-        held = replace(cluster.volume_homes["logs"], hold=VolumeHold(id="h", reason=why))
-        await lab.store.update(lambda tx: set_home(tx, "logs", held))
-    else:
-        lab.ask("node.labels.trusted==yes", backups=1)
-    with pytest.raises(ClusterError, match=why):
-        await lab.run_now()
-    assert not any(home.backup_error for home in homes_of(lab.store.view()).values())
-    assert lab.a.actions == []
-
-
-async def test_a_run_passes_over_drained_nodes_and_reads_a_drained_source(lab: Lab) -> None:
-    def drain(name: str) -> None:
-        node = lab.store.view().node(NodeId(name))
-        lab.store.put(replace(node, spec=replace(node.spec, availability="drain")))
-
-    await lab.run_now()
-    drain("a")
-    drain("b")
-    lab.change()
-    await lab.run_now()
-    assert [node for node, _ in lab.backups()] == ["c"]
-    assert lab.newest() == lab.present()
-    lab.ask(backups=1, dump=("dump",), restore=("restore",))
-    with pytest.raises(FailedPrecondition, match="the dump needs a task of service db"):
-        await lab.run_now()
-    drain("c")
-    with pytest.raises(FailedPrecondition, match=r"other active nodes .* has 0"):
-        await lab.run_now()
-
-
-@pytest.mark.parametrize("action", ["freeze", "publish"])
-@pytest.mark.parametrize("change", [{"node_id": "b"}, {"generation": 1}])
-async def test_a_run_fails_if_a_move_or_a_load_overtakes_it(
-    lab: Lab, action: str, change: dict[str, Any]
-) -> None:
-    def overtake(step: NodeStep) -> None:
-        if step.action == action:
-            cluster = lab.store.view().cluster
-            homes = {name: replace(home, **change) for name, home in cluster.volume_homes.items()}
-            lab.store.put(replace(cluster, volume_homes=homes))
-
-    lab.ask("node.hostname!=b", backups=1)
-    await lab.run_now()
-    [before] = lab.backups()
-    lab.ask("node.hostname!=c", backups=1)
-    lab.a.before = lab.b.before = overtake
-    with pytest.raises(FailedPrecondition, match="was moved or replaced meanwhile"):
-        await lab.run_now()
-    await lab.report()
-    assert before in lab.backups(), "after the move it is the only one on another node"
-
-
-async def test_an_error_without_a_text_ends_a_run(lab: Lab) -> None:
-    async def time_out(_: Freeze) -> None:
-        raise TimeoutError
-
-    lab.a.steps.handle(plain(Freeze, time_out))
-    with pytest.raises(FailedPrecondition, match="the backup of volume data failed"):
-        await lab.run_now()
-
-
-@pytest.mark.parametrize(("node", "step"), [("a", Freeze), ("b", PublishBackup)])
-async def test_a_run_ends_with_the_term_of_its_leader_and_can_be_repeated(
-    lab: Lab, node: str, step: type[NodeStep]
-) -> None:
-    volumes = VolumeControl(lab.store, lab.requests, SystemClock(), counting_ids("j"))
-    control = BackupControl(lab.store, lab.requests, volumes, SystemClock(), counting_ids("s"))
-    volumes.loops.clear()  # only the user's runs
-    steps, is_stuck = lab.nodes[node].steps, asyncio.Event()
-
-    async def stick(_: NodeStep) -> None:
-        is_stuck.set()
-        await asyncio.Event().wait()
-
-    async def lead_and_back_up() -> tuple[asyncio.Future[None], str]:
-        term = asyncio.ensure_future(volumes.run())
-        while volumes._group is None:
-            await asyncio.sleep(0)
-        return term, control.back_up("data")
-
-    usual = steps._actions[step]
-    steps.handle(plain(step, stick))
-    term, lost = await lead_and_back_up()
-    await is_stuck.wait()
-    term.cancel()
-    await asyncio.wait([term])
-    with pytest.raises(NotLeader):
-        control.back_up("data")
-
-    steps.handle(usual)
-    term, job = await lead_and_back_up()
-    with pytest.raises(NotFound, match="the leader has changed"):
-        volumes.job(lost)
-    while not volumes.job(job).is_done:
-        await lab.report()
-        await asyncio.sleep(0.05)
-    assert volumes.job(job).error == ""
-    term.cancel()
-    await lab.report()
-    assert lab.newest() == lab.present()
-
-
-async def test_a_run_ends_when_its_source_is_lost(lab: Lab) -> None:
-    lab.a.breaks = "freeze"
-    with pytest.raises(FailedPrecondition, match="node a went away"):
-        await lab.run_now()
 
 
 @pytest.mark.parametrize("is_restore", [False, True])

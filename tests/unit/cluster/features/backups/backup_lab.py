@@ -1,0 +1,150 @@
+"""A leader and three nodes that make backups of real files, over real connections."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import random
+from functools import partial
+from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
+
+from msgspec.structs import replace
+
+from cluster.agent.node_lines import NodeLines
+from cluster.clock import SystemClock
+from cluster.dispatcher.node_requests import NodeRequests
+from cluster.features.backups.findings import backup_findings
+from cluster.features.backups.leader.runs import BackupRuns
+from cluster.features.backups.node.checksums import damaged_files
+from cluster.features.backups.rules.groups import (
+    Group,
+    backup_sets,
+    groups_of,
+    with_backups,
+)
+from cluster.features.volumes.node.direct_links import DirectLinks
+from cluster.model.container import ContainerSpec, Mount, VolumeOptions
+from cluster.model.container_request import FEATURE as CONTAINERS
+from cluster.model.ids import NodeId
+from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.volume import (
+    BACKUPS_FEATURE,
+    FEATURE,
+    NodeVolume,
+    VolumeBackup,
+    VolumeHome,
+)
+from cluster.rpc.channel import NodeChannel
+from cluster.rpc.messages import LineOrder
+from stack.engine_api.backup_policy import BackupPolicy
+from tests.support.builders import counting_ids, make_cluster, make_node, make_service
+from tests.support.identities import credentials
+from tests.support.memory_store import MemoryStore
+from tests.support.volume_trees import MIB, digest
+from tests.unit.cluster.features.volumes.volume_nodes import FakeNode
+
+NAMES = ("data", "logs")
+
+
+class Lab:
+    """Node a has the volumes of one service, b and c can keep backups."""
+
+    def __init__(self, directory: Path, names: tuple[str, ...], size_bytes: int) -> None:
+        self.names = names
+        homes = dict.fromkeys(self.names, VolumeHome(node_id=NodeId("a"), node_name="a"))
+        self.store = MemoryStore(replace(make_cluster(), volume_homes=homes))
+        self.requests = NodeRequests(self.store, self.order_line, counting_ids("o"))
+        self.runs = BackupRuns(self.store, self.requests, SystemClock(), counting_ids("r"))
+        self.said: list[str] = []
+        self.new_id, self.addr, self.sent = counting_ids("l"), "", 0
+        self.nodes = {name: self.add_node(name, directory) for name in "abc"}
+        self.a, self.b, self.c = self.nodes.values()
+        for name in self.names:
+            self.a.data(name).mkdir(parents=True)
+            (self.a.data(name) / "file").write_bytes(os.urandom(size_bytes))
+        self.ask(backups=1)
+        pace = self.runs._pace
+
+        async def count(size_bytes: int) -> None:
+            self.sent += size_bytes
+            await pace(size_bytes)
+
+        self.runs._pace = count
+
+    def add_node(self, name: str, directory: Path) -> FakeNode:
+        address = "127.{}.{}.{}".format(*random.SystemRandom().sample(range(2, 250), 3))
+        made = make_node(name, features=(CONTAINERS, FEATURE, BACKUPS_FEATURE), addr=address)
+        volumes = tuple(NodeVolume(name=one) for one in self.names if name == "a")
+        self.store.put(replace(made, volumes=volumes))
+        node, identity = FakeNode(name, directory, self.store), credentials(name, "worker")
+        node.links = DirectLinks(node.carry_out, lambda: identity, partial(str, address))
+        node.lines = NodeLines(
+            lambda to: NodeChannel(to, identity), Mock(), node.links.carry_out, node.steps.kinds
+        )
+        return node
+
+    async def order_line(self, node_id: NodeId) -> None:
+        self.nodes[node_id].lines.receive((LineOrder(id=self.new_id(), addr=self.addr),))
+
+    def ask(self, *constraints: str, **policy: Any) -> None:
+        options = VolumeOptions(labels=BackupPolicy(**policy).labels())
+        mounts = tuple(Mount(source=n, target=f"/{n}", volume_options=options) for n in self.names)
+        service = make_service("db", constraints=constraints)
+        container = ContainerSpec(image="db", mounts=mounts)
+        template = replace(service.spec.task_template, container_spec=container)
+        self.store.put(replace(service, spec=replace(service.spec, task_template=template)))
+
+    @property
+    def group(self) -> Group:
+        [group] = groups_of(self.store.view())
+        return group
+
+    async def report(self) -> None:
+        for node in self.nodes.values():
+            backups, state = await node.backups.directories.list(), self.store.view()
+            self.store.put(with_backups(state, state.node(node.id), backups))
+
+    async def back_up(self) -> str:
+        self.sent = 0
+        error = await self.runs._back_up(self.group, self.said.append)
+        await self.report()
+        return error
+
+    async def run_now(self, name: str = "data") -> None:
+        """Back up as a user asks for it, while the nodes report."""
+        running = asyncio.ensure_future(self.runs.run_now(name, self.said.append))
+        while not (await asyncio.wait([running], timeout=0.05))[0]:
+            await self.report()
+        await self.report()  # of what the run has removed at its end
+        running.result()
+
+    def backups(self, name: str = "data") -> list[tuple[str, VolumeBackup]]:
+        return [(n.id, c) for n in self.store.view().nodes for c in n.backups if c.volume == name]
+
+    def files(self, node: str, backup: VolumeBackup) -> Path:
+        return (
+            self.nodes[node].engine.root.parent
+            / f"stackyard-copies/{backup.volume}/{backup.id}/files"
+        )
+
+    def newest(self) -> list[Any]:
+        """The digests of the newest backups of one moment; they agree with their checksums."""
+        found = backup_sets(self.store.view(), self.names)[0]
+        directories = [self.files(found.node.id, backup) for backup in found.backups]
+        assert not any(damaged_files(one, one.with_name("checksums")) for one in directories)
+        return [digest(one) for one in directories]
+
+    def present(self) -> list[Any]:
+        return [digest(self.a.data(name)) for name in self.names]
+
+    def change(self) -> None:
+        for name in self.names:
+            with (self.a.data(name) / "file").open("r+b") as file:
+                file.seek(MIB)
+                file.write(os.urandom(4096))
+
+    def findings(self, later_s: int = 0) -> list[str]:
+        now = Timestamp(SystemClock().now() + later_s * SECOND_NS)
+        return [one.text for one in backup_findings(self.store.view(), now)]
