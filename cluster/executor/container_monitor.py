@@ -56,6 +56,7 @@ class ContainerMonitor:
         self._numbers = itertools.count(1)
         self._changes: dict[TaskId, int] = {}  # number of the last change, by task
         self._out_of_memory: set[TaskId] = set()
+        self._stopped: set[TaskId] = set()  # see `ObservedContainer.is_stopped`
         self._listing_due = asyncio.Event()
         self._is_current = asyncio.Event()
         self._is_away = asyncio.Event()
@@ -101,6 +102,7 @@ class ContainerMonitor:
         self._count_change(task_id)
         self._containers.pop(task_id, None)
         self._out_of_memory.discard(task_id)
+        self._stopped.discard(task_id)
         self._notify(task_id)
 
     def forget(self, task_id: TaskId, on_change: Callable[[], None] | None = None) -> None:
@@ -112,6 +114,7 @@ class ContainerMonitor:
         if container is None or container.phase == "removed":
             self._containers.pop(task_id, None)
             self._changes.pop(task_id, None)
+            self._stopped.discard(task_id)
 
     async def refresh(self, task_id: TaskId, container: str) -> None:
         """Inspect a container, by ID or name; an event that arrives meanwhile takes precedence.
@@ -194,6 +197,9 @@ class ContainerMonitor:
                     group.create_task(self._inspect_listed(task_id, entry))
 
     async def _inspect_listed(self, task_id: TaskId, entry: Json) -> None:
+        known = self._containers.get(task_id)
+        if listed_container(entry).phase == "ended" and (known is None or known.phase != "ended"):
+            self._stopped.add(task_id)  # it may have ended with the engine or the host
         if await self._inspect(task_id, entry["Id"]):
             found = self._containers.get(task_id)
             if found is not None and found.exit_code == _FOUND_DEAD and not found.cause:
@@ -237,7 +243,9 @@ class ContainerMonitor:
         container_id = str(actor.get("ID", ""))
         action = str(event.get("Action", ""))
         container = self._containers.get(task_id)
-        if action == "create" and container is None and task_id:
+        if action == "kill":
+            self._stopped.add(task_id)
+        elif action == "create" and container is None and task_id:
             self._put(task_id, ObservedContainer(container_id=container_id))
         elif container is None:
             if task_id in self._changes and not action.startswith("exec_"):
@@ -274,6 +282,8 @@ class ContainerMonitor:
 
     def _put(self, task_id: TaskId, container: ObservedContainer) -> None:
         self._count_change(task_id)
+        if container.phase == "ended" and task_id in self._stopped:
+            container = msgspec.structs.replace(container, is_stopped=True)
         if self._containers.get(task_id) != container:
             self._containers[task_id] = container
             self._notify(task_id)

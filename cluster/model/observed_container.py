@@ -6,7 +6,9 @@ from typing import Literal, NamedTuple
 
 from cluster.model.endpoint import PortConfig
 from cluster.model.ids import TaskId
-from cluster.model.spec_struct import ObjectStruct
+from cluster.model.spec_struct import Labels, ObjectStruct
+from stack.engine_api.rollout_rules import COMPLETED_FOR_GOOD, STOPPED_FROM_OUTSIDE
+from stack.engine_api.well_known import MAY_COMPLETE_LABEL
 
 Phase = Literal["created", "running", "ended", "removed"]
 Health = Literal["none", "starting", "healthy", "unhealthy"]
@@ -27,9 +29,17 @@ class ObservedContainer(ObjectStruct, frozen=True, kw_only=True, gc=False):
     pid: int = 0  # of its first process, 0 unless it runs
     exit_code: int | None = None
     cause: str = ""  # why it ended, beyond the exit code
+    is_stopped: bool = False  # it has ended after a signal through the engine, or unwatched
     ports: tuple[PortConfig, ...] = ()  # the published ports of the node
     stop_signal: str = ""  # empty: the engine's default, SIGTERM
     hostname: str = ""  # inside the container
+
+
+def completion_message(container: ObservedContainer, service_labels: Labels) -> str:
+    """Return the message of a task whose container has exited with 0."""
+    if container.is_stopped:
+        return STOPPED_FROM_OUTSIDE
+    return COMPLETED_FOR_GOOD if MAY_COMPLETE_LABEL in (service_labels or {}) else "finished"
 
 
 class RunningContainer(NamedTuple):

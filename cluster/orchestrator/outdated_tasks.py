@@ -3,7 +3,7 @@
 Every change of the spec creates a new spec version, but most changes keep the tasks: labels, the
 number of replicas, update and rollback policies, and constraints that the task's node still meets.
 A task is outdated when the spec it was created from differs, or when a dependency with ``restart``
-was updated after the task was created.
+was updated after the task was created, or when it has completed and its service no longer may.
 """
 
 from __future__ import annotations
@@ -23,6 +23,8 @@ from cluster.model.units import Timestamp
 from cluster.store.state import ClusterState
 from stack.engine_api.backup_policy import BACKUPS_LABEL, POLICY_LABELS, policy_in
 from stack.engine_api.extensions import dependencies_of
+from stack.engine_api.rollout_rules import COMPLETED_FOR_GOOD
+from stack.engine_api.well_known import MAY_COMPLETE_LABEL
 
 
 class OutdatedCheck:
@@ -35,6 +37,7 @@ class OutdatedCheck:
         self._state = state
         self._service = service
         self._by_version: dict[int, _Difference] = {}
+        self._may_complete = MAY_COMPLETE_LABEL in service.spec.labels
         self._updated_at = _dependencies_updated_at(state, service)
 
     def __call__(self, task: Task) -> bool:
@@ -43,6 +46,8 @@ class OutdatedCheck:
             return True
         if task.spec_version == self._service.spec_version:
             return False
+        if task.status.message == COMPLETED_FOR_GOOD and not self._may_complete:
+            return True
         difference = self._by_version.get(task.spec_version)
         if difference is None:
             difference = _difference(task, self._service)

@@ -1,6 +1,6 @@
 """Decides whether a task that ended is replaced, and when its replacement may start.
 
-The policy is Docker Swarm's: condition, delay, attempts, window. Two things differ:
+The policy is Docker Swarm's: condition, delay, attempts, window. Three things differ:
 
 * A task that was lost through no fault of its own (its node is down, removed or drained, or no
   longer suitable) is replaced without delay, and does not count as an attempt.
@@ -8,6 +8,8 @@ The policy is Docker Swarm's: condition, delay, attempts, window. Two things dif
   further one twice as long as the one before, up to a minute or the policy's delay, whichever is
   longer. A failure is consecutive if the task ran for less than half a minute after its earliest
   start. A task that completes, or ran for longer, resets the count.
+* A service without a policy may have `MAY_COMPLETE_LABEL`. Its task is not replaced if the node has
+  seen the container exit with 0 by itself, and says so.
 
 Everything is read from stored tasks, so a new leader continues where the last one stopped. The
 times at which tasks ended are those of the nodes, whose clocks should agree within seconds.
@@ -22,7 +24,7 @@ from cluster.model.spec_struct import ObjectStruct
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, DurationNs, Timestamp, after
-from stack.engine_api.rollout_rules import REJECTED_BY_ENFORCER
+from stack.engine_api.rollout_rules import COMPLETED_FOR_GOOD, REJECTED_BY_ENFORCER
 
 STABLE_NS = 30 * SECOND_NS
 """A task that ran for this long resets the count of consecutive failures."""
@@ -96,7 +98,8 @@ def ended_by_itself(task: Task) -> bool:
 
 def policy_of(task: Task) -> RestartPolicy:
     """Return the task's restart policy; the default one if it has none."""
-    return task.spec.restart_policy or RestartPolicy()
+    is_done = task.status.message == COMPLETED_FOR_GOOD
+    return task.spec.restart_policy or RestartPolicy(condition="on-failure" if is_done else "")
 
 
 def backoff_ns(delay_ns: DurationNs, failures_before: int) -> DurationNs:

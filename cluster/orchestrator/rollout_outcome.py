@@ -14,7 +14,6 @@ from cluster.model.task import Task
 from cluster.model.units import SECOND_NS, Timestamp, after
 from cluster.orchestrator.dependencies import unmet_dependencies
 from cluster.orchestrator.outdated_tasks import present_tasks
-from cluster.orchestrator.restart_policy import policy_of
 from cluster.orchestrator.scheduled_services import is_scheduled
 from cluster.orchestrator.update_failures import is_in_progress, is_paused
 from cluster.store.state import ClusterState
@@ -96,7 +95,7 @@ def service_facts(
     present = sorted(present_tasks(state, service), key=lambda task: task.meta.created_at)
     is_present = {task.id for task in present}
     known = sorted(state.tasks_of_service(service.id), key=lambda task: task.meta.created_at)
-    policy = policy_of(present[-1]) if present else RestartPolicy()
+    policy = service.spec.task_template.restart_policy or RestartPolicy()
     update, message = _update(service.update_status, rollout)
     facts = ServiceFacts(
         name=service.spec.name,
@@ -116,6 +115,7 @@ def service_facts(
         wanted=_wanted(state, service, present),
         is_job=service.spec.is_job,
         restart=policy.condition or "any",
+        has_restart_policy=service.spec.task_template.restart_policy is not None,
         max_attempts=policy.max_attempts or 0,
         update=update,
         update_message=message,

@@ -69,6 +69,17 @@ PRUNED: Final = "pruned"
 REJECTED_BY_ENFORCER: Final = "task rejected by constraint enforcer"
 """Message of a task that its node no longer fits; another node may run its replacement."""
 
+COMPLETED_FOR_GOOD: Final = "finished for good"
+STOPPED_FROM_OUTSIDE: Final = "stopped from outside"
+"""Messages of complete tasks, beside "finished", which is all that older nodes say.
+
+The first is for a service with `MAY_COMPLETE_LABEL` whose container has ended by itself. With the
+second the container got a signal through its engine, or ended while its node could not watch.
+"""
+
+RESTART_LOOP: Final = "it ends with exit code 0 and is started again"
+RESTART_LOOP_REMEDY: Final = 'a job needs restart: "no", a server restart: always'
+
 ENDED: Final = ("complete", "shutdown", "failed", "rejected", "orphaned", "remove")
 """States that a task never leaves."""
 _NO_NODE: Final = "no suitable node"
@@ -111,6 +122,7 @@ class ServiceFacts(NamedTuple):
     wanted: int | None  # slots or nodes that are to have a task; None if a global service has none
     is_job: bool = False  # its tasks run to their end, once
     restart: str = "any"  # the condition of its restart policy
+    has_restart_policy: bool = False  # its spec says when to restart
     max_attempts: int = 0  # how often a failed task is replaced; 0 for any number
     update: str = ""  # the state of its update if that belongs to this deployment, else ""
     update_message: str = ""
@@ -147,6 +159,19 @@ class ServiceFacts(NamedTuple):
     def has_completed(self) -> bool:
         """Whether it is done, and all its tasks have ended well: a job, or another one-shot."""
         return self.is_done and (self.is_job or 0 < (self.wanted or 0) <= len(self._completed))
+
+    @property
+    def loops(self) -> bool:
+        """Whether the last two tasks of a slot exited with 0, and only the default restarts it."""
+        if self.is_job or self.has_restart_policy:
+            return False
+        in_a_row: Counter[object] = Counter()
+        for task in self.tasks:
+            if task.is_present and task.state in ENDED:
+                is_again = task.message not in {COMPLETED_FOR_GOOD, STOPPED_FROM_OUTSIDE}
+                is_again &= task.state == "complete"
+                in_a_row[task.place] = in_a_row[task.place] + 1 if is_again else 0
+        return max(in_a_row.values(), default=0) > 1
 
     @property
     def failed(self) -> list[TaskFacts]:
@@ -255,9 +280,9 @@ class ServiceFacts(NamedTuple):
     @property
     def _completed(self) -> set[object]:
         """The slots or nodes whose task has completed and is not to be replaced."""
-        if not self.is_job and self.restart not in {"none", "on-failure"}:
-            return set()
-        return {task.place for task in self.tasks if task.is_present and task.state == "complete"}
+        may_end = self.is_job or self.restart in {"none", "on-failure"}
+        complete = (task for task in self.tasks if task.is_present and task.state == "complete")
+        return {task.place for task in complete if may_end or task.message == COMPLETED_FOR_GOOD}
 
     @property
     def _has_completed_early(self) -> bool:

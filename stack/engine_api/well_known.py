@@ -18,6 +18,9 @@ IMAGE_LABEL: Final = "com.docker.stack.image"
 EXTENSION_LABEL: Final = "com.stackyard.ext"
 """On a service: the settings that the Engine API has no member for."""
 
+MAY_COMPLETE_LABEL: Final = "com.stackyard.may-complete"
+"""On a service without a restart policy: a task that exits with 0 by itself is not replaced."""
+
 CONTENT_LABEL: Final = "com.stackyard.content"
 """On a secret or config that has a version for each content: the digest of this one's."""
 

@@ -26,6 +26,7 @@ from cluster.model.task_state import TaskState
 from cluster.orchestrator.restart_policy import policy_of
 from cluster.orchestrator.update_failures import ended_for_good
 from cluster.store.state import ClusterState
+from stack.engine_api.well_known import MAY_COMPLETE_LABEL
 
 
 def service_json(
@@ -110,7 +111,9 @@ def is_one_shot(spec: ServiceSpec) -> bool:
     One with a published port has not: it is a server that is down.
     """
     policy = spec.task_template.restart_policy
-    may_end = policy is not None and policy.condition in {"none", "on-failure"}
+    may_end = MAY_COMPLETE_LABEL in spec.labels
+    if policy is not None:
+        may_end = policy.condition in {"none", "on-failure"}
     return may_end and not spec.is_job and not (spec.endpoint_spec and spec.endpoint_spec.ports)
 
 

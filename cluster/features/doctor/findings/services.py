@@ -20,6 +20,8 @@ from stack.engine_api.rollout_rules import (
     MOST_CRASHES,
     NOT_HEALTHY_YET,
     PAUSED,
+    RESTART_LOOP,
+    RESTART_LOOP_REMEDY,
     ServiceFacts,
     TaskFacts,
 )
@@ -64,6 +66,8 @@ def service_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
             if stack := stack_of(service.spec.labels):  # its previous spec may have failed too
                 remedy = f"go back as 'stack status {stack}' says"
             yield _finding(state, facts, "warning", facts.stopped, remedy, facts.culprits)
+        elif facts.loops and not (facts.hopeless or facts.unplaced):
+            yield _finding(state, facts, "warning", RESTART_LOOP, RESTART_LOOP_REMEDY, ())
         elif not facts.is_done:
             yield from _not_running(state, facts)
         elif facts.crashes >= MOST_CRASHES:
