@@ -44,6 +44,12 @@ def next_time(schedule: str, after: Timestamp) -> Timestamp:
     if fields[:1] == ["@every"]:
         step_ns = _interval_s(" ".join(fields[1:])) * SECOND_NS
         return Timestamp((after // step_ns + 1) * step_ns)
+    if fields and "=" in fields[0]:
+        raise ValueError("a time zone is written like CRON_TZ=Europe/Berlin, in capitals and once")
+    if fields and fields[0][0] not in "0123456789*?" and " ".join(fields) not in _WORDS:
+        raise ValueError(f"the known words are {', '.join(_WORDS)} and @every; or {_FORMS}")
+    if len(fields) > 5 and re.match("[./]|[a-z]+ ", " ".join(fields[5:])):
+        raise ValueError("it has a command, as in a crontab: write that as the service's command")
     fields = _WORDS.get(" ".join(fields), " ".join(fields)).replace("?", "*").split()
     second = 0
     if len(fields) == 6 and re.fullmatch("[0-5]?[0-9]", fields[0]):

@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 
+from msgspec.structs import replace
+
 from stack.compose.reader import Reader
 from stack.compose.tree import Notice
 from stack.compose.types import (
@@ -37,7 +39,12 @@ def read_deploy(service: Reader, notice: _Notify) -> Deploy:
             if deploy.has(key):
                 raise deploy.fail(key, f"a {mode} has no rolling updates: remove it")
     resources = deploy.below("resources")
-    actions = ("pause", "continue")
+    back = deploy.below("rollback_config")
+    rollback_config = _update_config(back)
+    if rollback_config and rollback_config.failure_action == "rollback":
+        rollback_config = replace(rollback_config, failure_action="pause")
+        problem = "'rollback' is treated as 'pause', as a rollback is not rolled back: write pause"
+        notice(back.notice("failure_action", problem))
     return deploy.read(
         Deploy,
         mode=mode,
@@ -46,8 +53,8 @@ def read_deploy(service: Reader, notice: _Notify) -> Deploy:
         limits=_resources(resources.below("limits"), service, _LIMITS),
         reservations=_resources(resources.below("reservations"), service, _RESERVATIONS),
         restart_policy=_restart_policy(service, deploy.below("restart_policy"), notice),
-        update_config=_update_config(deploy.below("update_config"), (*actions, "rollback")),
-        rollback_config=_update_config(deploy.below("rollback_config"), actions),
+        update_config=_update_config(deploy.below("update_config")),
+        rollback_config=rollback_config,
         placement=_placement(deploy.below("placement")),
     )
 
@@ -118,14 +125,14 @@ def _restart(service: Reader) -> RestartPolicy | None:
     return RestartPolicy(condition=_CONDITIONS[match[1]], max_attempts=attempts)
 
 
-def _update_config(reader: Reader, actions: tuple[str, ...]) -> UpdateConfig | None:
+def _update_config(reader: Reader) -> UpdateConfig | None:
     if reader.node is None:
         return None
     parallelism = reader.integer("parallelism")
     return reader.read(
         UpdateConfig,
         parallelism=1 if parallelism is None else parallelism,
-        failure_action=reader.choice("failure_action", actions),
+        failure_action=reader.choice("failure_action", ("pause", "continue", "rollback")),
         max_failure_ratio=reader.number("max_failure_ratio"),
         order=reader.string("order"),
     )

@@ -3,50 +3,66 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable, Iterator
+from typing import Final
 
 from stack.compose.reader import Reader
-from stack.compose.tree import Mapping, Node, Sequence, fail, text_of
+from stack.compose.tree import Mapping, Node, Notice, Sequence, fail, text_of
 from stack.engine_api.extensions import HttpRoute
 
+_SCHEME: Final = "(?i:https?://)?"
 
-def read_http(service: Reader) -> tuple[HttpRoute, ...]:
-    """Read one route or a list of them.
+
+def read_http(service: Reader, notice: Callable[[Notice], None]) -> tuple[HttpRoute, ...]:
+    """Read one route or a list of them; a string may name several, and have them as URLs.
 
     Raises:
         ComposeError: one has the wrong form, or its port is not clear.
     """
     node, path = service.below("x-stack").get("http"), f"{service.path}.x-stack.http"
-    if node is None:
-        return ()
-    if not isinstance(node, Sequence):
-        return (_route(node, path, service),)
-    return tuple(_route(item, f"{path}[{n}]", service) for n, item in enumerate(node.items))
+    items = {path: node} if node else {}
+    if isinstance(node, Sequence):
+        items = {f"{path}[{n}]": item for n, item in enumerate(node.items)}
+    routes = []
+    for place, item in items.items():
+        for route, doubt in _routes(item, place, service):
+            routes.append(route)
+            if doubt:
+                notice(Notice(item.mark, f"{place}: {doubt}", harmless=route.port == 443))
+    return tuple(routes)
 
 
-def _route(node: Node, path: str, service: Reader) -> HttpRoute:
+def _routes(node: Node, path: str, service: Reader) -> Iterator[tuple[HttpRoute, str]]:
+    """Yield each route of an item with a warning, or with ""."""
     reader = Reader(node if isinstance(node, Mapping) else None, path).only(
         "name", "port", "redirect"
     )
-    text = reader.string("name") if reader.node else text_of(node)
-    parts = re.fullmatch(r"([^:/]+)(?::([0-9]{1,5}))?(/.*)?", text)
-    if parts is None:
-        problem = f"{text[:80]!r} is not NAME[:PORT][/PATH], such as app.example.com:8080/api"
-        raise fail(node.mark, path, problem)
-    redirect = reader.string("redirect").lower().removesuffix(".")
-    port = int(parts[2]) if parts[2] else reader.integer("port")
-    if port is None and not redirect:
-        exposed = (one.removesuffix("/tcp") for one in service.strings("expose"))
-        published = (
-            one.string("target")
-            for _, one in service.maps("ports")
-            if one.string("protocol") in {"", "tcp"}
-        )
-        ports = sorted({*(one for one in exposed if "/" not in one), *published}) or ["80"]
-        if len(ports) > 1 or not ports[0].isdecimal():
-            problem = f"the service has the ports {', '.join(ports)}: write {parts[1]}:PORT"
+    redirect = re.sub(f"^{_SCHEME}|[./]+$", "", reader.string("redirect").lower())
+    if reader.has("redirect") and not redirect:
+        raise reader.fail("redirect", "needs one domain, such as example.com")
+    published = [one for _, one in service.maps("ports") if one.string("protocol") in {"", "tcp"}]
+    exposed = (one.removesuffix("/tcp") for one in service.strings("expose"))
+    inner = {*(one for one in exposed if "/" not in one), *(p.string("target") for p in published)}
+    targets = {one.string("published"): one.string("target") for one in published}
+    texts = reader.string("name") if reader.node else text_of(node)
+    for text in texts.replace(",", " ").split() or [""]:
+        parts = re.fullmatch(rf"{_SCHEME}([^:/]+)(?::([0-9]{{1,5}}))?(/.*)?", text)
+        if parts is None:
+            problem = f"{text[:80]!r} is not NAME[:PORT][/PATH], such as app.example.com:8080/api"
             raise fail(node.mark, path, problem)
-        port = int(ports[0])
-    name = parts[1].lower().removesuffix(".")
-    return HttpRoute(
-        name=name, path=(parts[3] or "").rstrip("/"), port=port or 0, redirect=redirect
-    )
+        port = int(parts[2]) if parts[2] else reader.integer("port")
+        if port is None and not redirect:
+            ports = sorted(inner) or ["80"]
+            if len(ports) > 1 or not ports[0].isdecimal():
+                problem = f"the service has the ports {', '.join(ports)}: write {parts[1]}:PORT"
+                raise fail(node.mark, path, problem)
+            port = int(ports[0])
+        doubt = ""
+        if reader.integer("port") not in (None, port):
+            doubt = f"port is not applied, as the name has the port {port}: keep only one of them"
+        elif str(port) in targets.keys() - inner:
+            doubt = f"{port} is the published port: write the container's, {targets[str(port)]}"
+        elif port == 443:
+            doubt = "the proxy sends plain HTTP to port 443: write the container's port for HTTP"
+        name, below = parts[1].lower().removesuffix("."), (parts[3] or "").rstrip("/")
+        yield HttpRoute(name=name, path=below, port=port or 0, redirect=redirect), doubt

@@ -112,6 +112,7 @@ class Key(msgspec.Struct, frozen=True):
     distinct: bool = False  # duplicate items are an error
     names: str = _NAMES  # the characters of free keys; "" for any
     extensible: bool = True  # x- keys are allowed
+    own: tuple[str, ...] = ()  # those of ours that have an effect here: `stack.compose.own_keys`
     # canonical output
     nullable: bool = False  # a mapping may have names without a value
     keep: bool = False  # printed even if false, 0 or empty
@@ -355,6 +356,7 @@ _PORTS = list_of(
         },
         accepts="number|string|object",
         required=("target",),
+        own=("x-allow", "x-hide-client"),
     ),
     form="ports",
     unique="port",
@@ -390,6 +392,7 @@ _MOUNTS = list_of(
         },
         accepts="string|object",
         required=("type", "target"),
+        own=("x-stack",),
     ),
     form="volumes",
     unique="target",
@@ -673,6 +676,7 @@ _VOLUME = fields(
         "labels": KEY_VALUES,
     },
     accepts="object|null",
+    own=("x-stack",),
 )
 
 _CONFIG = {
@@ -694,7 +698,7 @@ ROOT = fields(
     {
         "version": silent(TEXT),  # the loader has a warning of its own
         "name": TEXT,
-        "services": map_of(fields(SERVICE), extensible=False),
+        "services": map_of(fields(SERVICE, own=("x-stack",)), extensible=False),
         "networks": map_of(_NETWORK),
         "volumes": map_of(_VOLUME, extensible=False),
         "secrets": map_of(

@@ -11,7 +11,7 @@ files may use it as a variable.  Then it takes each YAML document in turn:
 
 1. Values that are lost by the way they are written get a warning.  Variables are interpolated, and
    strings such as "80" become numbers where the key wants one.
-2. The structure is checked: unknown keys and wrong types are errors.
+2. The structure is checked: unknown keys, wrong types and misplaced keys of ours are errors.
 3. Short syntax is expanded, so that ``8080:80`` becomes a mapping.
 4. The projects of ``include`` are loaded like this one, with a directory and variables of their
    own, and the document is merged over their services, networks and so on.
@@ -60,7 +60,7 @@ from stack.compose.types import (
     Volume,
 )
 from stack.compose.unsupported import check_keys
-from stack.compose.volume_keys import SAFE_RESTORE, restore_risk, volume_keys
+from stack.compose.volume_keys import volume_keys, volume_notices
 from stack.errors import UsageError
 
 
@@ -180,9 +180,8 @@ def _network(key: str, reader: Reader, project: str, context: LoadContext) -> Ne
 
 def _volume(key: str, reader: Reader, project: str, context: LoadContext) -> Volume:
     name, (role, policy) = _own_name(key, reader, project), volume_keys(reader)
-    if risk := restore_risk((keys := reader.below("x-stack")).node):
-        text = f"{keys.path}.restore: {risk}: {SAFE_RESTORE}"
-        context.notice(Notice(keys.mark("restore"), text, harmless=True))
+    for notice in volume_notices(reader):
+        context.notice(notice)
     return reader.read(Volume, key=key, name=name, role=role, policy=policy)
 
 

@@ -18,6 +18,7 @@ import msgspec
 
 from stack.compose.casts import FALSE, TRUE
 from stack.compose.keys import ANY, Key, Value
+from stack.compose.own_keys import near_key, usage
 from stack.compose.quantities import duration_ns, nano_cpus, size_bytes
 from stack.compose.shell_words import split_words
 from stack.compose.structure import one_of
@@ -25,7 +26,9 @@ from stack.compose.tree import (
     Mapping,
     Mark,
     Node,
+    Notice,
     Scalar,
+    Sequence,
     fail,
     is_null,
     items_at,
@@ -33,6 +36,8 @@ from stack.compose.tree import (
     text_of,
     texts_at,
 )
+from stack.compose.typed_forms import usual_schedule
+from stack.engine_api.backup_policy import FORMER_KEYS
 from stack.errors import ComposeError
 
 T = TypeVar("T")
@@ -93,6 +98,10 @@ class Reader:
         path = f"{self.path}.{key}" if self.path else key
         return fail(self.mark(key), path, problem)
 
+    def notice(self, key: str, problem: str, *, harmless: bool = False) -> Notice:
+        """A warning about a key."""
+        return Notice(self.mark(key), f"{self.path}.{key}: {problem}", harmless)
+
     def below(self, key: str) -> Reader:
         """A reader of the mapping under a key; an empty one if the key is missing."""
         value = self.get(key)
@@ -148,22 +157,32 @@ class Reader:
 
     def number(self, key: str) -> float:
         """A finite number; 0 if missing."""
-        number = self._parsed(key, float, 0.0, "must be a number")
+        number = self.parsed(key, float, 0.0, "must be a number")
         if not abs(number) < float("inf"):
             raise self.fail(key, f"must be a number, not {number}")
         return number
 
     def duration(self, key: str) -> int | None:
         """A duration in nanoseconds; None if missing."""
-        return self._parsed(key, duration_ns, None)
+        return self.parsed(key, duration_ns, None)
+
+    def schedule(self, key: str) -> str:
+        """A schedule in the form that the managers know, who check it; "" if missing."""
+        text = usual_schedule(self.string(key))
+        if isinstance(self.get(key), Sequence | Mapping):
+            problem = f"must be one schedule, not {kind_of(self._entries[key].value)}"
+            raise self.fail(key, f'{problem}: write several times like "0 3,15 * * *"')
+        if key in self._entries and not text.strip():  # a job would run at once instead
+            raise self.fail(key, 'is empty: write it like "0 3 * * *", or remove the key')
+        return text
 
     def size(self, key: str) -> int:
         """A size in bytes; 0 if missing."""
-        return self._parsed(key, size_bytes, 0)
+        return self.parsed(key, size_bytes, 0)
 
     def cpus(self, key: str) -> int:
         """A number of CPUs in billionths; 0 if missing."""
-        return self._parsed(key, nano_cpus, 0)
+        return self.parsed(key, nano_cpus, 0)
 
     def strings(self, key: str) -> tuple[str, ...]:
         """A list of strings; () if missing."""
@@ -176,7 +195,7 @@ class Reader:
     def words(self, key: str) -> tuple[str, ...]:
         """A command: a list of strings, or one string that is split; () if missing."""
         if isinstance(self.get(key), Scalar):
-            return self._parsed(key, split_words, ())
+            return self.parsed(key, split_words, ())
         return self.strings(key)
 
     def maps(self, key: str) -> list[tuple[Mark, Reader]]:
@@ -198,15 +217,19 @@ class Reader:
         return {name: reader.string(name) for name in names if keeps_nulls or reader.has(name)}
 
     def only(self, *known: str) -> Reader:
-        """This reader, of a mapping that the key table does not cover, if it has no other keys."""
+        """This reader, of a mapping of our own, if it has no other keys and no empty ones."""
         for name in self._entries:
             if name not in known:
-                raise self.fail(name, f"unknown; there are {', '.join(known)}")
+                near, own = near_key(name, known), near_key(name)
+                hint = f" (did you mean {near or usage(own)}?)" if near or own else ""
+                listed = ", ".join(key for key in known if key not in FORMER_KEYS.values())
+                raise self.fail(name, f"unknown; there are {listed}{hint}")
+            if not self.has(name):
+                raise self.fail(name, "is empty: give it a value, or remove the key")
         return self
 
-    def _parsed(
-        self, key: str, parse: Callable[[str], T], absent: T | None, problem: str = ""
-    ) -> T:
+    def parsed(self, key: str, parse: Callable[[str], T], absent: T | None, problem: str = "") -> T:
+        """What `parse` makes of a string; its `ValueError` becomes an error about the key."""
         value = self.get(key)
         if value is None:
             return absent  # type: ignore[return-value]  # T includes None where absent is None

@@ -31,7 +31,6 @@ from stack.compose.tree import (
 Plain = Any
 
 _SECTIONS = ("name", "services", "networks", "volumes", "secrets", "configs", "models", "jobs")
-_OWN_KEYS = ("x-stack", "x-hide-client", "x-allow")
 
 
 def render(root: Mapping, *, extensions: bool) -> dict[str, Plain]:
@@ -251,7 +250,7 @@ class _Printer:
         for name, entry in node.entries.items():
             below = f"{path}.{name}"
             if name.startswith("x-") and (key.children is not None and name not in key.children):
-                if self._extensions or name in _OWN_KEYS:
+                if self._extensions or name in key.own:
                     shown[name] = to_plain(entry.value)
                 continue
             row = key.child(name)

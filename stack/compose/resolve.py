@@ -28,6 +28,7 @@ from stack.compose.normalise import (
     set_defaults,
     without_absent_dependencies,
 )
+from stack.compose.own_keys import meant_key
 from stack.compose.paths import BaseDirectory, resolve_paths
 from stack.compose.short_syntax import expand
 from stack.compose.source import MAX_FILE_BYTES, Source
@@ -279,7 +280,10 @@ class _ProjectLoader:
         tree = cast(tree, ROOT)
         assert isinstance(tree, Mapping)
         check_structure(tree)
-        return expand(tree)
+        # These only hold anchors. `stack config` prints none, so its output would be refused.
+        extensions = (item for item in tree.entries.items() if item[0].startswith("x-"))
+        holders = [name for name, entry in extensions if meant_key(name, entry.value, ROOT)]
+        return expand(without(tree, *holders))
 
     def _documents(self, file: str) -> list[Node] | None:
         """The documents of an included or extended file, read once; None if it does not exist."""

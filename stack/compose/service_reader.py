@@ -14,10 +14,12 @@ from stack.compose.deploy_reader import read_deploy
 from stack.compose.http_routes import read_http
 from stack.compose.keys import ROOT, STEP
 from stack.compose.merge import finish, merge_values
+from stack.compose.own_keys import SERVICE_KEYS
 from stack.compose.quantities import size_bytes
 from stack.compose.reader import ANY_INTEGER, Reader
 from stack.compose.shell_words import has_operators
 from stack.compose.tree import Mapping, Mark, Notice, Scalar, fail, items_at, text_of
+from stack.compose.typed_forms import schedule_doubt
 from stack.compose.types import (
     CredentialSpec,
     FileReference,
@@ -67,13 +69,13 @@ def read_service(name: str, reader: Reader, context: LoadContext) -> Service:
         mode = reader.string("network_mode")
         problem = f"{mode!r} is not supported: the other container may be on another node"
         raise reader.fail("network_mode", problem)
-    if reader.has("x-allow"):
-        raise reader.fail("x-allow", "would leave the ports open: write it at each port")
     hosts = (text.partition("=") for text in reader.strings("extra_hosts"))
     links = (text.partition(":") for text in reader.strings("links"))
     credentials, logging = reader.below("credential_spec"), reader.below("logging")
     # Our own part of a service; Docker's clients know nothing of it.
-    own = reader.below("x-stack").only("http", "pre_deploy", "schedule")
+    own = reader.below("x-stack").only(*SERVICE_KEYS)
+    if doubt := schedule_doubt(schedule := own.schedule("schedule").strip()):
+        context.notice(own.notice("schedule", doubt, harmless=True))
     return reader.read(
         Service,
         ANY_INTEGER,
@@ -95,12 +97,12 @@ def read_service(name: str, reader: Reader, context: LoadContext) -> Service:
         secrets=_file_references(reader, "secrets"),
         credential_spec=credentials.read(CredentialSpec) if credentials.node else None,
         depends_on=_dependencies(reader.below("depends_on")),
-        post_start=_hooks(reader, "post_start"),
+        post_start=_hooks(reader, "post_start", context),
         pre_start=_steps(name, reader, context),
-        pre_stop=_hooks(reader, "pre_stop"),
-        http=read_http(reader),
+        pre_stop=_hooks(reader, "pre_stop", context),
+        http=read_http(reader, context.notice),
         pre_deploy=bool(own.boolean("pre_deploy")),
-        schedule=_schedule(own),
+        schedule=schedule,
         links={alias or linked: linked for linked, _, alias in links},
         extra_hosts=tuple((host, address) for host, _, address in hosts),
         ulimits=_ulimits(reader.below("ulimits")),
@@ -117,7 +119,7 @@ def _words(reader: Reader, key: str, context: LoadContext) -> tuple[str, ...]:
     elif reader.has(key) and not words:
         problem = "an empty value cannot clear what the image says; it has no effect"
     if problem:
-        context.notice(Notice(reader.mark(key), f"{reader.path}.{key}: {problem}"))
+        context.notice(reader.notice(key, problem))
     return words
 
 
@@ -154,9 +156,6 @@ def _port(mark: Mark, reader: Reader) -> Port:
 def _allowed(port: Reader) -> tuple[str, ...]:
     """Read ``x-allow``. A slip is an error, as it would leave the port open to all."""
     keys = port.node.entries if port.node else {}
-    for key in keys:
-        if key != "x-allow" and re.match(r"x-al+ow", key, re.IGNORECASE):
-            raise port.fail(key, "is not known, and would leave the port open: write x-allow")
     if "x-allow" not in keys:
         return ()
     items = items_at(port.node, "x-allow") or (keys["x-allow"].value,)
@@ -165,7 +164,8 @@ def _allowed(port: Reader) -> tuple[str, ...]:
         raise port.fail(
             "x-allow", "needs cluster, or networks such as 10.0.0.0/8, and no empty one"
         )
-    return tuple(dict.fromkeys(source for text in texts for source in text))
+    sources = (source for text in texts for source in text)
+    return tuple(dict.fromkeys(one.lower() if one.isalpha() else one for one in sources))
 
 
 def _published(mark: Mark, item: Reader, text: str) -> tuple[int, int]:
@@ -233,17 +233,13 @@ def _dependencies(reader: Reader) -> dict[str, Dependency]:
     }
 
 
-def _schedule(own: Reader) -> str:
-    text = own.string("schedule").strip()
-    if own.node and "schedule" in own.node.entries and not text:  # it would run at once instead
-        raise own.fail("schedule", 'is empty: write it like "0 3 * * *", or remove the key')
-    return text
-
-
-def _hooks(reader: Reader, key: str) -> tuple[Hook, ...]:
+def _hooks(reader: Reader, key: str, context: LoadContext) -> tuple[Hook, ...]:
     # An empty list would be left out of the request, and refused in the words of the API.
     return tuple(
-        item.read(Hook, command=item.words("command") or ("",)) for _, item in reader.maps(key)
+        item.read(
+            Hook, command=_words(item, "command", context) if item.words("command") else ("",)
+        )
+        for _, item in reader.maps(key)
     )
 
 

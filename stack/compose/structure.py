@@ -12,6 +12,7 @@ from collections.abc import Iterable
 
 from stack.compose.interpolation import Unfilled
 from stack.compose.keys import ROOT, Key
+from stack.compose.own_keys import extension_problem, near_key, usage
 from stack.compose.text_encoding import BLANKS, odd_blank
 from stack.compose.tree import (
     DATE,
@@ -115,8 +116,10 @@ def unknown_key(name: str, known: Iterable[str], row: Key | None = None) -> str:
         return odd_blank(f"unknown key {name!r}: it ends with", name[-1])
     if row is ROOT and " " in name:
         return "text that is no key, as a title or a prompt: remove the line, or add #"
-    near = _near_name(name, known, 0.85) or _place_below(name, row) or _near_name(name, known)
-    near = near or _place_below(name, row, _USUAL_CUTOFF)
+    near = _near_name(name, known, 0.85) or _place_below(name, row)
+    if not near and (own := near_key(name)):
+        return f"unknown key '{name}' (did you mean {usage(own)}?)"
+    near = near or _near_name(name, known) or _place_below(name, row, _USUAL_CUTOFF)
     hint = f" (did you mean '{near}'?)" if near else ""
     return f"unknown key '{name}'{hint}"
 
@@ -264,6 +267,8 @@ def _check_entries(node: Mapping, key: Key, path: str) -> None:
                 check_structure(entry.value, key.children[name], below)
             elif not (key.extensible and name.startswith("x-")):
                 raise fail(entry.key_mark, path, unknown_key(name, key.children, key))
+            elif problem := extension_problem(name, entry.value, key):
+                raise fail(entry.key_mark, below, problem)
         elif row is not None:
             if not name and (key.value == "text_map" or key.form == "hosts"):
                 raise fail(entry.key_mark, path, "empty name")

@@ -24,6 +24,7 @@ class Mark(msgspec.Struct, frozen=True, gc=False):
     file: str
     line: int = 0
     column: int = 0
+    has_anchor: bool = False  # the value here begins with &name
 
     def __str__(self) -> str:
         return f"{self.file}:{self.line}" if self.line else self.file

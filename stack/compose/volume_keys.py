@@ -4,13 +4,18 @@ from __future__ import annotations
 
 import contextlib
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 import msgspec
 
+from stack.compose.casts import FALSE
+from stack.compose.own_keys import POLICY_KEYS
+from stack.compose.quantities import duration_ns
 from stack.compose.reader import Reader
-from stack.compose.tree import Node, text_at, texts_at
+from stack.compose.shell_words import has_operators
+from stack.compose.tree import Node, Notice, text_at, texts_at
+from stack.compose.typed_forms import schedule_doubt, usual_duration
 from stack.engine_api.backup_policy import FORMER_KEYS, BackupPolicy, policy_in
 from stack.engine_api.well_known import SCRATCH, SHARED, VOLUME_LABEL
 
@@ -19,21 +24,23 @@ SAFE_RESTORE: Final = "use the recipe for PostgreSQL in docs/databases.md"
 _ROLES: Final = (SCRATCH, SHARED)
 _SAME: Final = "same_on_all_nodes"
 _DURATIONS: Final = "_s"
-_MEMBERS: Final = {name.removesuffix(_DURATIONS): name for name in BackupPolicy.__struct_fields__}
-_KEYS: Final = _MEMBERS | {former: _MEMBERS[key] for key, former in FORMER_KEYS.items()}
+_KEYS: Final = POLICY_KEYS | {former: POLICY_KEYS[key] for key, former in FORMER_KEYS.items()}
+_NEVER: Final = ("never", "none", *FALSE)
 
 
-def volume_keys(volume: Reader) -> tuple[str, BackupPolicy]:
-    """Return "scratch", "shared" or "", and the other keys' policy; `cluster.rules` judges it."""
-    reader = volume.below("x-stack")
+def volume_keys(volume: Reader, *others: str) -> tuple[str, BackupPolicy]:
+    """Return "scratch", "shared" or "", and the other keys' policy; `cluster.rules` judges it.
+
+    `others` are further keys of this ``x-stack``, which the caller reads.
+    """
+    reader = volume.below("x-stack").only(*others, *_ROLES, *_KEYS)
     given: dict[str, str] = {}  # the key of each member, as the user has spelled it
     for key in reader.node.entries if reader.node else ():
-        if key not in _ROLES and key not in _KEYS:
-            raise reader.fail(key, f"unknown; there are {', '.join((*_ROLES, *_MEMBERS))}")
-        if key in _KEYS and reader.has(key) and (first := given.setdefault(_KEYS[key], key)) != key:
+        if key in _KEYS and (first := given.setdefault(_KEYS[key], key)) != key:
             raise reader.fail(key, f"means the same as {first}: keep only one of them")
     policy = BackupPolicy(**{member: _value(reader, key) for member, key in given.items()})
-    if not policy.is_wanted and "backups" not in given and policy != BackupPolicy():
+    is_off = "backups" in given or ("offsite" in given and policy == BackupPolicy())
+    if given and not policy.is_wanted and not is_off:
         first = next(key for member, key in given.items() if member != "offsite")
         raise reader.fail(first, "has no effect without backups: add backups: 1, or offsite: true")
     roles = [role for role in _ROLES if reader.boolean(role)]
@@ -41,6 +48,20 @@ def volume_keys(volume: Reader) -> tuple[str, BackupPolicy]:
         problem = "keeps the data on one node, and scratch gives it up: keep only one of them"
         raise reader.fail(SHARED, problem)
     return "".join(roles), policy
+
+
+def volume_notices(volume: Reader) -> Iterator[Notice]:
+    """Yield warnings of keys that `volume_keys` accepts, but that are hardly meant so."""
+    reader = volume.below("x-stack")
+    if risk := restore_risk(reader.node):
+        yield reader.notice("restore", f"{risk}: {SAFE_RESTORE}", harmless=True)
+    for key in ("dump", "restore"):
+        if has_operators(reader.words(key)):
+            problem = "no shell runs this: write [bash, -o, pipefail, -c, '…'] if one should"
+            yield reader.notice(key, problem)
+    for key in ("verify_at", FORMER_KEYS["verify_at"]):
+        if doubt := schedule_doubt(reader.schedule(key)):
+            yield reader.notice(key, doubt, harmless=True)
 
 
 def restore_risk(keys: Node | None) -> str:
@@ -56,7 +77,7 @@ def keys_of_labels(labels: Mapping[str, str]) -> dict[str, Any]:
     keys: dict[str, Any] = {role: True for role in _ROLES if labels.get(VOLUME_LABEL) == role}
     with contextlib.suppress(msgspec.DecodeError):  # no backups are made of such a volume
         policy, usual = policy_in(labels), BackupPolicy()
-        for key, member in _MEMBERS.items():
+        for key, member in POLICY_KEYS.items():
             if (value := getattr(policy, member)) != getattr(usual, member):
                 keys[key] = f"{value}s" if member.endswith(_DURATIONS) else value
     return {key: list(one) if isinstance(one, tuple) else one for key, one in keys.items()}
@@ -75,12 +96,17 @@ def is_same_on_all_nodes(mount: Reader) -> bool:
 
 def _value(reader: Reader, key: str) -> Any:
     if _KEYS[key].endswith(_DURATIONS):
-        return (reader.duration(key) or 0) // 1_000_000_000
+        if _KEYS[key] == "failover_after_s" and reader.string(key).lower() in _NEVER:
+            return 0
+        time_ns = reader.parsed(key, lambda text: duration_ns(usual_duration(text)), 0)
+        return time_ns // 1_000_000_000 or min(time_ns, 1)  # 0 would turn failover off
+    if key == "keep_days" and re.fullmatch("[0-9]+d", days := usual_duration(reader.string(key))):
+        return int(days[:-1])
     match getattr(BackupPolicy(), _KEYS[key]):
         case bool():
             return reader.boolean(key)
         case str():
-            return reader.string(key)
+            return reader.schedule(key)
         case int():
             return reader.integer(key)
         case _:

@@ -211,7 +211,10 @@ class _TreeBuilder:
 
     def _mark(self, source: nodes.Node) -> Mark:
         start = source.start_mark
-        return Mark(self._file, start.line + 1, start.column + 1)
+        line = self._lines[start.line] if start.line < len(self._lines) else ""
+        return Mark(
+            self._file, start.line + 1, start.column + 1, line.startswith("&", start.column)
+        )
 
 
 def _is_merge_key(source: nodes.Node) -> bool:

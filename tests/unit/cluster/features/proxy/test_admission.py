@@ -62,7 +62,7 @@ def test_a_route_gets_one_spelling_and_the_only_port(shop: Shop, keys: str, rout
     ("keys", "words"),
     [
         ("x-stack: {http: a.test}, expose: [1, 2]", "has the ports 1, 2: write a.test:PORT"),
-        ("x-stack: {http: 'https://a.test'}", "is not NAME[:PORT][/PATH]"),
+        ("x-stack: {http: 'ftp://a.test'}", "is not NAME[:PORT][/PATH]"),
         ("x-stack: {http: [[a.test]]}", "is not NAME[:PORT][/PATH]"),
         ("x-stack: {http: {host: a.test}}", "unknown; there are name"),
         ("x-stack: {http: bücher.test}", "xn--"),
