@@ -15,8 +15,8 @@ METRICS_PORT = 9324
 
 
 @contextmanager
-def accepting_tokens(cluster: Cluster) -> Iterator[Path]:
-    """Serve on TCP as long as the context is open.
+def accepting_tokens(cluster: Cluster, *options: str) -> Iterator[Path]:
+    """Serve on TCP, with more options of stackd, as long as the context is open.
 
     Yields a directory with the authority's `ca.pem`, and a client's certificate in `client`.
     """
@@ -33,6 +33,7 @@ def accepting_tokens(cluster: Cluster) -> Iterator[Path]:
         *("--metrics", f"http://{address}:{METRICS_PORT}"),
         *("--tlscacert", str(server / "ca.pem"), "--tlscert", str(server / "cert.pem")),
         *("--tlskey", str(server / "key.pem")),
+        *options,
     )
     wait_for("the nodes to be ready", lambda: all(
         one["Status"]["State"] == "ready" for one in cluster.api("GET", "/nodes")
