@@ -56,6 +56,8 @@ def report_volumes(
     for name, home in homes_of(tx.state).items():
         if home.node_id == node.id and name in reported:
             homes[name] = replace(home, may_create=False, failover_error="")
+        elif home.hold is not None and home.hold.is_new:
+            continue  # a removal is that of an earlier attempt to fill it
         elif home.node_id == node.id and name in removed:
             _forget(tx.state, homes, name)
         elif name in reported and _has_come_back(tx.state, home, node):

@@ -190,7 +190,7 @@ class Deployment:
         """Whether nothing has to be sent; managers that prune need the list of surplus objects."""
         is_surplus = any(one.kind in _PRUNED_AT_ONCE for one in found.removals)
         is_same = all(step.action == "keep" for step in found.steps)
-        return is_same and not (is_surplus and self._managers_prune)
+        return is_same and not (is_surplus and self._managers_prune) and not found.observed.unfilled
 
     @property
     def _prunes(self) -> bool:
@@ -240,6 +240,8 @@ class Deployment:
     def _deploy(self, lease: StackLease, found: Comparison) -> Comparison:
         """Send the changes and wait for them; return the comparison that they were made from."""
         found = self._compare_with(adopt(self._client, self._wanted, found.observed))
+        if found.observed.unfilled:
+            self._fill_volumes(lease, found)
         seen = self._ended() if self._waiting is not None else frozenset()
         try:
             applied, found = self._apply(lease, found)
@@ -257,6 +259,17 @@ class Deployment:
                 self._accept_rollback(lease.token)
             raise
         return found
+
+    def _fill_volumes(self, lease: StackLease, found: Comparison) -> None:
+        """Copy large paths into their new volumes, once nothing refuses the deployment."""
+        from stack.deploy.first_fills import check_fills, send_fill  # few deployments need it
+
+        client, wanted, prune = self._client, self._described, self._prunes
+        steps = [*found.steps, *found.removals]
+        if refusals := try_steps(client, wanted, steps, prune=prune).refusals:
+            raise StackError("\n".join(refusals))
+        for one in check_fills(client, wanted, found.observed.unfilled, steps, prune=prune):
+            send_fill(client, one, lease.token, self._notify, self._poller)
 
     def _apply(self, lease: StackLease, found: Comparison) -> tuple[Applied, Comparison]:
         """Send the changes, in one step if the server can."""

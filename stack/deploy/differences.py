@@ -8,21 +8,25 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any
+from typing import Any, Literal
 
 import msgspec
 
-from stack.deploy.events import Action, Kind
+from stack.deploy.events import Action, Kind, shown_path
+from stack.deploy.file_versions import path_versions
 from stack.deploy.plan import ObservedStack, Step, comparable
 from stack.engine.payloads import Json, Task
+from stack.engine_api.project_files import TARGETS
 from stack.engine_api.redaction import HIDDEN, redacted, redacted_option
 from stack.engine_api.well_known import EXTENSION_LABEL
+from stack.translate.json_members import member_at
 
 _ENV = "TaskTemplate.ContainerSpec.Env"
 _FILES = {f"TaskTemplate.ContainerSpec.{kind}s": f"{kind}Name" for kind in ("Secret", "Config")}
 _PLACEMENT = "TaskTemplate.Placement"
 _EXTENSIONS = f"Labels.{EXTENSION_LABEL}"
 _OF_THE_TASK = (
+    ".",  # a path of the project
     "TaskTemplate",
     "EndpointSpec",
     f"{_EXTENSIONS}.container",
@@ -50,7 +54,7 @@ class ObjectChange(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     action: Action
-    kind: Kind
+    kind: Kind | Literal["volume"]
     name: str
     fields: tuple[FieldChange, ...] = ()
     restarts: tuple[str, ...] = ()
@@ -72,15 +76,22 @@ def changes_of(
     `prune` removals are shown as not carried out.
     """
     tasks = list(tasks)
-    names = observed.names
+    names, steps = observed.names, list(steps)
+    archives = [item["Spec"] for item in observed.secrets.values()]
+    archives += (step.request for step in steps if step.request and step.paths)
+    versions = {one["Name"]: path_versions(one) for one in archives}
+    for fill in observed.unfilled:
+        field = FieldChange(shown_path(fill.path), None, "copied into it once")
+        yield ObjectChange(action="create", kind="volume", name=fill.volume, fields=(field,))
     for step in steps:
-        if step.action == "keep":
+        if step.action == "keep" or step.paths:  # an archive shows at the services that mount it
             continue
         fields: tuple[FieldChange, ...] = ()
         because: tuple[str, ...] = ()
         if step.action == "update" and step.kind == "service":
-            before = _readable(step.current["Spec"], names)
-            fields = tuple(_fields(before, _readable(step.request, names)))
+            before, after = _readable(step.current["Spec"], names), _readable(step.request, names)
+            paths = tuple(_path_changes(before, after, versions))
+            fields = (*paths, *_fields(before, after))
             because = tuple(
                 dict.fromkeys(
                     field.path
@@ -110,6 +121,8 @@ def text_lines(change: ObjectChange) -> Iterator[str]:
     for field in change.fields:
         if field.path in _FILES and (lines := list(_file_lines(field))):
             yield from lines
+        elif field.path.startswith(".") and field.before == field.after:
+            yield f"    ~ {field.path}: its content has changed"
         elif field.before is None:
             yield f"    + {field.path}: {_shown(field.after)}"
         elif field.after is None:
@@ -141,6 +154,49 @@ def _file_lines(field: FieldChange) -> Iterator[str]:
             if not one.path.endswith("ID") or one.path.startswith("File."):
                 shown = f"{_shown(one.before)} -> {_shown(one.after)}"
                 yield f"    ~ {field.path}[{target}]{member}: {shown}"
+
+
+def _path_changes(
+    before: Json, after: Json, versions: Mapping[str, Mapping[str, str]]
+) -> Iterator[FieldChange]:
+    """Yield the changes of the project's paths in two readable specs, and take these out of them.
+
+    `versions` are the `path_versions` by the name of the archive.
+    """
+    old, new = _take_paths(before), _take_paths(after)
+    found = []
+    for path in sorted({*old, *new}):
+        (was, former), (now, archive) = (one.get(path, (None, "")) for one in (old, new))
+        if was != now:
+            found.append(FieldChange(shown_path(path), was, now))
+        contents = {versions.get(name, {}).get(path, name) for name in (former, archive)}
+        if was and now and len(contents) > 1:
+            found.append(FieldChange(shown_path(path), HIDDEN, HIDDEN))
+    if not found and old != new:  # the same files in another archive
+        found = [FieldChange(shown_path(p), HIDDEN, HIDDEN) for p in new if old[p] != new[p]]
+    yield from found
+
+
+def _take_paths(spec: Json) -> dict[str, tuple[str, str]]:
+    """Remove the project's paths from a spec; return how each is mounted, and its archive."""
+    container = member_at(spec, "TaskTemplate.ContainerSpec") or {}
+    secrets = container.pop("Secrets", ())
+    targets = [(one.get("File") or {}).get("Name", "") for one in secrets]
+    archives = {target: one["SecretName"] for target, one in zip(targets, secrets, strict=True)}
+    if rest := [s for s, at in zip(secrets, targets, strict=True) if not at.startswith(TARGETS)]:
+        container["Secrets"] = rest
+    document = (spec.get("Labels") or {}).get(EXTENSION_LABEL, {})
+    found: dict[str, tuple[str, str]] = {}
+    steps = (one.get("container", {}) for one in document.get("pre_start", ()))
+    for settings in (document.get("container", {}), *steps):
+        for one in (*settings.pop("project_files", ()), *settings.pop("volume_fills", ())):
+            part = f"{one['subpath']} " if one.get("subpath") else ""
+            how = f"in volume {one['volume']}" if "volume" in one else ""
+            how = how or f"{part}read-only at {one['target']}"
+            known, archive = found.get(one["path"], ("", ""))
+            archive = archives.get(one.get("archive", ""), archive)
+            found[one["path"]] = f"{known}, {how}".removeprefix(", "), archive
+    return found
 
 
 def _running(service: Step, tasks: Iterable[Task], node_names: Mapping[str, str]) -> Iterator[str]:

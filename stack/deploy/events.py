@@ -10,6 +10,8 @@ from typing import Literal
 
 import msgspec
 
+from stack.engine_api.wording import format_size, name_some
+
 Action = Literal["create", "update", "keep", "remove"]
 Kind = Literal["network", "secret", "config", "service"]
 Phase = Literal[
@@ -32,6 +34,22 @@ class ObjectEvent(Event, frozen=True, kw_only=True, tag="object"):
     kind: Kind
     name: str
     id: str = ""  # "" before it is created
+    paths: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET  # of a secret with project files
+
+
+class FillEvent(Event, frozen=True, kw_only=True, tag="fill"):
+    """A large path of the project is being copied into its new volume; at 100 it is there."""
+
+    volume: str
+    path: str
+    node: str
+    size_bytes: int
+    percent: int
+
+    @property
+    def is_milestone(self) -> bool:
+        """Whether it is one of the few that a log gets."""
+        return self.percent % 25 == 0
 
 
 class ScaleEvent(Event, frozen=True, kw_only=True, tag="scale"):
@@ -97,15 +115,33 @@ class EndEvent(Event, frozen=True, kw_only=True, tag="end"):
 
 
 AnyEvent = (
-    ObjectEvent | ScaleEvent | ServiceEvent | WarningEvent | AddressEvent | FailureEvent | EndEvent
+    ObjectEvent
+    | FillEvent
+    | ScaleEvent
+    | ServiceEvent
+    | WarningEvent
+    | AddressEvent
+    | FailureEvent
+    | EndEvent
 )
 
 _VERBS = {"create": "Creating", "update": "Updating", "remove": "Removing"}
 
 
-def line_of(event: ObjectEvent | ScaleEvent | ServiceEvent) -> str:
+def shown_path(path: str) -> str:
+    """Return a path of the project as a compose file writes it."""
+    return path if path.partition("/")[0] in {".", ".."} else f"./{path}"
+
+
+def line_of(event: ObjectEvent | FillEvent | ScaleEvent | ServiceEvent) -> str:
     """Return an event as one line of text."""
     match event:
+        case FillEvent():
+            what = f"{shown_path(event.path)} ({format_size(event.size_bytes)})"
+            return f"Copying {what} into volume {event.volume} on {event.node}: {event.percent}%"
+        case ObjectEvent(paths=tuple(paths)):
+            verb = "Removing the cluster's copy of" if event.action == "remove" else "Sending"
+            return f"{verb} {name_some(map(shown_path, paths), 3)}"
         case ObjectEvent(action="keep"):
             return f"{event.kind.capitalize()} {event.name} is unchanged (id: {event.id})"
         case ObjectEvent():

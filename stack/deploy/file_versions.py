@@ -10,17 +10,21 @@ from __future__ import annotations
 import base64
 import functools
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from typing import Any
 
 import msgspec
 
 from stack.engine.payloads import Json, Named, Service
 from stack.engine_api.content_digest import content_digest, versioned_name
-from stack.engine_api.well_known import CONTENT_LABEL, VERSION_LABEL
+from stack.engine_api.project_files import ARCHIVE_LABEL, pack, unpack
+from stack.engine_api.well_known import CONTENT_LABEL, NAMESPACE_LABEL, VERSION_LABEL
 from stack.translate.json_members import plain
 from stack.translate.stack_spec import StackSpec
 
 Files = Mapping[str, Named]
 """Secrets or configs of a cluster by name."""
+
+_PATHS_LABEL = "com.stackyard.path-digests"
 
 
 def digest_of(request: Json) -> str:
@@ -36,6 +40,20 @@ def digest_of(request: Json) -> str:
 
 
 _digest = functools.cache(content_digest)  # slow on purpose, and needed for each plan
+
+
+def archived_paths(spec: Mapping[str, Any]) -> tuple[str, ...]:
+    """The paths of the project that a secret holds; none unless it is an archive."""
+    try:
+        return msgspec.json.decode((spec.get("Labels") or {})[ARCHIVE_LABEL], type=tuple[str, ...])
+    except (KeyError, msgspec.DecodeError):
+        return ()
+
+
+def path_versions(spec: Mapping[str, Any]) -> dict[str, str]:
+    """For each path in an archive a text that differs when its content does."""
+    paths, digests = archived_paths(spec), (spec.get("Labels") or {}).get(_PATHS_LABEL, "").split()
+    return dict.fromkeys(paths, spec["Name"]) | dict(zip(paths, digests, strict=False))
 
 
 def is_version_of(item: Named, name: str) -> bool:
@@ -103,7 +121,20 @@ def _version(request: Json, files: Files) -> Json:
         name = base
     if name != base:
         labels[VERSION_LABEL] = base
+    if same:
+        known = files[name]["Spec"].get("Labels") or {}
+        labels |= {key: known[key] for key in (_PATHS_LABEL,) if key in known}
+    elif paths := archived_paths(request):
+        labels[_PATHS_LABEL] = _path_digests(request["Data"], labels[NAMESPACE_LABEL], paths)
     return {**request, "Name": name, "Labels": labels}
+
+
+@functools.cache
+def _path_digests(data: str, stack: str, paths: tuple[str, ...]) -> str:
+    """Return the start of a digest for each path of a new archive, by which `diff` names a file."""
+    entries = unpack(base64.b64decode(data))
+    parts = ((path, pack(one for one in entries if one.top == path)) for path in paths)
+    return " ".join(content_digest(part, f"{stack} {path}", "")[:8] for path, part in parts)
 
 
 def _has_content(item: Named, request: Json, digest: str) -> bool:

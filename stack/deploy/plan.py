@@ -13,12 +13,19 @@ from typing import Any
 import msgspec
 
 from stack.deploy.events import Action, Kind, ObjectEvent
-from stack.deploy.file_versions import base_of, is_version_of, rename_credential_spec, with_versions
+from stack.deploy.file_versions import (
+    archived_paths,
+    base_of,
+    is_version_of,
+    rename_credential_spec,
+    with_versions,
+)
 from stack.deploy.step_images import with_running_images
 from stack.engine.payloads import FileKind, Json, Named, Service
 from stack.engine_api.extensions import dependencies_of, routes_of
 from stack.engine_api.host_paths import may_hold_data, normal_path
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
+from stack.translate.first_fill import FirstFill
 from stack.translate.json_members import plain
 from stack.translate.object_names import full_image, pinned_image
 from stack.translate.stack_spec import StackSpec
@@ -35,6 +42,7 @@ class ObservedStack(msgspec.Struct, frozen=True):
     given_up: frozenset[str] = frozenset()  # IDs of services whose last attempt failed
     unchangeable: tuple[str, ...] = ()  # a sentence for each setting that cannot follow the file
     other_volumes: tuple[str, ...] = ()  # the same for volumes; the server may refuse those
+    unfilled: tuple[FirstFill, ...] = ()  # first fills whose volumes the cluster seems to lack
 
     @property
     def names(self) -> dict[str, str]:
@@ -64,7 +72,16 @@ class Step(msgspec.Struct, frozen=True):
     @property
     def event(self) -> ObjectEvent:
         """The event that says that the step begins."""
-        return ObjectEvent(action=self.action, kind=self.kind, name=self.name, id=self.object_id)
+        paths = self.paths or msgspec.UNSET
+        return ObjectEvent(
+            action=self.action, kind=self.kind, name=self.name, id=self.object_id, paths=paths
+        )
+
+    @property
+    def paths(self) -> tuple[str, ...]:
+        """The paths of the project in it, if it is a secret with an archive."""
+        spec = self.request or self.current.get("Spec") or {}
+        return archived_paths(spec) if self.kind == "secret" else ()
 
 
 def make_plan(wanted: StackSpec, observed: ObservedStack, *, prune: bool) -> list[Step]:
@@ -101,6 +118,7 @@ def _removals(wanted: StackSpec, observed: ObservedStack) -> Iterator[Step]:
         bases = {*map(base_of, requests), *external}
         for name, item in sorted(files.items()):
             is_own = (item["Spec"].get("Labels") or {}).get(NAMESPACE_LABEL) == wanted.name
+            is_own &= not archived_paths(item["Spec"])  # the cluster removes those by itself
             if is_own and not any(is_version_of(item, base) for base in bases):
                 yield Step("remove", kind, name, current=item)
     networks = {request["Name"] for request in wanted.networks}

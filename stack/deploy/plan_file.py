@@ -19,6 +19,10 @@ from stack.errors import StackError, UsageError
 from stack.translate.stack_spec import StackSpec
 
 _FORMAT: Final = 1
+_DESCRIBING: Final = (
+    *("name", "services", "disabled", "notes", "networks", "secrets", "configs"),
+    *("external_networks", "external_secrets", "external_configs"),
+)
 
 
 class Base(msgspec.Struct, frozen=True):
@@ -91,7 +95,8 @@ def check_plan(plan: PlanFile, wanted: StackSpec, observed: ObservedStack) -> No
     if plan.target != _digest(wanted, plan.salt):
         raise StackHasMoved(
             "the compose files, or variables in them, say something else than when the plan was "
-            "made, or registries or builds give other digests for the images: create a new plan"
+            "made, a mounted file has changed, or registries or builds give other digests for the "
+            "images: create a new plan"
         )
     moved = list(_differences(plan.base, base_of(observed)))
     if moved:
@@ -127,7 +132,8 @@ def _differences(before: Base, after: Base) -> Iterator[str]:
 def _digest(wanted: StackSpec, salt: str) -> str:
     notes = tuple(note.partition(": ")[2] for note in wanted.notes)  # without file and line
     described = msgspec.to_builtins(msgspec.structs.replace(wanted, notes=notes, tree=None))
-    del described["built_images"]  # the digests count, no matter who built them
-    del described["former"], described["tree"]  # they name paths, and plans travel
+    # The digests of images count, no matter who built them. Other members name paths of this
+    # machine, and plans travel; the data of a first fill is no part of a plan.
+    described = {name: described[name] for name in _DESCRIBING}
     text = json.dumps(described, sort_keys=True).encode()
     return hashlib.scrypt(text, salt=salt.encode(), n=16384, r=8, p=1, dklen=16).hex()

@@ -22,6 +22,7 @@ from stack.deploy.progress import is_given_up
 from stack.engine.client import EngineClient
 from stack.engine.payloads import FileKind, Json, Named, Service, Task
 from stack.engine_api.backup_policy import BACKUPS_LABEL, KEEP_LABEL
+from stack.engine_api.volume_archive import BEING_FILLED, FIRST_FILL_LABEL
 from stack.engine_api.well_known import CONTENT_LABEL, taken_by_local_network
 from stack.errors import EngineError, NotConverged, NotFound, StackError
 from stack.translate.object_names import is_predefined, stack_label
@@ -103,7 +104,22 @@ def read_stack(
             *other_modes(wanted.services, services),
         ),
         other_volumes=(*other_volumes(wanted.services, volumes), *moved),
+        unfilled=tuple(
+            fill
+            for fill in wanted.first_fills
+            if not any(_has_data(one) for one in volumes if one["Name"] == fill.volume)
+        ),
     )
+
+
+def _has_data(volume: Json) -> bool:
+    """Whether a listed volume is more than an old copy, a chosen node, or an unfinished fill."""
+    if volume.get("Hold") == BEING_FILLED or volume["Use"] == "copy":
+        return False
+    if "Labels" not in volume:  # its node does not report it
+        return bool(volume["IsMissing"] or volume.get("NodeState"))
+    is_home = volume["Use"] == "data" or "IsHome" in volume
+    return is_home or FIRST_FILL_LABEL not in volume["Labels"]
 
 
 @contextlib.contextmanager
@@ -119,6 +135,8 @@ def _noting(unusable: list[_Unusable], kind: str, name: str) -> Iterator[None]:
 
 def _volumes(client: EngineClient, wanted: StackSpec) -> list[Json]:
     """Return the volumes of all nodes, if the stack has any and the server knows them."""
+    if wanted.first_fills:  # it would be a guess that their volumes are missing
+        return list(client.volumes()["Volumes"])
     if any(volume_mounts(wanted.services)):
         with contextlib.suppress(EngineError):
             return list(client.volumes()["Volumes"])

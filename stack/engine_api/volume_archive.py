@@ -16,6 +16,10 @@ NO_CHECKSUM: Final = (
     "the data is incomplete, or not from `stack volume save`: its checksum is missing. "
     "Load a tar archive of another program with --plain"
 )
+FIRST_FILL_LABEL: Final = "com.stackyard.first-fill"
+"""On a volume that a deployment has made for a large path of its project."""
+BEING_FILLED: Final = "is being filled"
+"""The reason for which such a volume is held until all its files have arrived."""
 _TRAILER_START: Final = b"stackyard volume 1 sha256 "
 _TRAILER: Final = re.compile(rb"stackyard volume 1 sha256 ([0-9a-f]{64}) bytes (\d+)\n\0*")
 

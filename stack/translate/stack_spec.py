@@ -10,6 +10,7 @@ import msgspec
 from stack.compose.tree import Mapping as Tree
 from stack.compose.types import Compose, DeclaredObject, FormerReading
 from stack.engine.payloads import Json
+from stack.translate.first_fill import FirstFill
 from stack.translate.networks import link_aliases, network_request
 from stack.translate.object_names import full_name, is_predefined, scoped
 from stack.translate.preparation import prepared
@@ -33,6 +34,7 @@ class StackSpec(msgspec.Struct, frozen=True):
     notes: tuple[str, ...] = ()  # values that are not applied as they stand
     built_images: tuple[str, ...] = ()  # as in `Compose`
     disabled: tuple[str, ...] = ()  # full names of the services whose profiles are not enabled
+    first_fills: tuple[FirstFill, ...] = ()
     former: FormerReading | None = None
     tree: Tree | None = None  # the merged files, where errors are to name lines
 

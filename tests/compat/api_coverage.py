@@ -297,6 +297,7 @@ OWN_OPERATIONS: dict[str, str] = {
     "POST /stackyard/volumes/{name}/prove": "e2e/test_restore_tests.py::test_a_database_is_verified_on_a_clone_and_a_damaged_file_turns_it_red",
     "POST /stackyard/volumes/{name}/recover": _RECOVERY,
     "GET /stackyard/volumes/{name}/archive": _VOLUME_DATA,
+    "POST /stackyard/volumes/{name}/fill": "unit/cluster/features/volumes/test_first_fills.py::test_the_route_needs_the_lease_and_no_deploy_token_may_use_it",
     "POST /stackyard/volumes/{name}/load": _VOLUME_DATA,
     "GET /stackyard/volume-jobs/{id}": _VOLUME_DATA,
     "POST /stackyard/volume-jobs/{id}/data": _VOLUME_DATA,

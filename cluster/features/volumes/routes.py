@@ -12,13 +12,16 @@ from aiohttp import web
 
 from cluster.api.context import RequestContext
 from cluster.api.error_response import empty_response, json_response
+from cluster.api.payloads.stacks import decode_deployment
 from cluster.api.query import lenient_flag, read_number
 from cluster.api.request import ApiRequest
 from cluster.api.routing import NOT_AUDITED, Routes
+from cluster.commands.leases import check_lease
 from cluster.commands.lookup import find_node
 from cluster.commands.name_owners import OtherStacks
 from cluster.errors import ClusterError, FailedPrecondition, InvalidArgument, NotFound, Unavailable
 from cluster.features.volumes.convert import Sizes, paths_json, volumes_json
+from cluster.features.volumes.first_fills import FirstFill
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.paths import forget_path, use_path
 from cluster.locality.homes import forget_home, homes_of, load_target, use_volume
@@ -194,6 +197,32 @@ async def load_volume(api: RequestContext, request: ApiRequest) -> web.StreamRes
     job_id = api.node.leading_part(VolumeControl).load(name, node)
     await record(api, name, "updated", node)
     return json_response({"ID": job_id}, status=201)
+
+
+@ROUTES.add(
+    "POST",
+    "/stackyard/volumes/{name}/fill",
+    audit=lambda query: NOT_AUDITED if lenient_flag(query, "try") else "volume load",
+)
+async def fill_volume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Begin to load a new volume of ``size`` bytes, on a node that suits a ``stack``.
+
+    The body is the deployment that is to follow. The response is empty if the volume exists, and
+    with ``try`` it only names the node.
+    """
+    store, query, now = api.store, request.query, api.clock.now()
+    wanted = decode_deployment(await request.body(), request.version)
+    stack, is_trial = query.get("stack", ""), lenient_flag(query, "try")
+    if not is_trial:
+        check_lease(Transaction(store.view(), now), stack, wanted.lease)
+    size = read_number("size", query.get("size", "0"), "a number of bytes")
+    fill = FirstFill(request.parameter("name"), size, stack, wanted, now)
+    begun = await api.node.leading_part(VolumeControl).first_fill(fill, is_trial=is_trial)
+    if begun is None:
+        return json_response({})
+    if not is_trial:
+        await record(api, fill.volume, "created", begun[1])
+    return json_response({"ID": begun[0], "Node": begun[1].shown_name})
 
 
 @ROUTES.add("POST", "/stackyard/volume-jobs/{id}/data", audit=NOT_AUDITED)

@@ -22,6 +22,7 @@ from stack.deploy.events import (
     AnyEvent,
     EndEvent,
     FailureEvent,
+    FillEvent,
     ObjectEvent,
     Phase,
     Result,
@@ -99,6 +100,9 @@ class Lines(Output):
                     say(line)
             case ObjectEvent() | ScaleEvent():
                 say(line_of(event))
+            case FillEvent():
+                if event.is_milestone:
+                    say(line_of(event))
             case AddressEvent():
                 say(f"{event.service}: {event.url} ({event.target})")
             case WarningEvent():
@@ -127,6 +131,9 @@ class LiveView(Output):
             case ServiceEvent():
                 self._services[event.name] = event, self._now()
                 self._draw()
+            case FillEvent() if event.percent < 100:  # before any service has a line
+                say(shortened(terminal.one_line(line_of(event)), max(terminal.size()[0] - 1, 20)))
+                self._drawn, self._drawn_at = 1, math.inf
             case AddressEvent() | FailureEvent() | EndEvent():
                 self._draw(is_last=True)
                 self._drawn = 0  # so that it is not erased
@@ -198,6 +205,8 @@ class JsonLines(Output):
 
     def show(self, event: AnyEvent) -> None:
         """Print an event with its timestamp."""
+        if isinstance(event, FillEvent) and not event.is_milestone:
+            return
         moment = datetime.fromtimestamp(now_s(), UTC).isoformat(timespec="milliseconds")
         document = {"time": moment, **msgspec.to_builtins(event)}
         say(json.dumps(document, ensure_ascii=False))

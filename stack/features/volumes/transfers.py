@@ -7,7 +7,7 @@ import itertools
 import math
 import os
 import sys
-from collections.abc import Generator, Iterable, Iterator
+from collections.abc import Generator, Iterator
 from io import BufferedReader
 from pathlib import Path
 from shlex import quote
@@ -223,6 +223,7 @@ def load(
     Nothing changes until all data has arrived and its checksum is right. Then the services that use
     the volume stop for a moment.
     """
+    from stack.deploy.volume_upload import send_archive
     from stack.features.volumes.archives import plain_chunks, saved_chunks
 
     if source is None and sys.stdin.isatty():
@@ -235,25 +236,7 @@ def load(
             if source is not None:
                 confirm(f"Replace all data in volume {name}?", yes=yes)
             job_id = client.start_volume_job(name, "load", node)
-            _send(client, job_id, itertools.chain([first], chunks))
+            send_archive(client, job_id, itertools.chain([first], chunks))
         except DamagedArchive as error:
             raise StackError(f"volume {name} was not loaded: {error}") from None
     follow_job(client, name, job_id)
-
-
-def _send(client: EngineClient, job_id: str, chunks: Iterable[bytes]) -> None:
-    """Send an archive; if reading it fails, the job ends too, and drops what it has got."""
-    offset = 0
-    try:
-        try:
-            for data in chunks:
-                client.send_volume_data(job_id, offset, data, is_end=False)
-                offset += len(data)
-        except (ValueError, OSError, KeyboardInterrupt):
-            with contextlib.suppress(StackError):
-                client.send_volume_data(job_id, offset + 1, b"", is_end=True)  # a gap fails it
-            raise
-        client.send_volume_data(job_id, offset, b"", is_end=True)
-    except Unavailable:  # the job knows why
-        if not client.volume_job(job_id)["Error"]:
-            raise

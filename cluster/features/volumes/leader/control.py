@@ -7,6 +7,7 @@ end with the term: `transfers` says what that means for the data.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from functools import partial
 from typing import Any, Final
@@ -16,9 +17,10 @@ from msgspec.structs import replace
 from cluster.clock import Clock
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, NotLeader, Unavailable
+from cluster.features.volumes.first_fills import FirstFill, plan_first_fill, unfinished_on
 from cluster.features.volumes.leader.pipes import Write
 from cluster.features.volumes.leader.transfers import Report, VolumeTransfers
-from cluster.features.volumes.rules import companions
+from cluster.features.volumes.rules import companions, lack_of_room
 from cluster.features.volumes.steps import GetSizes, Remove
 from cluster.locality.homes import check_free, forget_home, release_all
 from cluster.log import log
@@ -139,6 +141,42 @@ class VolumeControl:
         job.data = data
         return job.id
 
+    async def first_fill(self, fill: FirstFill, *, is_trial: bool) -> tuple[str, Node] | None:
+        """Begin to make a volume of a client's archive; return the job and the node.
+
+        The caller holds the stack's lease, so an earlier job for the volume has lost its client.
+        A trial changes nothing and has no job. Returns None if the cluster has the volume.
+
+        Raises:
+            ClusterError: no node can take it, or one that is away may have it.
+        """
+        name, measure = fill.volume, self.transfers.measure
+        left = unfinished_on(self._store.view(), name) or []
+        if any([(await measure(one, (name,))).sizes.get(name) for one in left]):
+            return None
+        for job in [] if is_trial else list(self._jobs.values()):
+            if job.purpose == f"fill {name}" and job.data is not None and job.task is not None:
+                job.data.end(Unavailable("another deployment has taken over"))
+                await asyncio.wait({job.task})
+        if unfinished_on(self._store.view(), name) is None:
+            return None
+        nodes, labels, refusals = plan_first_fill(self._store.view(), fill, self._new_id)
+        for node in nodes:
+            if refusal := lack_of_room(fill.size_bytes, await measure(node, ())):
+                refusals.append(f"{node.shown_name}: {refusal}")
+                continue
+            if is_trial:
+                return "", node
+            for one in left:
+                with contextlib.suppress(FailedPrecondition):  # its node has removed it
+                    await self.remove(name, one)
+            data: BoundedStream[bytes] = BoundedStream(MAX_CHUNKS)
+            work = partial(self.transfers.load_new, name, labels, node, data)
+            job = self._start((name,), f"fill {name}", work)
+            job.data = data
+            return job.id, node
+        raise FailedPrecondition(f"no node suits volume {name} ({'; '.join(refusals[:5])})")
+
     async def write(self, job_id: str, offset: int, data: bytes, *, is_end: bool) -> None:
         """Pass data to a job that loads a volume; what has arrived before is ignored."""
         job = self._find(job_id)
@@ -165,13 +203,13 @@ class VolumeControl:
         group = self.leading()
         for other in self._jobs.values():  # two transfers would write to the same files
             if not other.state.is_done and (both := set(names).intersection(other.volumes)):
-                if purpose and other.purpose == purpose and names[0] in both:
+                if purpose and other.purpose == purpose and names[0] in both and not other.data:
                     return other
                 raise FailedPrecondition(
                     f"volume {min(both)} is being copied: wait until that has ended"
                 )
         job = self._add(_Job(self._new_id(), names, purpose))
-        group.create_task(_carry_out(job, work), name="volume job")
+        job.task = group.create_task(_carry_out(job, work), name="volume job")
         return job
 
     def _add(self, job: _Job) -> _Job:
@@ -199,6 +237,7 @@ class _Job:
         self.purpose = purpose  # jobs with the same one are the same; "" for none
         self.data: BoundedStream[bytes] | None = None  # the archive of a client, if it sends one
         self.received = 0  # bytes of that
+        self.task: asyncio.Task[None] | None = None
         self.state = VolumeJob()
 
     def report(self, text: str) -> None:

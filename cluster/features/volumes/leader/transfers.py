@@ -21,6 +21,7 @@ from cluster.clock import Clock
 from cluster.dispatcher.node_requests import NodeRequests, time_limit
 from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, NotLeader, Unavailable
 from cluster.features.volumes import steps
+from cluster.features.volumes.first_fills import begin_first_fill
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S, Write, pass_on, pipe, relay
 from cluster.features.volumes.rules import (
     Move,
@@ -161,7 +162,7 @@ class VolumeTransfers:
                 self._check_hold(names, node)
             if is_mirrored:
                 otherwise = f"the containers are {options.when} until all is read"
-                check_mirror(node, await self._measure(node, names), otherwise)
+                check_mirror(node, await self.measure(node, names), otherwise)
                 for name in names:
                     mirror = steps.KeepMirror(volume=name, transfer_id=transfer_id)
                     await stack.enter_async_context(self._requests.begun(node, mirror))
@@ -196,16 +197,43 @@ class VolumeTransfers:
         Raises:
             ClusterError: the volume is as it was.
         """
-
-        async def fill(target: steps.TransferStep) -> None:
-            report("receiving")
-            step = steps.ReceiveArchive(volume=name, transfer_id=target.transfer_id)
-            async with time_limit(node, TRANSFER_TIMEOUT_S), self._requests.open(node, step) as to:
-                await relay(data, to, CLIENT_TIMEOUT_S)
-                await to.result()
-
-        await self.replace({name: {}}, node, fill, report)
+        await self.replace({name: {}}, node, partial(self._receive, node, data, report), report)
         report("loaded")
+
+    async def load_new(
+        self, name: str, labels: Labels, node: Node, data: AsyncIterator[bytes], report: Report
+    ) -> None:
+        """Make a volume of an archive. It is held all the while, so no task finds it empty.
+
+        Raises:
+            ClusterError: the volume has no home, and no files unless it has all.
+        """
+        transfer_id = self._new_id()
+        create = steps.Create(volume=name, transfer_id=transfer_id, labels=labels)
+        # as at the end of a move, the node refuses if the volume has files
+        place = steps.Place(volume=name, transfer_id=transfer_id, is_move=True)
+        try:
+            await self._store.update(lambda tx: begin_first_fill(tx, name, node, transfer_id))
+            async with self._requests.begun(node, create):
+                await self._receive(node, data, report, create)
+                await self._carry_out(node, place)
+                deadline_s = self._clock.monotonic_s() + REGISTERING_S
+                while self._clock.monotonic_s() < deadline_s and node.id not in VolumePlaces(  # noqa: ASYNC110
+                    self._store.view(), self._clock.now()
+                ).reported_on(name):
+                    await asyncio.sleep(_POLL_S)  # or its first task would be told it is missing
+                await self._store.update(lambda tx: _settle(tx, [name], transfer_id, node))
+        finally:
+            await self._release([name], transfer_id)
+
+    async def _receive(
+        self, node: Node, data: AsyncIterator[bytes], report: Report, target: steps.TransferStep
+    ) -> None:
+        report("receiving")
+        step = steps.ReceiveArchive(volume=target.volume, transfer_id=target.transfer_id)
+        async with time_limit(node, TRANSFER_TIMEOUT_S), self._requests.open(node, step) as to:
+            await relay(data, to, CLIENT_TIMEOUT_S)
+            await to.result()
 
     async def replace(
         self,
@@ -267,7 +295,7 @@ class VolumeTransfers:
         ):
             await asyncio.sleep(_POLL_S)
         moves, refusals = plan_moves(self._store.view(), name, target, self._clock.now())
-        measure = partial(self._measure, is_move=True)
+        measure = partial(self.measure, is_move=True)
         known: dict[tuple[str, ...], Measures] = {}
         for move in moves:
             if not move.parts:
@@ -365,9 +393,10 @@ class VolumeTransfers:
 
     # -- parts of all transfers --------------------------------------------------------------
 
-    async def _measure(
+    async def measure(
         self, node: Node, names: tuple[str, ...], *, is_move: bool = False
     ) -> Measures:
+        """Return the sizes of those volumes that a node has, and the room on its disk."""
         step = steps.Measure(volumes=names, is_move=is_move)
         return await self._requests.ask(node, step, Measures, timeout_s=TRANSFER_TIMEOUT_S)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import shutil
 from collections.abc import AsyncIterator, Callable, Collection
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -16,6 +17,7 @@ from msgspec.structs import replace
 from cluster.agent.node_lines import NodeLines
 from cluster.clock import SystemClock
 from cluster.dispatcher.node_requests import NodeRequests
+from cluster.errors import NotFound
 from cluster.features.backups.node.steps import BackupSteps
 from cluster.features.volumes.node.steps import VolumeSteps
 from cluster.model.ids import NodeId
@@ -53,6 +55,11 @@ class FakeEngine:
 
     async def create_volume(self, name: str, labels: object) -> None:
         (self.root / name / "_data").mkdir(parents=True, exist_ok=True)
+
+    async def remove_volume(self, name: str) -> None:
+        if not (self.root / name).exists():
+            raise NotFound(f"no such volume: {name}")
+        shutil.rmtree(self.root / name, ignore_errors=True)
 
     async def list_volumes(self) -> list[dict[str, Any]]:
         return [await self.volume(one.name) for one in self.root.iterdir()]

@@ -1,0 +1,152 @@
+"""Decides whether and where a deployment fills a new volume with a large path of its project.
+
+The volume is made before its services. So the deployment is tried on a transaction that is thrown
+away, and `rules` judges the nodes for its tasks as it does for a move.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from cluster.commands.leases import held_lease
+from cluster.commands.stacks import Deployment, deploy_stack
+from cluster.errors import RUN_AGAIN, FailedPrecondition, InvalidArgument, Unavailable
+from cluster.features.volumes.rules import why_not_on
+from cluster.locality.homes import check_homes, forget_home, hold_volume, homes_of, release_volume
+from cluster.locality.places import VolumePlaces
+from cluster.locality.storage import Storage, storage_map, uses_of
+from cluster.locality.task_places import TaskPlaces
+from cluster.model.endpoint import NetworkAttachment
+from cluster.model.ids import NetworkId, NewId
+from cluster.model.node import Node
+from cluster.model.service import Service
+from cluster.model.spec_struct import Labels
+from cluster.model.task import Task
+from cluster.model.task_state import TaskState
+from cluster.model.units import Timestamp
+from cluster.model.volume import VolumeHold
+from cluster.orchestrator.slot_reconciler import new_task
+from cluster.store.state import ClusterState, carried_key
+from cluster.store.transaction import Transaction
+from stack.engine_api.volume_archive import BEING_FILLED, FIRST_FILL_LABEL
+
+
+class FirstFill(NamedTuple):
+    """A volume to be filled, and the deployment of a stack that is to follow."""
+
+    volume: str
+    size_bytes: int
+    stack: str
+    deployment: Deployment
+    now: Timestamp
+
+
+def unfinished_on(state: ClusterState, name: str) -> list[Node] | None:
+    """Return the nodes where a fill that has not ended made a volume; None if the volume exists.
+
+    Raises:
+        FailedPrecondition: it is unclear whether the volume exists.
+    """
+    home = homes_of(state).get(name)
+    is_filling = home is not None and home.hold is not None and home.hold.reason == BEING_FILLED
+    if home is not None and not home.may_create and not is_filling:
+        return None
+    if VolumePlaces(state, Timestamp(0)).nodes_in_use(name):  # a task is about to make it
+        return None
+    having = [(node, one) for node in state.nodes for one in node.volumes or () if one.name == name]
+    for node, volume in having:
+        there = node.shown_name
+        if home is not None and node.id in home.former_nodes:
+            raise FailedPrecondition(
+                f"{there} has an old copy of volume {name}: take it with `stack volume use {name}"
+                f" {there}`, or remove it with `stack volume rm --node {there} {name}`"
+            )
+        if FIRST_FILL_LABEL not in volume.labels:
+            return None
+    away = [node for node, _ in having]
+    away += filter(None, [state.node(home.node_id)] if home is not None else ())
+    for node in (one for one in away if one.status.state != "ready"):
+        raise FailedPrecondition(
+            f"{node.shown_name} may have volume {name}, and is {node.status.state}: deploy when it"
+            " is back, or has been removed from the cluster"
+        )
+    return [node for node, _ in having]
+
+
+def plan_first_fill(
+    state: ClusterState, fill: FirstFill, new_id: NewId
+) -> tuple[list[Node], Labels, list[str]]:
+    """Return the nodes for a new volume, the best first, its labels, and why no other nodes.
+
+    Raises:
+        ClusterError: the deployment is refused, or its services cannot use one volume on one node.
+    """
+    check_homes(state)
+    name, tx = fill.volume, Transaction(state, fill.now)
+    if (home := homes_of(state).get(name)) is not None and home.hold is not None:
+        release_volume(tx, name, home.hold.id)
+    for node in unfinished_on(state, name) or ():
+        forget_home(tx, name, node.id)
+    lease = held_lease(state.stack_by_name(fill.stack), fill.now)
+    wanted = replace(fill.deployment, lease=lease.token if lease else "")
+    deploy_stack(tx, fill.stack, wanted, new_id)
+    storage = Storage("volume", name)
+    uses = [
+        (one, use) for one in tx.state.services for use in uses_of(one) if use.storage == storage
+    ]
+    if not uses:
+        raise InvalidArgument(f"no service of the deployment keeps its data in volume {name}")
+    for service in (one for one, use in uses if not use.is_binding):
+        raise FailedPrecondition(
+            f"service {service.spec.name} needs a volume {name} on each of its nodes, and a large"
+            " path is sent to one node only: mount it with `:ro`, or run one replica"
+        )
+    group = storage_map(tx.state).group_of(storage)
+    tasks = {one.id: _renew_tasks(tx, one, new_id) for one in group.services}
+    place = TaskPlaces(tx.state, fill.now).place_of(tasks[uses[0][0].id])
+    if place.refusal:
+        raise FailedPrecondition(place.refusal)
+    nodes = [one for one in state.nodes if not place.nodes or one.id in place.nodes]
+    nodes.sort(key=lambda one: (state.tasks.count("load", carried_key(one.id)), one.id))
+    reasons = [(one, why_not_on(tx.state, one, [name])) for one in nodes]
+    refusals = [place.reason, *(f"{one.shown_name}: {why}" for one, why in reasons if why)]
+    options = uses[0][1].mount.volume_options
+    labels = {**((options and options.labels) or {}), FIRST_FILL_LABEL: ""}
+    return [one for one, why in reasons if not why], labels, list(filter(None, refusals))
+
+
+def begin_first_fill(tx: Transaction, name: str, node: Node, transfer_id: str) -> None:
+    """Hold a volume that has no data; it has no home afterwards unless the fill succeeds.
+
+    Raises:
+        Unavailable: a task has begun with the volume since the node was chosen.
+    """
+    home = homes_of(tx.state).get(name)
+    if unfinished_on(tx.state, name) is None:
+        raise Unavailable(f"volume {name} was made meanwhile", RUN_AGAIN)
+    if home is not None and home.hold is None:
+        forget_home(tx, name, home.node_id)
+    hold_volume(tx, name, node, VolumeHold(id=transfer_id, reason=BEING_FILLED))
+
+
+def _renew_tasks(tx: Transaction, service: Service, new_id: NewId) -> Task:
+    """Replace the tasks of a service by those that it is to get, and return one of them."""
+    for task in tx.state.tasks_of_service(service.id):
+        tx.delete(task)
+    targets = (NetworkId(one.target) for one in service.spec.task_template.networks)
+    known = filter(None, map(tx.state.network, targets))
+    networks = [NetworkAttachment(network_id=one.id, address="") for one in known]
+    for slot in range(1, max(1, service.spec.replicas) + 1):
+        task = new_task(
+            service,
+            slot,
+            new_id(),
+            desired_state=TaskState.RUNNING,
+            start_after=Timestamp(0),
+            restarts=0,
+            now=tx.now,
+        )
+        tx.create(replace(task, networks=tuple(networks)))
+    return task

@@ -1,0 +1,152 @@
+"""Sends the large paths of a project into their new volumes, before the services are created.
+
+The leader chooses the node, and has the last word on whether a volume exists. `volume_upload` reads
+the files. A volume has all of them or none, so a deployment that ended early is simply run again.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterator, Sequence
+from itertools import islice
+from pathlib import Path
+from shlex import quote
+from typing import Final, NamedTuple
+
+from stack.deploy.apply import deployment_request, named_services
+from stack.deploy.events import FillEvent, shown_path
+from stack.deploy.plan import Step, services_to_remove_first
+from stack.deploy.poller import INTERVAL_S, Poller
+from stack.deploy.volume_upload import (
+    FileChanged,
+    LocalFile,
+    archive_chunks,
+    local_files,
+    send_archive,
+)
+from stack.engine.client import EngineClient
+from stack.engine.payloads import Json
+from stack.engine_api.wording import format_size
+from stack.errors import ComposeError, EngineError, StackError
+from stack.translate.first_fill import FirstFill
+from stack.translate.stack_spec import StackSpec
+
+MOST_BYTES: Final = 20 * 10**9
+MOST_FILES: Final = 500_000
+_FORBIDDEN: Final = 403
+
+
+class ReadyFill(NamedTuple):
+    """A first fill that nothing has refused, with its files and the request that begins it."""
+
+    fill: FirstFill
+    files: list[LocalFile]
+    query: Json
+    body: Json
+
+
+def check_fills(
+    client: EngineClient,
+    wanted: StackSpec,
+    fills: Sequence[FirstFill],
+    steps: Sequence[Step],
+    *,
+    prune: bool,
+) -> list[ReadyFill]:
+    """Read the paths and ask the leader, without changing anything; `steps` include removals.
+
+    Raises:
+        StackError: a path cannot be sent; the message has its place and the way out.
+    """
+    first = services_to_remove_first(steps, (one for one in steps if one.action == "remove"))
+    changes = (one for one in steps if one.action != "remove")
+    body = deployment_request(changes, {}) | named_services(wanted, prune=prune)
+    body["Remove"] = sorted(first)
+    ready = []
+    for fill in fills:
+        with _explained(fill):
+            files = list(islice(local_files(fill.source), MOST_FILES + 1))
+            size = sum(one.size_bytes for one in files)
+            if len(files) > MOST_FILES or size > MOST_BYTES:
+                raise ComposeError(
+                    f"{fill.place}: {shown_path(fill.path)} has more than a deployment sends"
+                    f" ({format_size(MOST_BYTES)} or {MOST_FILES} files): {_by_hand(fill)}"
+                )
+            query = {"stack": wanted.name, "size": size}
+            if client.request("POST", _route(fill), {**query, "try": 1}, body):
+                ready.append(ReadyFill(fill, files, query, body))
+    return ready
+
+
+def send_fill(
+    client: EngineClient,
+    ready: ReadyFill,
+    lease_token: str,
+    notify: Callable[[FillEvent], None],
+    poller: Poller,
+) -> None:
+    """Make a volume and fill it, unless it has come to exist; `poller` renews the lease.
+
+    Raises:
+        StackError: there is no such volume afterwards.
+    """
+    fill, size = ready.fill, ready.query["size"]
+    with _explained(fill):
+        job = client.request("POST", _route(fill), ready.query, ready.body | {"Lease": lease_token})
+        if not job:
+            return
+        about = {"volume": fill.volume, "path": fill.path, "node": job["Node"], "size_bytes": size}
+
+        def chunks() -> Iterator[bytes]:
+            sent, shown = 0, 0
+            for data in archive_chunks(fill.source, ready.files):
+                while shown <= min(99, 100 * sent // (size + 768 * len(ready.files))):
+                    notify(FillEvent(**about, percent=shown))
+                    shown += 1
+                yield data
+                sent += len(data)
+                poller.sleep(0)
+
+        send_archive(client, job["ID"], chunks())
+        while not (state := client.volume_job(job["ID"]))["IsDone"]:
+            poller.sleep(INTERVAL_S)
+        if state["Error"]:
+            raise EngineError(500, state["Error"])
+    notify(FillEvent(**about, percent=100))
+
+
+@contextlib.contextmanager
+def _explained(fill: FirstFill) -> Iterator[None]:
+    """Give an error the place of the mount, and a way out."""
+    start = f"{fill.place}: {shown_path(fill.path)} cannot be copied into volume {fill.volume}"
+    try:
+        yield
+    except FileChanged as error:
+        raise StackError(
+            f"{start}, as {error} has changed meanwhile: stop what writes there, for example with"
+            " `docker compose stop`, and deploy again"
+        ) from None
+    except OSError as error:
+        way_out = _by_hand(fill, "sudo ") if isinstance(error, PermissionError) else "deploy again"
+        cause = f"{error.filename or fill.source}: {error.strerror}"
+        raise ComposeError(f"{start} ({cause}): {way_out}") from None
+    except EngineError as error:
+        if error.status != _FORBIDDEN:
+            raise StackError(f"{start}: {error}") from None
+        raise ComposeError(
+            f"{start}, as a deploy token cannot send large or database files: let an administrator"
+            " deploy the stack once, and the token's deployments then use that volume"
+        ) from None
+
+
+def _by_hand(fill: FirstFill, sudo: str = "") -> str:
+    source = Path(fill.source)
+    directory, name = (source, ".") if source.is_dir() else (source.parent, f"./{source.name}")
+    return (
+        f"stop what writes there, run `{sudo}tar -C {quote(str(directory))} -c {quote(name)} |"
+        f" stack volume load {fill.volume} --plain --node NODE`, and deploy again"
+    )
+
+
+def _route(fill: FirstFill) -> str:
+    return f"/stackyard/volumes/{fill.volume}/fill"

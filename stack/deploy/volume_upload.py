@@ -1,0 +1,144 @@
+"""Makes a volume's archive of a local file or directory, and sends archives to a job that loads.
+
+`first_fills` does both, and ``stack volume load`` sends.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import stat
+import tarfile
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from stack.engine.client import EngineClient
+from stack.engine_api.volume_archive import END_OF_TAR, ArchiveWriter
+from stack.errors import StackError, Unavailable
+
+CHUNK_BYTES: Final = 1 << 20
+"""Small enough to renew the lease of a deployment between two chunks on a slow line."""
+
+_KINDS: Final = {
+    stat.S_IFREG: tarfile.REGTYPE,
+    stat.S_IFDIR: tarfile.DIRTYPE,
+    stat.S_IFLNK: tarfile.SYMTYPE,
+}
+
+
+class LocalFile(NamedTuple):
+    """A file, directory or link; a change of its content or status changes `changed_ns`."""
+
+    name: str  # in the volume
+    path: str
+    mode: int
+    uid: int
+    gid: int
+    size_bytes: int
+    modified_ns: int
+    changed_ns: int
+    inode: tuple[int, int] | None  # if it has several names
+
+
+class FileChanged(ValueError):
+    """A file has changed while its directory was read; the message is its path."""
+
+
+def local_files(source: str) -> Iterator[LocalFile]:
+    """Yield what a file or directory gives to a volume: no sockets, devices, pipes or ``.git``.
+
+    Raises:
+        OSError: something cannot be read.
+    """
+    top = Path(source)
+    waiting = [("." if top.is_dir() else top.name, str(top.resolve()))]
+    while waiting:
+        name, path = waiting.pop()
+        found = os.lstat(path)
+        is_file = stat.S_ISREG(found.st_mode)
+        if stat.S_ISDIR(found.st_mode):
+            names = sorted(set(os.listdir(path)) - {".git"}, reverse=True)  # noqa: PTH208
+            waiting += ((f"{name}/{one}", f"{path}/{one}") for one in names)
+        elif is_file:
+            os.close(os.open(path, os.O_RDONLY | os.O_NONBLOCK))
+        if stat.S_IFMT(found.st_mode) in _KINDS:
+            inode = (found.st_dev, found.st_ino) if is_file and found.st_nlink > 1 else None
+            status = found.st_mode, found.st_uid, found.st_gid, found.st_size if is_file else 0
+            yield LocalFile(name, path, *status, found.st_mtime_ns, found.st_ctime_ns, inode)
+
+
+def archive_chunks(source: str, files: list[LocalFile]) -> Iterator[bytes]:
+    """Iterate over the archive of the `local_files` of `source`.
+
+    It gets its checksum only if all are still as they were listed, so it shows one moment.
+
+    Raises:
+        FileChanged: they are not.
+        OSError: one cannot be read.
+    """
+    written, chunk = ArchiveWriter(), bytearray()
+    try:
+        for data in _tar(files):
+            written.add(data)
+            chunk += data
+            if len(chunk) >= CHUNK_BYTES:
+                yield bytes(chunk)
+                chunk.clear()
+        if changed := set(files).symmetric_difference(local_files(source)):
+            raise FileChanged(max(changed).path)  # the file rather than its directory
+    except FileNotFoundError as error:
+        raise FileChanged(error.filename) from None
+    yield bytes(chunk) + written.trailer()
+
+
+def _tar(files: list[LocalFile]) -> Iterator[bytes]:
+    """Iterate over a tar archive in which the user's own files belong to root."""
+    if files[0].name != ".":
+        yield _header(files[0]._replace(name=".", mode=stat.S_IFDIR | 0o755, size_bytes=0)).tobuf()
+    first_names: dict[tuple[int, int], str] = {}
+    for one in files:
+        header = _header(one)
+        if header.issym():
+            header.linkname = os.readlink(one.path)  # noqa: PTH115 (which would normalize it)
+        elif one.inode and first_names.setdefault(one.inode, one.name) != one.name:
+            header.type, header.linkname, header.size = tarfile.LNKTYPE, first_names[one.inode], 0
+        yield header.tobuf()
+        if left := header.size:
+            with Path(one.path).open("rb") as file:
+                while left and (data := file.read(min(left, CHUNK_BYTES))):
+                    left -= len(data)
+                    yield data
+                if left or os.fstat(file.fileno()).st_ctime_ns != one.changed_ns:
+                    raise FileChanged(one.path)
+            yield bytes(-header.size % tarfile.BLOCKSIZE)
+    yield END_OF_TAR
+
+
+def _header(one: LocalFile) -> tarfile.TarInfo:
+    header = tarfile.TarInfo(one.name)
+    header.type, header.mode = _KINDS[stat.S_IFMT(one.mode)], stat.S_IMODE(one.mode)
+    header.size, header.mtime = one.size_bytes, one.modified_ns // 10**9
+    header.uid, header.gid = one.uid, one.gid
+    if one.uid == os.getuid():
+        header.uid, header.gid = 0, 0 if one.gid == os.getgid() else one.gid
+        header.mode &= ~stat.S_ISUID  # or the user's program would run as root
+    return header
+
+
+def send_archive(client: EngineClient, job_id: str, chunks: Iterable[bytes]) -> None:
+    """Send an archive; if reading it fails, the job ends too, and drops what it has got."""
+    offset = 0
+    try:
+        try:
+            for data in chunks:
+                client.send_volume_data(job_id, offset, data, is_end=False)
+                offset += len(data)
+        except (ValueError, OSError, KeyboardInterrupt):
+            with contextlib.suppress(StackError):
+                client.send_volume_data(job_id, offset + 1, b"", is_end=True)  # a gap fails it
+            raise
+        client.send_volume_data(job_id, offset, b"", is_end=True)
+    except Unavailable:  # the job knows why
+        if not client.volume_job(job_id)["Error"]:
+            raise

@@ -1,0 +1,182 @@
+"""A large path fills its new volume whole or not at all, on a node that suits its services.
+
+The client's archive, files, disks and connections are real, engines are not.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import subprocess
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from cluster.api.payloads.stacks import decode_deployment
+from cluster.engine.api_version import ApiVersion
+from cluster.errors import ClusterError, FailedPrecondition
+from cluster.features.volumes.first_fills import FirstFill
+from cluster.features.volumes.leader import transfers
+from cluster.locality.homes import homes_of, report_volumes, use_volume
+from cluster.model.units import Timestamp
+from cluster.model.volume import NodeVolume
+from stack.deploy.volume_upload import archive_chunks, local_files
+from stack.engine_api.volume_archive import FIRST_FILL_LABEL
+from stack.engine_api.well_known import NAMESPACE_LABEL
+from tests.unit.cluster.api.api_client import Client
+from tests.unit.cluster.features.volumes.test_transfers import Lab, running
+
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
+
+NAME = "shop_dir-data"
+UNFINISHED = NodeVolume(name=NAME, labels={FIRST_FILL_LABEL: ""})
+
+
+@pytest.fixture
+async def lab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Lab]:
+    monkeypatch.setattr(transfers, "REGISTERING_S", 0)  # these nodes send no reports
+    lab = Lab(tmp_path)
+    async with running(lab):
+        yield lab
+
+
+@pytest.fixture
+def archive(tmp_path: Path) -> bytes:
+    (source := tmp_path / "data").mkdir()
+    (source / "rows").write_bytes(b"x" * 200_000)
+    os.chown(source / "rows", 999, 999)
+    return b"".join(archive_chunks(str(source), list(local_files(str(source)))))
+
+
+def service(name: str, *volumes: str, on: str = "", replicas: int = 1) -> dict[str, Any]:
+    mounts = [{"Type": "volume", "Source": one, "Target": f"/{one}"} for one in volumes]
+    template = {
+        "ContainerSpec": {"Image": "i", "Mounts": mounts},
+        "Placement": {"Constraints": [f"node.id == {on}"] if on else []},
+    }
+    spec = {"Name": name, "Labels": {NAMESPACE_LABEL: "shop"}, "TaskTemplate": template}
+    return {"Spec": {**spec, "Mode": {"Replicated": {"Replicas": replicas}}}}
+
+
+async def begin(lab: Lab, *services: Any, size: int = 1, is_trial: bool = False) -> tuple[str, str]:
+    """Return the job and its node; both are empty if the volume exists."""
+    body = msgspec.json.encode({"Services": services or [service("db", NAME)]})
+    fill = FirstFill(NAME, size, "shop", decode_deployment(body, ApiVersion(1, 45)), Timestamp(1))
+    begun = await lab.control.first_fill(fill, is_trial=is_trial)
+    return (begun[0], begun[1].id) if begun else ("", "")
+
+
+async def send(lab: Lab, job_id: str, data: bytes) -> str:
+    await lab.control.write(job_id, 0, data, is_end=True)
+    return (await lab.finished(job_id)).error
+
+
+async def until_receiving(lab: Lab, job_id: str) -> None:
+    async with asyncio.timeout(10):
+        while not lab.control.job(job_id).steps:
+            await asyncio.sleep(0.005)
+
+
+async def test_the_volume_goes_where_its_whole_group_can_run(lab: Lab, archive: bytes) -> None:
+    group = service("db", NAME, "logs"), service("reader", "logs", on="b")
+    before = lab.store.view()
+    assert await begin(lab, *group, is_trial=True) == ("", "b")
+    assert lab.store.view() is before
+    job_id, _ = await begin(lab, *group)
+    await until_receiving(lab, job_id)
+    assert homes_of(lab.store.view())[NAME].hold is not None, "no task starts on the empty volume"
+    assert not await send(lab, job_id, archive)
+    home, rows = homes_of(lab.store.view())[NAME], lab.b.data(NAME) / "rows"
+    assert (home.node_id, home.hold, home.may_create) == ("b", None, False)
+    assert (rows.stat().st_size, rows.stat().st_uid) == (200_000, 999)
+    assert not list(lab.store.view().services)
+    assert await begin(lab, *group) == ("", "")
+
+
+async def test_it_joins_the_data_of_its_group_or_goes_to_the_chosen_node(lab: Lab) -> None:
+    lab.add_volume("logs", lab.b)
+    assert await begin(lab, service("db", NAME, "logs"), is_trial=True) == ("", "b")
+    with pytest.raises(FailedPrecondition, match="volume logs is on b; b: it does not meet"):
+        await begin(lab, service("db", NAME, "logs", on="a"))
+    await lab.store.update(lambda tx: use_volume(tx, NAME, lab.node("b")))
+    assert await begin(lab, is_trial=True) == ("", "b")
+
+
+async def test_what_cannot_work_is_refused_before_a_volume_is_made(lab: Lab) -> None:
+    with pytest.raises(FailedPrecondition, match=r"a: 1e\+03 TB are needed, and its disk has"):
+        await begin(lab, size=10**15)
+    with pytest.raises(FailedPrecondition, match=r"service db needs a volume .* on each of its"):
+        await begin(lab, service("db", NAME, replicas=2))
+    with pytest.raises(ClusterError, match="no service of the deployment keeps its data in"):
+        await begin(lab, service("db", "other"))
+    assert "create" not in (*lab.a.actions, *lab.b.actions)
+
+
+async def test_no_volume_is_filled_that_exists_or_may_exist(lab: Lab) -> None:
+    lab.store.put(replace(lab.node("b"), volumes=(NodeVolume(name=NAME),)))
+    assert await begin(lab) == ("", ""), "a user has made it"
+    lab.store.put(replace(lab.node("b"), volumes=(UNFINISHED,)))
+    lab.b.data(NAME).mkdir(parents=True)
+    (lab.b.data(NAME) / "rows").write_text("written")
+    assert await begin(lab) == ("", ""), "it was filled, and the cluster has lost its record"
+    lab.b.mark("down")
+    with pytest.raises(FailedPrecondition, match=f"b may have volume {NAME}, and is down"):
+        await begin(lab)
+    lab.store.put(replace(lab.node("b"), volumes=None))
+    with pytest.raises(FailedPrecondition, match="has not reported its volumes and is down"):
+        await begin(lab)
+
+
+async def test_files_that_no_report_has_shown_are_not_replaced(lab: Lab, archive: bytes) -> None:
+    lab.a.data(NAME).mkdir(parents=True)
+    (lab.a.data(NAME) / "rows").write_text("written")
+    assert "got other data" in await send(lab, (await begin(lab))[0], archive)
+    assert (lab.a.data(NAME) / "rows").read_text() == "written"
+
+
+@pytest.mark.parametrize("node", ["a", "b"])
+async def test_the_next_deployment_takes_over_from_a_killed_client(
+    lab: Lab, archive: bytes, node: str
+) -> None:
+    first, _ = await begin(lab, service("db", NAME, on="b"))
+    await lab.control.write(first, 0, archive[:100_000], is_end=False)
+    await until_receiving(lab, first)
+    await lab.store.update(lambda tx: report_volumes(tx, lab.node("b"), [UNFINISHED]))
+    assert await begin(lab, service("db", NAME, on=node), is_trial=True) == ("", node)
+    second, _ = await begin(lab, service("db", NAME, on=node))
+    assert "another deployment has taken over" in lab.control.job(first).error
+    await until_receiving(lab, second)
+    await lab.store.update(lambda tx: report_volumes(tx, lab.node("b"), [], removed=[NAME]))
+    assert not await send(lab, second, archive)
+    assert [one.id for one in (lab.a, lab.b) if one.data(NAME).exists()] == [node]
+    assert homes_of(lab.store.view())[NAME].node_id == node
+
+
+async def test_a_disk_that_runs_full_leaves_no_volume(lab: Lab, archive: bytes) -> None:
+    disk, db = lab.b.engine.root, service("db", NAME, on="b")
+    subprocess.run(("mount", "-t", "tmpfs", "-o", "size=100k", "disk", disk), check=True)
+    try:
+        assert await send(lab, (await begin(lab, db, size=0))[0], archive)
+        async with asyncio.timeout(10):
+            while any(disk.iterdir()):
+                await asyncio.sleep(0.01)
+    finally:
+        subprocess.run(("umount", "--lazy", disk), check=True)
+    assert NAME not in homes_of(lab.store.view())
+    assert not await send(lab, (await begin(lab, db))[0], archive)
+
+
+async def test_the_route_needs_the_lease_and_no_deploy_token_may_use_it(manager: Client) -> None:
+    path, body = f"/stackyard/volumes/{NAME}/fill?stack=shop", {"Services": [service("db", NAME)]}
+    await manager("POST", "/stacks/shop/lease", {"Holder": "ann", "Seconds": 30})
+    status, answer = await manager("POST", path, body)
+    assert (status, "is being deployed by ann" in answer["message"]) == (409, True)
+    wanted = {"Name": "ci", "Stacks": ["shop"]}
+    token = (await manager("POST", "/stackyard/tokens/create", wanted))[1]["Token"]
+    headers = {"Authorization": f"Bearer {token}"}
+    async with manager.session.post(f"http://d{path}&try=1", json=body, headers=headers) as refused:
+        assert refused.status == 403
