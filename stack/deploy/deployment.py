@@ -93,6 +93,7 @@ class DeployOptions(msgspec.Struct, frozen=True, kw_only=True):
     """The options of a deployment; `plan` limits it to the changes of a saved plan.
 
     `judge` raises an error for what the files must not say. It is called before any change.
+    `foresee` gets the steps next, and may warn of them or refuse them.
     """
 
     images: Images
@@ -100,6 +101,7 @@ class DeployOptions(msgspec.Struct, frozen=True, kw_only=True):
     plan: PlanFile | None = None
     stack: StackOptions = StackOptions()
     judge: Callable[[], None] | None = None
+    foresee: Callable[[Sequence[Step]], None] = lambda _: None
 
 
 class Comparison(msgspec.Struct, frozen=True):
@@ -163,6 +165,7 @@ class Deployment:
             raise
         if not self._is_unchanged(found):
             judge()
+            self._options.foresee([*found.steps, *found.removals])
         return found
 
     def _compare(self) -> Comparison:

@@ -20,6 +20,7 @@ from stack.deploy.file_versions import (
     rename_credential_spec,
     with_versions,
 )
+from stack.deploy.may_complete import keep_restarts
 from stack.deploy.step_images import with_running_images
 from stack.engine.payloads import FileKind, Json, Named, Service
 from stack.engine_api.extensions import dependencies_of, routes_of
@@ -264,6 +265,7 @@ def updated_spec(current: Service, spec: Json) -> Json:
     restart tasks.
     """
     spec = plain(spec)
+    keep_restarts(spec, current["Spec"])
     template = current["Spec"].get("TaskTemplate", {})
     spec["TaskTemplate"]["ForceUpdate"] = template.get("ForceUpdate", 0)
     running = template.get("ContainerSpec", {}).get("Image", "")
