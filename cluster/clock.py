@@ -16,11 +16,9 @@ class Clock(Protocol):
 
     def now(self) -> Timestamp:
         """Return the wall clock in nanoseconds since 1970 (UTC)."""
-        ...
 
     def monotonic_s(self) -> float:
         """Return a monotonic time in seconds, for deadlines within this process."""
-        ...
 
 
 class SystemClock:

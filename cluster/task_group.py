@@ -27,7 +27,6 @@ class FailureWatcher(Protocol):
 
     def __call__(self, error: BaseException, *, is_vital: bool) -> None:
         """Handle it without waiting; the same failure comes again from each enclosing group."""
-        ...
 
 
 failure_watcher: ContextVar[FailureWatcher | None] = ContextVar("failure_watcher", default=None)

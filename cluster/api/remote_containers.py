@@ -28,7 +28,6 @@ class RemoteContainers(Protocol):
             FailedPrecondition: the node, or the leader, runs an older release.
             Unavailable: the node cannot be reached.
         """
-        ...
 
     async def record(self, author: Author, action: str, stack: str, change: AuditedChange) -> None:
         """Have the leader record who enters or changes a container, or has pushed an image.
@@ -36,8 +35,6 @@ class RemoteContainers(Protocol):
         Raises:
             ClusterError: there is no leader, or it runs an older release.
         """
-        ...
 
     async def record_refusal(self, author: Author, action: str, reason: str) -> None:
         """Have the leader record what a deploy token was refused; raises as `record`."""
-        ...

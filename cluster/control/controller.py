@@ -83,24 +83,19 @@ class Reconciler(Protocol):
     @property
     def name(self) -> str:
         """A constant name for logs."""
-        ...
 
     @property
     def writes(self) -> frozenset[str]:
         """The members of stored objects that its plans change, such as "Task.status"."""
-        ...
 
     def keys_of(self, change: Change, state: ClusterState) -> Iterable[str]:
         """Return the keys that a change concerns; `state` is the one after the change."""
-        ...
 
     def all_keys(self, state: ClusterState) -> Iterable[str]:
         """Return every key; a new leader starts with these."""
-        ...
 
     def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:
         """Return the changes that bring the objects of `key` closer to their desired state."""
-        ...
 
 
 class _Turn:

@@ -34,15 +34,12 @@ class NetworkSource(Protocol):
 
     def is_available(self) -> bool:
         """Whether tasks of this node can join them."""
-        ...
 
     def network(self, network_id: NetworkId) -> NetworkView | None:
         """Return a network if it is ready for tasks, otherwise None."""
-        ...
 
     def is_ingress(self, network_id: NetworkId) -> bool:
         """Whether it is the network of published ports."""
-        ...
 
     async def wait_task_networks(self, task: Task) -> None:
         """Wait until all networks of a task are ready.
@@ -53,7 +50,6 @@ class NetworkSource(Protocol):
         Raises:
             Unavailable: that takes too long; the message says which network and why.
         """
-        ...
 
     async def guard_ports(self, guards: ContainerGuards) -> None:
         """Have the node refuse ports of a container to all but their allowed sources.
@@ -62,7 +58,6 @@ class NetworkSource(Protocol):
             Unavailable: ``stack-netd`` does not respond.
             FailedPrecondition: it cannot do so, as when another program has a port.
         """
-        ...
 
 
 class EngineNetworks:

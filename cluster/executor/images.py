@@ -49,11 +49,9 @@ class ClusterImages(Protocol):
     @property
     def login(self) -> str:
         """The credentials with which the engine pulls them, as in ``X-Registry-Auth``."""
-        ...
 
     def name_of(self, image: str) -> str:
         """Return the engine's name for an image with a digest; "" if it cannot be pulled now."""
-        ...
 
     async def has(self, image: str) -> bool:
         """Whether managers have an image, given with its digest.
@@ -61,7 +59,6 @@ class ClusterImages(Protocol):
         Raises:
             Unavailable: a manager that might have it does not respond.
         """
-        ...
 
 
 class Images:

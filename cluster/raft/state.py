@@ -31,7 +31,6 @@ class RandomSource(Protocol):
 
     def randrange(self, stop: int, /) -> int:
         """Return a number from 0 to `stop` - 1."""
-        ...
 
 
 class RaftState:

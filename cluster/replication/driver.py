@@ -86,19 +86,15 @@ class StateMachine(Protocol):
 
     def apply(self, index: int, term: int, data: bytes) -> None:
         """Apply a committed entry; `data` is empty for a new leader's no-op."""
-        ...
 
     def capture(self) -> Callable[[], bytes]:
         """Return a function that encodes the current state, to be called in another thread."""
-        ...
 
     def restore(self, data: bytes) -> None:
         """Replace the state with one that `capture` has encoded on the leader."""
-        ...
 
     def role_changed(self, soft: SoftState) -> None:
         """Handle a new role; all entries that were committed before it are applied."""
-        ...
 
 
 class Peers(Protocol):
@@ -110,7 +106,6 @@ class Peers(Protocol):
         For an `InstallSnapshot`, get the state from `Driver.load_snapshot`, and report the result
         to `Driver.report_snapshot`.
         """
-        ...
 
 
 class NoPeers:

@@ -75,11 +75,9 @@ class AddressBook(Protocol):
 
     def address_of(self, raft_id: int) -> str:
         """Return a member's address (host:port), "" if unknown."""
-        ...
 
     def owner_of(self, raft_id: int) -> NodeId | None:
         """Return the node with this Raft ID, None if unknown."""
-        ...
 
 
 class RaftPeers:

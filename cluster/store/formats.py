@@ -32,11 +32,9 @@ class Writer(Protocol):
     @property
     def state(self) -> ClusterState:
         """The state with the changes so far."""
-        ...
 
     def update(self, item: StoredObject) -> None:
         """Replace an object."""
-        ...
 
 
 def format_of(state: ClusterState) -> int:

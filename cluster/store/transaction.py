@@ -223,7 +223,6 @@ class Subscription(Protocol):
 
     def __aiter__(self) -> AsyncIterator[Committed]:
         """Iterate over the changes; those of several entries may be combined."""
-        ...
 
 
 class ClusterStore(Protocol):
@@ -234,7 +233,6 @@ class ClusterStore(Protocol):
 
     def view(self) -> ClusterState:
         """Return the last committed state that this manager knows."""
-        ...
 
     async def update(self, work: Callable[[Transaction], T]) -> T:
         """Run `work` on a transaction, and return its result once the changes are committed.
@@ -246,11 +244,9 @@ class ClusterStore(Protocol):
             NotLeader: this manager is not the leader, or lost leadership before the commit; then
                 the changes may still be committed.
         """
-        ...
 
     def subscribe(self) -> AbstractAsyncContextManager[Subscription]:
         """Subscribe to committed changes until the context ends."""
-        ...
 
 
 def _users_could_conflict(old: Any, new: Any) -> bool:

@@ -45,7 +45,6 @@ class Target(Protocol):
 
     def size_of(self, digest: str) -> int | None:
         """Return the size of a blob that is there, None if it is not."""
-        ...
 
     def send(self, digest: str, size: int, content: BinaryIO) -> None:
         """Send a blob.
@@ -53,7 +52,6 @@ class Target(Protocol):
         Raises:
             StackError: it cannot be sent.
         """
-        ...
 
 
 class PushRegistry(ThreadingHTTPServer):
