@@ -119,11 +119,7 @@ class MessageScanner:
                 on.
         """
         self._buffer += data
-        while True:
-            chunk = self._next()
-            if chunk is None:
-                return
-            yield chunk
+        yield from iter(self._next, None)
 
     def rest(self) -> bytes:
         """Return, and forget, the bytes that were not returned yet."""

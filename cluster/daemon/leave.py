@@ -7,6 +7,7 @@ knowing it. So every node that leaves sends the request, whatever role it thinks
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Final
 
@@ -83,13 +84,11 @@ class LeaveHandler:
         async with self._store.subscribe() as feed:
             if _is_released(feed.start, node.id):
                 return
-            try:
+            with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(DEMOTION_TIMEOUT_S):
                     async for committed in feed:
                         if _is_released(committed.state, node.id):
                             return
-            except TimeoutError:
-                pass
         raise Unavailable(f"node {node.id} is not demoted yet: {LOSS_OF_QUORUM}?")
 
 

@@ -412,18 +412,15 @@ class Member:
 
     async def _renew(self) -> None:
         async with self._renewing:
-            await self._renew_once()
-
-    async def _renew_once(self) -> None:
-        key_pem, csr_pem = new_key_and_request()
-        answer = await self._ask_for_certificate(csr_pem)
-        fresh = NodeCredentials(
-            key_pem=key_pem,
-            certificate_pem=answer.certificate_pem,
-            root_ca_pem=answer.root_ca_pem,
-        )
-        await self._adopt(fresh)
-        log.info("certificate renewed", node=self.membership.node_id, role=fresh.identity.role)
+            key_pem, csr_pem = new_key_and_request()
+            answer = await self._ask_for_certificate(csr_pem)
+            fresh = NodeCredentials(
+                key_pem=key_pem,
+                certificate_pem=answer.certificate_pem,
+                root_ca_pem=answer.root_ca_pem,
+            )
+            await self._adopt(fresh)
+            log.info("certificate renewed", node=self.membership.node_id, role=fresh.identity.role)
 
     async def _adopt(self, fresh: NodeCredentials) -> None:
         await asyncio.to_thread(self._key_files.save, fresh)

@@ -133,6 +133,7 @@ class ReplicatedStore:
     """The store of one manager; the module's docstring says how to use it.
 
     Attributes:
+        leader: the Raft ID of the leader, 0 while unknown.
         commit_times: from the proposal of each entry until it was committed, on the leader.
     """
 
@@ -144,7 +145,7 @@ class ReplicatedStore:
             clock: gives changes their timestamps.
             state: the state in the member's snapshot.
         """
-        self._driver = driver
+        self.driver = driver
         self._clock = clock
         self.commit_times = Histogram()
         self._committed = state
@@ -154,7 +155,7 @@ class ReplicatedStore:
         self._proposed_bytes = 0
         self._watch: asyncio.TimerHandle | None = None
         self._leading_term = 0
-        self._leader = 0
+        self.leader = 0
         self.on_leader: Callable[[], None] = lambda: None
         """Called when another manager leads, or none."""
 
@@ -170,16 +171,11 @@ class ReplicatedStore:
         Raises:
             FatalStorageError: the disk failed; the process must stop.
         """
-        await self._driver.run(self)
+        await self.driver.run(self)
 
     def close(self) -> None:
         """Close the files of a store that is not running."""
-        self._driver.close()
-
-    @property
-    def driver(self) -> Driver:
-        """The driver of this manager's Raft member."""
-        return self._driver
+        self.driver.close()
 
     # -- ClusterStore ------------------------------------------------------------------------
 
@@ -200,8 +196,8 @@ class ReplicatedStore:
             Unavailable: replication has stalled; the changes may still be committed.
             InvalidArgument: the changes are too large for one entry.
         """
-        while self._proposed_bytes > MAX_PENDING_BYTES or self._driver.is_handing_over:
-            if self._driver.is_handing_over:  # it ends within an election timeout
+        while self._proposed_bytes > MAX_PENDING_BYTES or self.driver.is_handing_over:
+            if self.driver.is_handing_over:  # it ends within an election timeout
                 await asyncio.sleep(POLL_INTERVAL_S)
             else:
                 await self._settled()
@@ -213,7 +209,7 @@ class ReplicatedStore:
         except Exception:
             await self._settled()
             # A leader that was replaced without knowing it may have raised because of an old state.
-            await self._driver.read_barrier()
+            await self.driver.read_barrier()
             raise
         changes = transaction.changes
         if changes:
@@ -223,7 +219,7 @@ class ReplicatedStore:
                     f"the changes have {len(entry) >> 20} MiB; the limit for one request is "
                     f"{MAX_ENTRY_BYTES >> 20} MiB"
                 )
-            index = self._driver.propose(entry, self._leading_term)
+            index = self.driver.propose(entry, self._leading_term)
             # The transaction's state has the changes, but still the old revision.
             self._head = transaction.state.preview((), transaction.revision)
             now_s = self._clock.monotonic_s()
@@ -231,7 +227,7 @@ class ReplicatedStore:
             self._proposed_bytes += len(entry)
         await self._settled()
         if not changes:
-            await self._driver.read_barrier()
+            await self.driver.read_barrier()
         return result
 
     @asynccontextmanager
@@ -251,7 +247,7 @@ class ReplicatedStore:
         Raises:
             NotLeader: a majority has not confirmed that this manager still leads.
         """
-        await self._driver.read_barrier()
+        await self.driver.read_barrier()
         return self._committed
 
     # -- leadership --------------------------------------------------------------------------
@@ -260,11 +256,6 @@ class ReplicatedStore:
     def is_leader(self) -> bool:
         """Whether this manager leads and has applied all that earlier leaders committed."""
         return self._may_write.is_set()
-
-    @property
-    def leader(self) -> int:
-        """Raft ID of the leader, 0 while unknown."""
-        return self._leader
 
     async def wait_leader(self) -> None:
         """Wait until this manager is the leader and accepts updates."""
@@ -308,8 +299,8 @@ class ReplicatedStore:
 
     def role_changed(self, soft: SoftState) -> None:
         """Handle a new role. A new leader accepts updates once its no-op is applied."""
-        if soft.leader != self._leader:
-            self._leader = soft.leader
+        if soft.leader != self.leader:
+            self.leader = soft.leader
             self.on_leader()
         term = soft.term if soft.role is Role.LEADER else 0
         if term == self._leading_term:
@@ -351,13 +342,13 @@ class ReplicatedStore:
         self._watch = None
         if not self._proposed:
             return
-        stalled_s = self._driver.stalled_s()
+        stalled_s = self.driver.stalled_s()
         if stalled_s < STALL_TIMEOUT_S:
             loop = asyncio.get_running_loop()
             self._watch = loop.call_later(STALL_TIMEOUT_S - stalled_s, self._check_progress)
             return
         lags = "; ".join(
-            f"{self._name_of(lag.raft_id)} is {lag}" for lag in self._driver.without_newest_entry()
+            f"{self._name_of(lag.raft_id)} is {lag}" for lag in self.driver.without_newest_entry()
         )
         why = (
             f"the change does not reach a majority of the managers: {lags}; it may still take "
@@ -384,8 +375,8 @@ class ReplicatedStore:
     def _not_leader_message(self) -> str:
         if self._leading_term:
             return "this manager has just been elected and accepts no changes yet: try again"
-        if self._leader:
-            return f"this manager is not the leader: raft member {self._leader} leads"
+        if self.leader:
+            return f"this manager is not the leader: raft member {self.leader} leads"
         return "the cluster has no leader: try again, or check that a majority of managers runs"
 
 

@@ -191,29 +191,22 @@ class NodeChannel:
             ) from error
 
 
-class DuplexCall(Generic[Request, Response]):
+class DuplexCall(msgspec.Struct, Generic[Request, Response], frozen=True):
     """A call with a stream in each direction; leaving the context ends it.
 
     Both directions wait for the other side: `send` until there is room, and responses that are not
     received slow the manager.
     """
 
-    def __init__(
-        self,
-        method: Method[Request, Response],
-        call: grpc.aio.StreamStreamCall[bytes, bytes],
-        channel: NodeChannel,
-    ) -> None:
-        """Take a call that has begun."""
-        self._method = method
-        self._call = call
-        self._channel = channel
+    method: Method[Request, Response]
+    call: grpc.aio.StreamStreamCall[bytes, bytes]
+    channel: NodeChannel
 
     async def __aenter__(self) -> DuplexCall[Request, Response]:
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        self._call.cancel()
+        self.call.cancel()
 
     async def send(self, request: Request) -> None:
         """Send a request, as soon as there is room for it.
@@ -222,10 +215,10 @@ class DuplexCall(Generic[Request, Response]):
             ClusterError: the handler's error, or `Unavailable` if the call has ended.
         """
         try:
-            with self._channel.errors():
-                await self._call.write(msgspec.msgpack.encode(request))
+            with self.channel.errors():
+                await self.call.write(msgspec.msgpack.encode(request))
         except asyncio.InvalidStateError as error:
-            raise Unavailable(f"manager {self._channel.addr} has ended the call") from error
+            raise Unavailable(f"manager {self.channel.addr} has ended the call") from error
 
     async def receive(self) -> Response | None:
         """Return the next response, None after the last one.
@@ -233,8 +226,8 @@ class DuplexCall(Generic[Request, Response]):
         Raises:
             ClusterError: the handler's error, or `Unavailable` if the connection fails.
         """
-        with self._channel.errors():
-            body = await self._call.read()
+        with self.channel.errors():
+            body = await self.call.read()
         if not isinstance(body, bytes):
             return None
-        return self._channel.decoded(self._method, body)
+        return self.channel.decoded(self.method, body)

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
-from typing import Any
 from urllib.parse import quote
 
 import msgspec
@@ -68,7 +66,8 @@ async def list_networks(api: RequestContext, request: ApiRequest) -> web.StreamR
         return json_response(clusters)
     answer = await api.engine.request("GET", await api.engine.path_for(request.http.raw_path))
     if answer.status != 200:
-        return message_response(answer.status, _message(answer.json()))
+        reason = answer.json().get("message", "the local engine refused")
+        return message_response(answer.status, str(reason))
     return json_response(clusters + [n for n in answer.json() if not represents_cluster_network(n)])
 
 
@@ -222,7 +221,3 @@ async def is_local_name(api: RequestContext, name: str) -> bool:
     return answer.status == 200 and any(
         n.get("Name") == name and not represents_cluster_network(n) for n in answer.json()
     )
-
-
-def _message(content: Mapping[str, Any]) -> str:
-    return str(content.get("message", "the local engine refused"))

@@ -9,6 +9,8 @@ import hashlib
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing
 
+import msgspec
+
 from cluster.errors import ClusterError, NotFound, Unavailable, Unimplemented
 from cluster.features.registry.manifest import MAX_MANIFEST_BYTES
 from cluster.rpc import methods
@@ -16,23 +18,15 @@ from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import BlobChunk, BlobRequest
 
 
-class BlobSource:
-    """The blobs that some managers have."""
+class BlobSource(msgspec.Struct, frozen=True):
+    """The blobs that some `managers` (host:port) have; they are asked in their order.
 
-    def __init__(
-        self,
-        managers: Callable[[], Sequence[str]],
-        connect: Callable[[str], NodeChannel],
-        *,
-        asks_all: bool = False,
-    ) -> None:
-        """Fetch from `managers` (host:port), in this order, through `connect`.
+    With `asks_all` a blob is found even if only one has it, as during a push.
+    """
 
-        With `asks_all` a blob is found even if only one has it, as during a push.
-        """
-        self._asks_all = asks_all
-        self._managers = managers
-        self._connect = connect
+    managers: Callable[[], Sequence[str]]
+    connect: Callable[[str], NodeChannel]
+    asks_all: bool = False
 
     async def chunks(self, digest: str, offset: int = 0) -> AsyncGenerator[BlobChunk, None]:
         """Iterate over a blob from `offset`; the first chunk may be empty, and has the full size.
@@ -44,12 +38,12 @@ class BlobSource:
             NotFound: no manager has it.
             Unavailable: a manager that might have it does not respond.
         """
-        managers, without, unavailable = self._managers(), 0, None
+        managers, without, unavailable = self.managers(), 0, None
         for addr in managers:
             request = BlobRequest(digest=digest, offset=offset)
             try:
                 async with (
-                    self._connect(addr) as channel,
+                    self.connect(addr) as channel,
                     aclosing(channel.stream(methods.IMAGES_BLOB, request)) as chunks,
                 ):
                     async for chunk in chunks:
@@ -62,7 +56,7 @@ class BlobSource:
                 continue
             except ClusterError:
                 without += 1
-                if not self._asks_all and without * 2 > len(managers):
+                if not self.asks_all and without * 2 > len(managers):
                     break
         if unavailable is not None and without * 2 <= len(managers):
             raise unavailable

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
+import msgspec
 from msgspec.structs import replace
 
 from cluster.dispatcher.node_requests import NodeRequests
@@ -39,21 +40,13 @@ _LOOK_S: Final = 0.2
 _IDLE_LOOKS: Final = 100
 
 
-class BackupRestores:
-    """Replaces the data of volumes on their own node."""
+class BackupRestores(msgspec.Struct, frozen=True):
+    """Replaces the data of volumes on their own node, between the backup `runs`."""
 
-    def __init__(
-        self,
-        store: ClusterStore,
-        requests: NodeRequests,
-        transfers: VolumeTransfers,
-        runs: BackupRuns,
-    ) -> None:
-        """Work on the nodes in `store`, between the backup `runs`."""
-        self._store = store
-        self._requests = requests
-        self._transfers = transfers
-        self._runs = runs
+    store: ClusterStore
+    requests: NodeRequests
+    transfers: VolumeTransfers
+    runs: BackupRuns
 
     async def restore(self, name: str, backup_id: str, node: Node | None, report: Report) -> None:
         """Make a backup the data of a volume, and those of that moment the data of its group.
@@ -66,15 +59,15 @@ class BackupRestores:
             volume, transfer_id = into.volume, into.transfer_id
             backup = chosen.backups[chosen.names.index(volume)]
             report(f"copying and checking the backup of {volume} from {chosen.node.shown_name}")
-            service = restoring_service(self._store.view(), volume)
+            service = restoring_service(self.store.view(), volume)
             kind: type[steps.RestoreBackup | steps.CheckRestored] = steps.RestoreBackup
             if chosen.node.id != home.id:
                 kind = steps.CheckRestored
                 send = steps.SendBackup(volume=volume, transfer_id=transfer_id, record=backup)
                 stage = Stage(volume=volume, transfer_id=transfer_id)
-                await pipe(self._requests, (chosen.node, send), (home, stage))
+                await pipe(self.requests, (chosen.node, send), (home, stage))
             step = kind(volume=volume, transfer_id=transfer_id, record=backup, service=service)
-            await self._requests.carry_out(home, step, timeout_s=TRANSFER_TIMEOUT_S)
+            await self.requests.carry_out(home, step, timeout_s=TRANSFER_TIMEOUT_S)
 
         def check(tx: Transaction) -> None:
             homes = homes_of(tx.state)
@@ -85,10 +78,10 @@ class BackupRestores:
             for one in chosen.backups:
                 set_home(tx, one.volume, replace(homes_of(tx.state)[one.volume], origin=one))
 
-        async with self._runs.suspended(lost_with(self._store.view(), name), report):
-            chosen, home, _ = plan_restore(self._store.view(), name, backup_id, node)
+        async with self.runs.suspended(lost_with(self.store.view(), name), report):
+            chosen, home, _ = plan_restore(self.store.view(), name, backup_id, node)
             labels = {backup.volume: backup.labels for backup in chosen.backups}
-            await self._transfers.replace(labels, home, fill, report, check, settled=end)
+            await self.transfers.replace(labels, home, fill, report, check, settled=end)
             for backup in (one for one in chosen.backups if one.is_dump):
                 await self._until_read(backup.volume, home, report)
         report(f"restored to {time_text(chosen.taken_at)} on {home.shown_name}")
@@ -96,10 +89,10 @@ class BackupRestores:
     async def _until_read(self, name: str, home: Node, report: Report) -> None:
         """Wait for a task with a restored dump: it runs only when the dump was read."""
         report(f"waiting until the service has read the dump of {name}")
-        ended = {t.id for t in users_of(self._store.view(), home, [name]) if not t.is_wanted}
+        ended = {t.id for t in users_of(self.store.view(), home, [name]) if not t.is_wanted}
         idle_looks = 0
         while idle_looks < _IDLE_LOOKS:
-            state = self._store.view()
+            state = self.store.view()
             reader, users = restoring_service(state, name), users_of(state, home, [name])
             tasks = [one for one in users if one.id not in ended and one.service_name == reader]
             if any(task.running_since for task in tasks):

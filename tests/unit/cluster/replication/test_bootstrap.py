@@ -78,7 +78,7 @@ def test_a_member_that_joins_is_empty(tmp_path: Path) -> None:
 
 def open_and_close(directory: Path):
     store = open_store(directory, ManualClock())
-    store._driver._storage.close()
+    store.driver._storage.close()
     return store.view()
 
 
@@ -98,7 +98,7 @@ def test_a_second_process_is_refused(tmp_path: Path) -> None:
     store = open_store(tmp_path, ManualClock())
     with pytest.raises(FailedPrecondition, match=r"in use by another process \(pid \d+\)"):
         open_store(tmp_path, ManualClock())
-    store._driver._storage.close()
+    store.driver._storage.close()
     open_and_close(tmp_path)
 
 
