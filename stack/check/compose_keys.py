@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from stack.check.project import Place
+from stack.compose.http_routes import addresses_in
 from stack.compose.tree import (
     Mapping,
     Node,
@@ -280,6 +281,10 @@ def _item(top: _At, service: _At, name: str, items: list[Any]) -> _At | None:
             same = sum(one[called] == item[called] for one in items[:-1])
             found = find(name.lower(), lambda one: text_at(one, "source") in sources, same)
             return service.below("credential_spec") if "Runtime" in item else found
+        case "http":
+            written = enumerate(items_at(map_at(service.node, "x-stack"), name))
+            places = [n for n, one in written for _ in addresses_in(one)][len(items) - 1 :]
+            return service.below("x-stack", name, *places[:1])
         case "device_requests":
             reserved = service.below(*_RESERVED.split("."))
             number = len(items) - 1 - len(items_at(reserved.node if reserved else None, "devices"))

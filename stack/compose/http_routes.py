@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from stack.compose.reader import Reader
-from stack.compose.tree import Mapping, Node, Notice, Sequence, fail, text_of
+from stack.compose.tree import Mapping, Node, Notice, Sequence, fail, text_at, text_of
 from stack.engine_api.extensions import HttpRoute
 
 _SCHEME: Final = "(?i:https?://)?"
@@ -32,6 +32,11 @@ def read_http(service: Reader, notice: Callable[[Notice], None]) -> tuple[HttpRo
     return tuple(routes)
 
 
+def addresses_in(item: Node) -> list[str]:
+    """Return the text of each route that an item of the list makes; there is at least one."""
+    return (text_at(item, "name") or text_of(item)).replace(",", " ").split() or [""]
+
+
 def _routes(node: Node, path: str, service: Reader) -> Iterator[tuple[HttpRoute, str]]:
     """Yield each route of an item with a warning, or with ""."""
     reader = Reader(node if isinstance(node, Mapping) else None, path).only(
@@ -44,8 +49,7 @@ def _routes(node: Node, path: str, service: Reader) -> Iterator[tuple[HttpRoute,
     exposed = (one.removesuffix("/tcp") for one in service.strings("expose"))
     inner = {*(one for one in exposed if "/" not in one), *(p.string("target") for p in published)}
     targets = {one.string("published"): one.string("target") for one in published}
-    texts = reader.string("name") if reader.node else text_of(node)
-    for text in texts.replace(",", " ").split() or [""]:
+    for text in addresses_in(node):
         parts = re.fullmatch(rf"{_SCHEME}([^:/]+)(?::([0-9]{{1,5}}))?(/.*)?", text)
         if parts is None:
             problem = f"{text[:80]!r} is not NAME[:PORT][/PATH], such as app.example.com:8080/api"

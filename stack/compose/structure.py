@@ -266,7 +266,10 @@ def _check_entries(node: Mapping, key: Key, path: str) -> None:
             if name in key.children:
                 check_structure(entry.value, key.children[name], below)
             elif not (key.extensible and name.startswith("x-")):
-                raise fail(entry.key_mark, path, unknown_key(name, key.children, key))
+                problem = unknown_key(name, key.children, key)
+                if path.endswith(".x-stack") and near_key(name):
+                    problem = "x-stack is read as a name here: indent it below a service or volume"
+                raise fail(entry.key_mark, path, problem)
             elif problem := extension_problem(name, entry.value, key):
                 raise fail(entry.key_mark, below, problem)
         elif row is not None:

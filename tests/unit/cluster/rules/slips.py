@@ -186,6 +186,7 @@ REFUSED = [
     config("content", "{{.A}} is unknown", "template_driver: golang\n    content: '{{.A}}' #!"),
     web("x-stack.http", "no '*'", 'x-stack: {http: "*.example.com"} #!'),
     web("x-stack.http[1]", "is there twice", "x-stack: {http: [a.test, A.test.]} #!"),
+    web("x-stack.http[0]", "no '*'", "x-stack:\n  http:\n  - a.test, *.b.test #!\n  - c.test"),
     web("x-stack.http", "virtual address", "x-stack: {http: a.test} #!\nnetwork_mode: host"),
     web("x-stack.schedule", "is no schedule: bad hour", 'x-stack: {schedule: "0 25 * * *"} #!'),
     volume("x-stack.backups", "9 is not between", "x-stack:\n      every: 1h\n      backups: 9 #!"),

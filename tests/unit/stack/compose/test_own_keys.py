@@ -94,6 +94,7 @@ def project(place: str, line: str) -> str:
         ("deploy", "schedule: '@daily'", SCHEDULE),
         ("deploy", "x-stack: {schedule: '@daily'}", SCHEDULE),
         ("top", "x-stack: {backups: 1}", BACKUPS),
+        ("top", "  x-stack: {backups: 1}", "indent it below a service or volume"),
         ("top", "x-stack: {user: &user me, schedule: '@daily'}", SCHEDULE),
     ],
 )  # fmt: skip
