@@ -42,7 +42,7 @@ def _routes(node: Node, path: str, service: Reader) -> Iterator[tuple[HttpRoute,
     reader = Reader(node if isinstance(node, Mapping) else None, path).only(
         "name", "port", "redirect"
     )
-    redirect = re.sub(f"^{_SCHEME}|[./]+$", "", reader.string("redirect").lower())
+    redirect = re.sub(f"^{_SCHEME}", "", reader.string("redirect").lower()).rstrip("./")
     if reader.has("redirect") and not redirect:
         raise reader.fail("redirect", "needs one domain, such as example.com")
     published = [one for _, one in service.maps("ports") if one.string("protocol") in {"", "tcp"}]

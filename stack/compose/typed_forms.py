@@ -10,8 +10,8 @@ import re
 from typing import Final
 
 _PART: Final = (
-    r"([0-9]+(?:\.[0-9]+)?) ?(s(?:ec(?:ond)?s?)?|m(?:in(?:ute)?s?)?|h(?:(?:ou)?rs?)?|d(?:ays?)?"
-    r"|w(?:eeks?)?),? ?"
+    r"([0-9]{1,9}(?:\.[0-9]{1,9})?) ?(s(?:ec(?:ond)?s?)?|m(?:in(?:ute)?s?)?|h(?:(?:ou)?rs?)?"
+    r"|d(?:ays?)?|w(?:eeks?)?),? ?"
 )
 _PERIODS: Final = {"hourly": "1h", "daily": "1d", "weekly": "1w"}
 _WORDS: Final = (*_PERIODS, "midnight", "monthly", "yearly", "annually")
@@ -24,7 +24,11 @@ def usual_duration(text: str) -> str:
     words = _PERIODS.get(
         words, f"1{words}" if words in ("minute", "hour", "day", "week") else words
     )
-    if len(text) > _LONGEST or re.fullmatch("[0-9 ]+M", text) or re.sub(_PART, "", words):
+    if (
+        len(text) > _LONGEST
+        or re.fullmatch("[0-9 ]+M", text)
+        or not re.fullmatch(f"(?:{_PART}){{1,5}}", words)
+    ):
         return text
     return "".join(number + unit[0] for number, unit in re.findall(_PART, words))
 
@@ -47,7 +51,8 @@ def usual_schedule(text: str) -> str:
 def schedule_doubt(schedule: str) -> str:
     """Return a warning if a schedule looks like a daily one with a star too many, else ""."""
     found = re.fullmatch(
-        r"((?:\S+=\S+ )?)([0-5]?[0-9]) ([01]?[0-9]|2[0-3]) \* \* \* \*", " ".join(schedule.split())
+        r"((?:[A-Z_]+=\S+ )?)([0-5]?[0-9]) ([01]?[0-9]|2[0-3]) \* \* \* \*",
+        " ".join(schedule.split()),
     )
     if not found:
         return ""
