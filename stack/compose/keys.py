@@ -471,7 +471,7 @@ _DEVELOP = fields(
 SERVICE = {
     # what runs
     "image": TEXT,
-    "build": ignored(_BUILD, "deploy with --build"),
+    "build": silent(_BUILD),  # `stack.compose.builds` reads it
     "command": also(WORDS, keep=True),
     "entrypoint": also(WORDS, keep=True),
     "environment": also(KEY_VALUES, nullable=True),

@@ -184,14 +184,14 @@ def test_config_warns_like_a_deployment(
 services:
   web:
     image: web:1
-    build: .
+    umask: 18
     deploy: {update_config: {failure_action: %s}}
 networks: {default: {enable_ipv4: false}}
 """
     (directory / "compose.yaml").write_text(text % "pause")
     assert run(["config", "-q"]) == 0
     assert capsys.readouterr().err == (
-        "warning: compose.yaml:4: services.web.build: not applied: deploy with --build\n"
+        "warning: compose.yaml:4: services.web.umask: not applied: not implemented\n"
         "warning: compose.yaml:6: networks.default.enable_ipv4: not applied: containers get IPv4 addresses, and no others; add enable_ipv6: true\n"
     )
     (directory / "compose.yaml").write_text(text % "stop")

@@ -18,7 +18,6 @@ IN_NETWORK = {
     "use_service_name_alias": "false",
 }  # fmt: skip
 KEYS = {
-    "services.*.build": "build: .",
     "services.*.pull_refresh_after": "pull_refresh_after: 1h",
     "services.*.umask": "umask: 18",
     "services.*.pre_start[].pull_refresh_after": "pre_start: [{image: a, pull_refresh_after: 1h}]",

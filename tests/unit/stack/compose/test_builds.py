@@ -57,7 +57,7 @@ def test_a_service_with_only_a_build_gets_an_image_name_like_composes() -> None:
         loaded = load(source(), builds=builds)
         names = [one.image for one in loaded.compose.services]
         assert names == ["shop-web", "team/api:2", "team/api:2", "shop-tool"]
-        assert any("build" in str(one) for one in loaded.notices) is not builds
+        assert not loaded.notices
 
 
 def test_an_image_is_built_once_with_all_arguments(

@@ -265,7 +265,6 @@ def test_every_key_that_is_not_applied_gives_a_warning() -> None:
     ) == [
         "a.yml:1: version: obsolete, ignored",
         "a.yml:6: variable NO is not set, defaulting to an empty string",
-        "a.yml:7: services.web.build: not applied: deploy with --build",
         f"a.yml:12: services.web.networks.default.interface_name: {STORED}",
         "a.yml:13: services.web.ports[0].app_protocol: not applied",
     ]
