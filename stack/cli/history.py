@@ -25,6 +25,8 @@ from stack.deploy.rollout import follow_rollout
 from stack.deploy.way_back import add_way_back, harmless_rollbacks
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
+from stack.engine_api.archive_labels import shown_path
+from stack.engine_api.wording import name_some
 from stack.errors import NotFound, StackError
 from stack.translate.object_names import stack_label
 
@@ -47,8 +49,8 @@ def history(client: EngineClient, stack: str, *, revision: int | None, listing: 
     """List the revisions of a stack, newest first, or show one REVISION as JSON.
 
     Each deployment that changes something creates a revision. IMAGES are those that the revision
-    before did not have, with the start of their digests. Contents of secrets and configs are not
-    shown.
+    before did not have, with the start of their digests. FILES are the mounted paths of the project
+    that are new or edited. Contents of files, secrets and configs are not shown.
     """
     try:
         if revision is not None:
@@ -72,10 +74,12 @@ def history(client: EngineClient, stack: str, *, revision: int | None, listing: 
                 dict.fromkeys(service["Image"].split("@")[0] for service in one["Services"])
             ),
             "NewImages": _new_images(one, former),
+            "NewFiles": _new_files(one, former or {}),
         }
         for one, former in zip_longest(found, found[1:])
     ]
-    listing.show(rows, _COLUMNS)
+    has_files = any("ProjectFiles" in one for one in found)
+    listing.show(rows, _COLUMNS | ({"NewFiles": "FILES"} if has_files else {}))
     if listing.form == "table" and found and client.stack(stack).get("HasDrifted"):
         say(
             f"\nThe stack differs from revision {found[0]['Number']}: another client has changed "
@@ -89,6 +93,11 @@ def _new_images(revision: Json, former: Json | None) -> str:
     new = (one["Image"] for one in revision["Services"] if (one["Name"], one["Image"]) not in known)
     parts = (image.partition("@sha256:") for image in dict.fromkeys(new))
     return ", ".join(f"{name}@{digest[:7]}" if digest else name for name, _, digest in parts)
+
+
+def _new_files(revision: Json, former: Json) -> str:
+    new = revision.get("ProjectFiles", {}).items() - former.get("ProjectFiles", {}).items()
+    return name_some(sorted(shown_path(path) for path, _ in new), 3)
 
 
 @click.command()
@@ -109,8 +118,9 @@ def rollback(
 ) -> None:
     """Roll back a stack to a REVISION, by default the previous one.
 
-    Restores the services, secrets, configs and images of the revision, and removes services that it
-    does not have. The result is a new revision. Exit codes are those of stack deploy.
+    Restores the services, secrets, configs, mounted files and images of the revision, and removes
+    services that it does not have. The result is a new revision. Exit codes are those of stack
+    deploy.
     """
     poller = output.poller()
     with (

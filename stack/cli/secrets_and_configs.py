@@ -22,6 +22,8 @@ from stack.console.output.tables import (
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import FileKind, Json, Named
+from stack.engine_api.archive_labels import archived_paths, shown_path
+from stack.engine_api.wording import name_some
 
 _COLUMNS = {"ID": "ID", "Name": "NAME", "CreatedAt": "CREATED", "UpdatedAt": "UPDATED"}
 
@@ -35,7 +37,10 @@ def _group(kind: FileKind, name: str, summary: str) -> click.Group:
     @list_options
     @pass_client
     def ls(client: EngineClient, *, wanted: Wanted, listing: Listing) -> None:
-        listing.show(_rows(client.files(kind, wanted), client.now_s()), _COLUMNS)
+        rows = _rows(client.files(kind, wanted), client.now_s())
+        has_files = any("ProjectFiles" in row for row in rows)
+        more = {"ProjectFiles": "PROJECT FILES"} if has_files else {}
+        listing.show([dict.fromkeys(more, "") | row for row in rows], _COLUMNS | more)
 
     @group.command(
         "create", help=f"Create a {kind} from FILE and print its ID.\n\nFILE '-' is standard input."
@@ -102,6 +107,8 @@ def _rows(found: list[Named], now_s: float) -> list[dict[str, str]]:
             "Driver": str((item["Spec"].get("Driver") or {}).get("Name", "")),
             "Labels": label_list(item["Spec"].get("Labels")),
         }
+        | ({"ProjectFiles": name_some(map(shown_path, paths), 3)} if paths else {})
         for item in found
+        for paths in [archived_paths(item["Spec"].get("Labels"))]
     ]
     return sorted(rows, key=lambda row: row["Name"])

@@ -12,10 +12,10 @@ from typing import Any, Literal
 
 import msgspec
 
-from stack.deploy.events import Action, Kind, shown_path
-from stack.deploy.file_versions import path_versions
+from stack.deploy.events import Action, Kind
 from stack.deploy.plan import ObservedStack, Step, comparable
 from stack.engine.payloads import Json, Task
+from stack.engine_api.archive_labels import path_versions, shown_path
 from stack.engine_api.project_files import TARGETS
 from stack.engine_api.redaction import HIDDEN, redacted, redacted_option
 from stack.engine_api.well_known import EXTENSION_LABEL
@@ -79,7 +79,7 @@ def changes_of(
     names, steps = observed.names, list(steps)
     archives = [item["Spec"] for item in observed.secrets.values()]
     archives += (step.request for step in steps if step.request and step.paths)
-    versions = {one["Name"]: path_versions(one) for one in archives}
+    versions = {one["Name"]: path_versions(one["Name"], one.get("Labels")) for one in archives}
     for fill in observed.unfilled:
         field = FieldChange(shown_path(fill.path), None, "copied into it once")
         yield ObjectChange(action="create", kind="volume", name=fill.volume, fields=(field,))

@@ -10,6 +10,7 @@ from typing import Literal
 
 import msgspec
 
+from stack.engine_api.archive_labels import shown_path
 from stack.engine_api.wording import format_size, name_some
 
 Action = Literal["create", "update", "keep", "remove"]
@@ -126,11 +127,6 @@ AnyEvent = (
 )
 
 _VERBS = {"create": "Creating", "update": "Updating", "remove": "Removing"}
-
-
-def shown_path(path: str) -> str:
-    """Return a path of the project as a compose file writes it."""
-    return path if path.partition("/")[0] in {".", ".."} else f"./{path}"
 
 
 def line_of(event: ObjectEvent | FillEvent | ScaleEvent | ServiceEvent) -> str:

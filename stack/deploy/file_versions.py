@@ -10,21 +10,19 @@ from __future__ import annotations
 import base64
 import functools
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from typing import Any
 
 import msgspec
 
 from stack.engine.payloads import Json, Named, Service
+from stack.engine_api.archive_labels import PATH_DIGESTS_LABEL, archived_paths
 from stack.engine_api.content_digest import content_digest, versioned_name
-from stack.engine_api.project_files import ARCHIVE_LABEL, pack, unpack
+from stack.engine_api.project_files import pack, unpack
 from stack.engine_api.well_known import CONTENT_LABEL, NAMESPACE_LABEL, VERSION_LABEL
 from stack.translate.json_members import plain
 from stack.translate.stack_spec import StackSpec
 
 Files = Mapping[str, Named]
 """Secrets or configs of a cluster by name."""
-
-_PATHS_LABEL = "com.stackyard.path-digests"
 
 
 def digest_of(request: Json) -> str:
@@ -40,20 +38,6 @@ def digest_of(request: Json) -> str:
 
 
 _digest = functools.cache(content_digest)  # slow on purpose, and needed for each plan
-
-
-def archived_paths(spec: Mapping[str, Any]) -> tuple[str, ...]:
-    """The paths of the project that a secret holds; none unless it is an archive."""
-    try:
-        return msgspec.json.decode((spec.get("Labels") or {})[ARCHIVE_LABEL], type=tuple[str, ...])
-    except (KeyError, msgspec.DecodeError):
-        return ()
-
-
-def path_versions(spec: Mapping[str, Any]) -> dict[str, str]:
-    """For each path in an archive a text that differs when its content does."""
-    paths, digests = archived_paths(spec), (spec.get("Labels") or {}).get(_PATHS_LABEL, "").split()
-    return dict.fromkeys(paths, spec["Name"]) | dict(zip(paths, digests, strict=False))
 
 
 def is_version_of(item: Named, name: str) -> bool:
@@ -123,9 +107,9 @@ def _version(request: Json, files: Files) -> Json:
         labels[VERSION_LABEL] = base
     if same:
         known = files[name]["Spec"].get("Labels") or {}
-        labels |= {key: known[key] for key in (_PATHS_LABEL,) if key in known}
-    elif paths := archived_paths(request):
-        labels[_PATHS_LABEL] = _path_digests(request["Data"], labels[NAMESPACE_LABEL], paths)
+        labels |= {key: known[key] for key in (PATH_DIGESTS_LABEL,) if key in known}
+    elif paths := archived_paths(labels):
+        labels[PATH_DIGESTS_LABEL] = _path_digests(request["Data"], labels[NAMESPACE_LABEL], paths)
     return {**request, "Name": name, "Labels": labels}
 
 

@@ -14,7 +14,7 @@ from shlex import quote
 from typing import Final, NamedTuple
 
 from stack.deploy.apply import deployment_request, named_services
-from stack.deploy.events import FillEvent, shown_path
+from stack.deploy.events import FillEvent
 from stack.deploy.plan import Step, services_to_remove_first
 from stack.deploy.poller import INTERVAL_S, Poller
 from stack.deploy.volume_upload import (
@@ -26,6 +26,7 @@ from stack.deploy.volume_upload import (
 )
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
+from stack.engine_api.archive_labels import shown_path
 from stack.engine_api.wording import format_size
 from stack.errors import ComposeError, EngineError, StackError
 from stack.translate.first_fill import FirstFill
@@ -65,7 +66,7 @@ def check_fills(
     ready = []
     for fill in fills:
         with _explained(fill):
-            files = list(islice(local_files(fill.source), MOST_FILES + 1))
+            files = list(islice(local_files(fill.source, fill.without), MOST_FILES + 1))
             size = sum(one.size_bytes for one in files)
             if len(files) > MOST_FILES or size > MOST_BYTES:
                 raise ComposeError(
@@ -99,7 +100,7 @@ def send_fill(
 
         def chunks() -> Iterator[bytes]:
             sent, shown = 0, 0
-            for data in archive_chunks(fill.source, ready.files):
+            for data in archive_chunks(ready.files, local_files(fill.source, fill.without)):
                 while shown <= min(99, 100 * sent // (size + 768 * len(ready.files))):
                     notify(FillEvent(**about, percent=shown))
                     shown += 1

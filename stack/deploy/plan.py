@@ -13,16 +13,11 @@ from typing import Any
 import msgspec
 
 from stack.deploy.events import Action, Kind, ObjectEvent
-from stack.deploy.file_versions import (
-    archived_paths,
-    base_of,
-    is_version_of,
-    rename_credential_spec,
-    with_versions,
-)
+from stack.deploy.file_versions import base_of, is_version_of, rename_credential_spec, with_versions
 from stack.deploy.may_complete import keep_restarts
 from stack.deploy.step_images import with_running_images
 from stack.engine.payloads import FileKind, Json, Named, Service
+from stack.engine_api.archive_labels import archived_paths
 from stack.engine_api.extensions import dependencies_of, routes_of
 from stack.engine_api.host_paths import may_hold_data, normal_path
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
@@ -82,7 +77,7 @@ class Step(msgspec.Struct, frozen=True):
     def paths(self) -> tuple[str, ...]:
         """The paths of the project in it, if it is a secret with an archive."""
         spec = self.request or self.current.get("Spec") or {}
-        return archived_paths(spec) if self.kind == "secret" else ()
+        return archived_paths(spec.get("Labels")) if self.kind == "secret" else ()
 
 
 def make_plan(wanted: StackSpec, observed: ObservedStack, *, prune: bool) -> list[Step]:
@@ -119,7 +114,7 @@ def _removals(wanted: StackSpec, observed: ObservedStack) -> Iterator[Step]:
         bases = {*map(base_of, requests), *external}
         for name, item in sorted(files.items()):
             is_own = (item["Spec"].get("Labels") or {}).get(NAMESPACE_LABEL) == wanted.name
-            is_own &= not archived_paths(item["Spec"])  # the cluster removes those by itself
+            is_own &= not archived_paths(item["Spec"].get("Labels"))  # the cluster removes those
             if is_own and not any(is_version_of(item, base) for base in bases):
                 yield Step("remove", kind, name, current=item)
     networks = {request["Name"] for request in wanted.networks}

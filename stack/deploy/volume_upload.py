@@ -9,7 +9,7 @@ import contextlib
 import os
 import stat
 import tarfile
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -45,7 +45,7 @@ class FileChanged(ValueError):
     """A file has changed while its directory was read; the message is its path."""
 
 
-def local_files(source: str) -> Iterator[LocalFile]:
+def local_files(source: str, without: Collection[str] = ()) -> Iterator[LocalFile]:
     """Yield what a file or directory gives to a volume: no sockets, devices, pipes or ``.git``.
 
     Raises:
@@ -55,6 +55,8 @@ def local_files(source: str) -> Iterator[LocalFile]:
     waiting = [("." if top.is_dir() else top.name, str(top.resolve()))]
     while waiting:
         name, path = waiting.pop()
+        if name.removeprefix("./") in without:
+            continue
         found = os.lstat(path)
         is_file = stat.S_ISREG(found.st_mode)
         if stat.S_ISDIR(found.st_mode):
@@ -68,10 +70,10 @@ def local_files(source: str) -> Iterator[LocalFile]:
             yield LocalFile(name, path, *status, found.st_mtime_ns, found.st_ctime_ns, inode)
 
 
-def archive_chunks(source: str, files: list[LocalFile]) -> Iterator[bytes]:
-    """Iterate over the archive of the `local_files` of `source`.
+def archive_chunks(files: list[LocalFile], again: Iterator[LocalFile]) -> Iterator[bytes]:
+    """Iterate over the archive of some `local_files`; `again` lists them anew when all are read.
 
-    It gets its checksum only if all are still as they were listed, so it shows one moment.
+    It gets its checksum only if all are still as they were, so it shows one moment.
 
     Raises:
         FileChanged: they are not.
@@ -85,7 +87,7 @@ def archive_chunks(source: str, files: list[LocalFile]) -> Iterator[bytes]:
             if len(chunk) >= CHUNK_BYTES:
                 yield bytes(chunk)
                 chunk.clear()
-        if changed := set(files).symmetric_difference(local_files(source)):
+        if changed := set(files).symmetric_difference(again):
             raise FileChanged(max(changed).path)  # the file rather than its directory
     except FileNotFoundError as error:
         raise FileChanged(error.filename) from None

@@ -15,3 +15,4 @@ class FirstFill(msgspec.Struct, frozen=True, kw_only=True):
     path: str  # relative to the project's directory
     source: str  # absolute, on this machine
     place: str  # of a mount in the compose files, for errors
+    without: tuple[str, ...] = ()  # paths below it, relative to it, with data of their own

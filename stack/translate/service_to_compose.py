@@ -157,7 +157,7 @@ def service_entry(spec: Json) -> tuple[Json, list[str]]:
     entry |= _entry({**container, "Healthcheck": check}, _CONTAINER)
     if template.get("LogDriver"):
         entry["logging"] = _entry(template["LogDriver"], _LOGGING)
-    document = _beyond_the_api(spec)
+    document = beyond_the_api(spec)
     endpoint = spec.get("EndpointSpec") or {}
     settings = document.get("ports") or ()
     if ports := [one for port in endpoint.get("Ports") or () for one in _port(port, settings)]:
@@ -223,9 +223,10 @@ def _notes(spec: Json, container: Json) -> Iterator[str]:
     for mount in container.get("Mounts") or ():
         if (mount.get("TmpfsOptions") or {}).get("Options"):
             yield f"options of the tmpfs at {mount['Target']} are not in the file"
-    others = sorted(
-        set(_beyond_the_api(spec)) - {"http", "ports", "shared_volumes", *_SAME_IN_FILES}
-    )
+    document = beyond_the_api(spec)
+    if not set(document.get("container", ())) - {"project_files", "volume_fills"}:
+        document.pop("container", None)
+    others = sorted(set(document) - {"http", "ports", "shared_volumes", *_SAME_IN_FILES})
     if others:
         yield f"settings of Stackyard's own label are not in the file: {', '.join(others)}"
 
@@ -259,7 +260,8 @@ def _port_numbers(settings: Json) -> tuple[int, int, str]:
     return settings["target"], settings.get("published", 0), settings.get("protocol", "tcp")
 
 
-def _beyond_the_api(spec: Json) -> Json:
+def beyond_the_api(spec: Json) -> Json:
+    """The settings in Stackyard's own label of a service."""
     text = (spec.get("Labels") or {}).get(EXTENSION_LABEL)
     return dict(json.loads(text)) if text else {}
 

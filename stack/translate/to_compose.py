@@ -16,10 +16,12 @@ import msgspec
 from stack.compose.render import escaped
 from stack.compose.volume_keys import keys_of_labels
 from stack.engine.payloads import Json, Named, Network
+from stack.engine_api.archive_labels import shown_path
 from stack.engine_api.host_paths import normal_path, same_paths_in
+from stack.engine_api.project_files import TARGETS
 from stack.engine_api.well_known import IMAGE_LABEL, NAMESPACE_LABEL
 from stack.translate.json_members import without_empty
-from stack.translate.service_to_compose import mount_entry, service_entry
+from stack.translate.service_to_compose import beyond_the_api, mount_entry, service_entry
 
 
 class Imported(msgspec.Struct, frozen=True):
@@ -51,6 +53,11 @@ def to_compose(
     }
     for name, entry in services.items():
         writer.rename_dependencies(name, entry, services)
+    if writer.paths:
+        writer.notes.append(
+            "mounted files cannot be read from a cluster: copy them from the project before you"
+            f" deploy this file: {', '.join(sorted(writer.paths))}"
+        )
     compose: Json = {"name": stack} if stack else {}
     compose["services"] = services
     for name, section in writer.sections.items():
@@ -72,6 +79,7 @@ class _Writer:
         self.sections: dict[str, Json] = {kind: {} for kind in kinds}
         self.files: dict[str, bytes] = {}
         self.notes: list[str] = []
+        self.paths: set[str] = set()  # of the project
 
     def key(self, name: str) -> str:
         """The name that a file gives to an object of the stack."""
@@ -88,10 +96,21 @@ class _Writer:
         networks = self._joined(spec)
         entry["network_mode" if isinstance(networks, str) else "networks"] = networks
         for kind in ("Secret", "Config"):
-            references = [self._reference(kind, one) for one in container.get(f"{kind}s") or ()]
+            files = (one for one in container.get(f"{kind}s") or () if not _is_archive(one))
+            references = [self._reference(kind, one) for one in files]
             if references:
                 entry[f"{kind.lower()}s"] = references
-        mounts = [self._mount(one, spec) for one in container.get("Mounts") or ()]
+        settings = beyond_the_api(spec).get("container", {})
+        volumes = {one["volume"]: one["path"] for one in settings.get("volume_fills", ())}
+        mounts = [
+            self._kept_path(one, volumes[one["Source"]])
+            if one.get("Source") in volumes
+            else self._mount(one, spec)
+            for one in container.get("Mounts") or ()
+        ]
+        for one in settings.get("project_files", ()):
+            entry_of_path = self._path(one["path"], one.get("subpath", ""), one["target"])
+            mounts.append(entry_of_path | {"read_only": True})
         if mounts:
             entry["volumes"] = mounts
         return entry
@@ -183,6 +202,19 @@ class _Writer:
             }
         )
 
+    def _kept_path(self, mount: Json, path: str) -> Json:
+        """The mount of a volume that stands for a path; a file lies in it under its own name."""
+        said = mount.get("VolumeOptions") or {}
+        is_file = mount["Source"].startswith(f"{self._stack}_file-")
+        entry = self._path(path, "" if is_file else said.get("Subpath", ""), mount["Target"])
+        keys = keys_of_labels(said.get("Labels") or {})
+        return entry | without_empty({"read_only": mount.get("ReadOnly") or None, "x-stack": keys})
+
+    def _path(self, path: str, below: str, target: str) -> Json:
+        self.paths.add(shown_path(path))
+        source = shown_path(f"{path}/{below}".rstrip("/"))
+        return {"type": "bind", "source": source, "target": target}
+
     def _mount(self, mount: Json, spec: Json) -> Json:
         entry = mount_entry(mount)
         with contextlib.suppress(msgspec.DecodeError):  # earlier releases have stored any label
@@ -207,6 +239,10 @@ class _Writer:
                 entry.setdefault("volume", {})["labels"] = labels
             self.sections["volumes"][key] = volume or None
         return entry
+
+
+def _is_archive(reference: Json) -> bool:
+    return str((reference.get("File") or {}).get("Name", "")).startswith(TARGETS)
 
 
 def _own(labels: Mapping[str, str] | None) -> dict[str, str]:

@@ -13,6 +13,7 @@ from cluster.model.service import ServiceSpec
 from cluster.model.stack import Rollout, StackRevision
 from cluster.model.units import Timestamp, after
 from cluster.store.state import ClusterState
+from stack.engine_api.archive_labels import path_versions
 from stack.engine_api.redaction import without_values
 
 
@@ -44,8 +45,12 @@ def stack_json(
 
 
 def revision_json(state: ClusterState, revision: StackRevision) -> dict[str, Any]:
-    """Return a revision without the specs of its services: its objects by name."""
-    secrets = (state.secrets.get(one) for one in revision.secrets)
+    """Return a revision without the specs of its services: its objects by name.
+
+    `ProjectFiles` has the mounted paths of the project, each with a text that follows its content.
+    """
+    secrets = [one.spec for one in map(state.secrets.get, revision.secrets) if one]
+    paths = dict(pair for one in secrets for pair in path_versions(one.name, one.labels).items())
     configs = (state.configs.get(one) for one in revision.configs)
     return {
         "Number": revision.number,
@@ -54,9 +59,9 @@ def revision_json(state: ClusterState, revision: StackRevision) -> dict[str, Any
         "Message": revision.message,
         "Services": [_service_json(spec) for spec in revision.services],
         "Networks": [network.spec.name for network in revision.networks],
-        "Secrets": sorted(secret.spec.name for secret in secrets if secret),
+        "Secrets": sorted(secret.name for secret in secrets),
         "Configs": sorted(config.spec.name for config in configs if config),
-    }
+    } | ({"ProjectFiles": dict(sorted(paths.items()))} if paths else {})
 
 
 def full_revision_json(state: ClusterState, revision: StackRevision) -> dict[str, Any]:

@@ -17,7 +17,9 @@ from stack.engine_api.volume_archive import ArchiveReader
 
 def members(source: Path) -> dict[str, tarfile.TarInfo]:
     reader = ArchiveReader()
-    data = b"".join(map(reader.feed, archive_chunks(str(source), list(local_files(str(source))))))
+    data = b"".join(
+        map(reader.feed, archive_chunks(list(local_files(str(source))), local_files(str(source))))
+    )
     reader.check()
     return {one.name: one for one in tarfile.TarFile(fileobj=io.BytesIO(data))}
 
@@ -69,7 +71,7 @@ def test_a_change_while_it_is_read_names_the_file(
 ) -> None:
     for one, size in (("a", 1), ("b", 2 * CHUNK_BYTES), ("c", 1)):
         (tmp_path / one).write_bytes(bytes(size))
-    chunks = archive_chunks(str(tmp_path), list(local_files(str(tmp_path))))
+    chunks = archive_chunks(list(local_files(str(tmp_path))), local_files(str(tmp_path)))
     next(chunks)
     change(tmp_path / name)
     with pytest.raises(FileChanged, match=f"/{name}$"):

@@ -49,7 +49,7 @@ def archive(tmp_path: Path) -> bytes:
     (source := tmp_path / "data").mkdir()
     (source / "rows").write_bytes(b"x" * 200_000)
     os.chown(source / "rows", 999, 999)
-    return b"".join(archive_chunks(str(source), list(local_files(str(source)))))
+    return b"".join(archive_chunks(list(local_files(str(source))), local_files(str(source))))
 
 
 def service(name: str, *volumes: str, on: str = "", replicas: int = 1) -> dict[str, Any]:
