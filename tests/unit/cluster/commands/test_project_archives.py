@@ -9,11 +9,7 @@ from cluster.commands.services import remove_service
 from cluster.commands.stacks import Deployment, WantedService, Watch, deploy_stack
 from cluster.commands.token_quota import Sizes, check_quota
 from cluster.errors import FailedPrecondition, InvalidArgument
-from cluster.model.cluster import Cluster as StoredCluster
-from cluster.model.cluster import ClusterSpec
 from cluster.model.container import FileTarget, Mount, SecretReference
-from cluster.model.ids import ClusterId
-from cluster.model.meta import Meta
 from cluster.store.transaction import Transaction
 from stack.engine_api.extensions import (
     ContainerExtensions,
@@ -25,7 +21,7 @@ from stack.engine_api.extensions import (
 )
 from stack.engine_api.project_files import ARCHIVE_LABEL, MOST_BYTES, TARGETS, Entry, pack
 from stack.engine_api.well_known import EXTENSION_LABEL
-from tests.support.builders import make_node
+from tests.support.builders import make_cluster, make_node
 from tests.unit.cluster.commands.stack_steps import LABELS, Cluster, secret, service
 from tests.unit.cluster.commands.test_token_scope import TOKEN
 
@@ -139,7 +135,7 @@ def test_files_come_from_own_secrets_and_go_to_own_mounts(settings, text, is_ste
 
 def test_files_are_refused_while_a_manager_has_an_older_release() -> None:
     cluster = Cluster()
-    cluster(lambda tx: tx.create(StoredCluster(id=ClusterId("c"), meta=Meta(), spec=ClusterSpec())))
+    cluster(lambda tx: tx.create(make_cluster()))
     cluster(lambda tx: tx.create(make_node("old", role="manager", features=("format 2",))))
     with pytest.raises(FailedPrecondition, match=r"files of a project .* upgrade old first"):
         deploy(cluster, 1)

@@ -561,6 +561,7 @@ NOT_FROM_FILES = {
         "'TaskTemplate.ContainerSpec', 'it is required'", "'Name', 'it is required'", "_of_networks: (yield Problem(f'{place}.Target'",
         "describes the same port", "is not of the form {{\"copies\"", "is for a port with allow", "has a zone", "_of_allowed: (yield Problem(f'{place}.host_ips'",
         "nothing else is said of the port", "stack_problems: (yield (kind, number, Problem(place, text)))",
+        "_of_archive:", "project_problems:",  # see test_project_archives.py
     ),
     "of the proxy's own service; see proxy/test_admission.py": ("route_problems: (yield Problem('Mode'",),
     "of a manager of an earlier release": ("_check_guards:",),

@@ -31,6 +31,7 @@ NOT_TRANSLATED = {
     "http",  # has a form of its own; see test_entry_names.py
     "pre_deploy",  # turns the service into a job; see test_pre_deploy.py
     "container",  # its members are below
+    "project_files", "volume_fills",  # are made from mounts; see tests/unit/stack/project_files/
 }  # fmt: skip
 
 SAMPLES: dict[str, Any] = {
