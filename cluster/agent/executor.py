@@ -26,6 +26,11 @@ class TaskController(Protocol):
         """The container as last observed, None if there is none."""
         ...
 
+    @property
+    def warnings(self) -> list[str]:
+        """What a user should know about how the container was started, each in one line."""
+        ...
+
     async def examine(self) -> None:
         """Find the container if it was created before this process started.
 

@@ -29,10 +29,12 @@ from cluster.clock import Clock
 from cluster.errors import ClusterError, Unavailable
 from cluster.log import log
 from cluster.model.ids import TaskId
+from cluster.model.observed_container import completion_message
 from cluster.model.task import ContainerStatus, Task, TaskStatus
 from cluster.model.task_state import TaskState
 from cluster.task_group import TaskGroup, wait_at_most
 from stack.engine_api.rollout_rules import NOT_HEALTHY_YET
+from stack.engine_api.task_warnings import warnings_in, with_warnings
 
 RETRY_PAUSE_S = 1.0  # before a failed step is repeated
 
@@ -301,14 +303,18 @@ class TaskRunner:
         if report.state <= self._status.state:
             return
         observed = self._controller.container
+        if report.state is TaskState.COMPLETE and observed is not None:
+            message = completion_message(observed, self._task.service_labels)
+            report = report._replace(message=message)
         has_ports = observed is not None and not report.state.is_terminal
         hooks_done = self._status.hooks_done
         if observed is not None and observed.phase in {"running", "ended"}:
             hooks_done = max(hooks_done, len(self._task.steps))  # a status may have been lost
+        warnings = self._controller.warnings or warnings_in(self._status.message)
         self._status = TaskStatus(
             state=report.state,
             timestamp=self._clock.now(),
-            message=self._status.message if report.message is None else report.message,
+            message=with_warnings(report.message or self._status.message, warnings),
             error=f"{report.error}: {output}" if output else report.error,
             container=self._container_status(),
             ports=tuple(observed.ports) if observed is not None and has_ports else (),

@@ -8,6 +8,9 @@ Events, logs and pulls are streams of the asynchronous `client`: cancelling one 
 from __future__ import annotations
 
 import asyncio
+import io
+import posixpath
+import tarfile
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
@@ -39,6 +42,8 @@ Json = dict[str, Any]
 
 _OK: Final = 200
 _KEPT_OUTPUT_BYTES: Final = 16 * 1024
+_READ_FILE_BYTES: Final = 256 * 1024
+_MOST_LINKS: Final = 8
 
 PULLS: Final = 3
 """Image pulls at a time."""
@@ -180,6 +185,24 @@ class Engine:
         if inspected.get("Running") or inspected.get("ExitCode") is None:
             raise Unavailable("the engine does not know how a command ended")
         return int(inspected["ExitCode"]), output
+
+    async def read_file(self, container: str, path: str) -> tuple[tarfile.TarInfo, bytes] | None:
+        """Return the header and the beginning of what a container has at a path, after links."""
+        for _ in range(_MOST_LINKS):
+            url, data = f"/containers/{container}/archive?{urlencode({'path': path})}", b""
+            try:
+                async with self._client.chunks("GET", url) as chunks:
+                    async for chunk in chunks:
+                        if len(data := data + chunk) > _READ_FILE_BYTES:
+                            break
+                with tarfile.open(fileobj=io.BytesIO(data), mode="r:") as archive:
+                    first = archive.next()
+            except (NotFound, EngineFailure, tarfile.TarError):  # as for a path below a file
+                return None
+            if first is None or not first.issym():
+                return (first, data[first.offset_data :][: first.size]) if first else None
+            path = posixpath.join(posixpath.dirname(path), first.linkname)
+        return None
 
     async def remove(self, container: str) -> None:
         """Remove a container, running or not, and its anonymous volumes."""

@@ -21,6 +21,7 @@ The contract:
 what this node forbids (`node_policy`) and the volumes that it has (`node_volumes`), secrets and
 configs are written to memory (`task_files`), and the image is pulled if necessary (`images`).
 Then it waits for containers whose volumes the task takes over (`former_writers`).
+`start` first makes the volumes ready that stand for paths of the project (`volume_fills`).
 """
 
 from __future__ import annotations
@@ -39,6 +40,7 @@ from cluster.errors import ClusterError, FailedPrecondition, InvalidArgument, No
 from cluster.executor.container_monitor import ContainerMonitor
 from cluster.executor.create_payload import (
     CLUSTER_LABEL,
+    HAS_SUBPATHS,
     create_payload,
     driver_options,
     stop_grace_s,
@@ -61,6 +63,8 @@ from cluster.executor.node_volumes import check_volumes
 from cluster.executor.observed_container import failed_check, without_secrets
 from cluster.executor.project_files import mounted_trees
 from cluster.executor.task_files import Mounted, TaskFiles
+from cluster.executor.template_context import TemplateContext
+from cluster.executor.volume_fills import VolumeFills
 from cluster.executor.volume_hooks import VolumeHooks
 from cluster.log import log
 from cluster.model.hooks import HookResult, extensions_of, step_task
@@ -91,6 +95,7 @@ class NodeParts(msgspec.Struct, kw_only=True):
     images: Images
     source: TaskSource
     files: TaskFiles
+    fills: VolumeFills
     forbidden: frozenset[str]
     compared_since_s: float  # see `node_volumes`
     networks: NetworkSource
@@ -122,6 +127,7 @@ class ContainerController:
         self._on_change = on_change
         self._has_login = has_login
         self._changed = asyncio.Event()
+        self._warnings: list[str] = []
         self._steps: dict[int, ContainerController] = {}
         self._monitor.listen(task.id, self._on_container_change)
 
@@ -137,11 +143,15 @@ class ContainerController:
             return msgspec.structs.replace(found, cause=cause)
         return found
 
+    @property
+    def warnings(self) -> list[str]:
+        return self._warnings or [one for step in self._steps.values() for one in step.warnings]
+
     async def examine(self) -> None:
         await self._monitor.wait_synced()
         self._node.hooks.follow(self._task, self.container)
         if self.container is None or self.container.phase in _WITHOUT_FILES:
-            self._files.discard(self._task.id)
+            self._discard_files()
 
     async def prepare(self) -> None:
         if not self._exists():
@@ -167,13 +177,16 @@ class ContainerController:
         stack = stack_of(self._task.service_labels)
         await check_volumes(self._engine, payload, self._node.compared_since_s, stack)
         try:
-            payload["HostConfig"].setdefault("Mounts", []).extend(self._write_files(node))
+            host, templates = payload["HostConfig"], TemplateContext(self._task, node)
+            has_subpaths = api_version >= HAS_SUBPATHS
+            self._node.fills.mount_parts(self._task, templates, host, has_subpaths=has_subpaths)
+            host.setdefault("Mounts", []).extend(self._write_files(node))
             await self._create_with_image(payload, api_version)
             await self._node.engine_networks.join(self._id(), endpoints)
         except Unavailable:
             raise  # the files stay for the next attempt
         except (ClusterError, asyncio.CancelledError):
-            self._files.discard(self._task.id)
+            self._discard_files()
             raise
 
     async def _joined_networks(self) -> list[JoinedNetwork]:
@@ -309,6 +322,9 @@ class ContainerController:
             await self._node.networks.wait_task_networks(self._task)  # and for the list of nodes
             order = ContainerGuards(container_id=container_id, guards=guards)
             await self._node.networks.guard_ports(order)
+        self._warnings = await self._node.fills.make_ready(
+            self._task, TemplateContext(self._task, node), container_id, self._node.source
+        )
         await self._node.hooks.arm(self._task, container_id)
         try:
             await self._engine.start(container_id)
@@ -350,12 +366,12 @@ class ContainerController:
         if container is not None and container.phase != "removed":
             await remove_container(self._engine, container.container_id)
         self._monitor.record_removed(self._task.id)
-        self._files.discard(self._task.id)
+        self._discard_files()
 
     def close(self) -> None:
         for step in self._steps.values():
             step.close()
-        self._files.discard(self._task.id)
+        self._discard_files()
         self._node.hooks.forget(lambda one: one == self._task.id)
         self._monitor.forget(self._task.id, self._on_container_change)
 
@@ -379,7 +395,7 @@ class ContainerController:
         self._changed.set()
         self._node.hooks.follow(self._task, self.container)
         if self.container is not None and self.container.phase in _WITHOUT_FILES:
-            self._files.discard(self._task.id)
+            self._discard_files()
         self._on_change()
 
     def _write_files(self, node: NodeDescription) -> list[dict[str, Any]]:
@@ -390,6 +406,11 @@ class ContainerController:
             is_mapped = extensions_of(self._task.spec).container.userns_mode != "host"
             self._files.write(self._task.id, files, is_mapped=is_mapped)
         return self._files.mounts(self._task.id, files)
+
+    def _discard_files(self) -> None:
+        self._files.discard(self._task.id)
+        if extensions_of(self._task.spec).container.volume_fills:
+            self._node.fills.discard(self._task.id)
 
     def _exists(self) -> bool:
         return self.container is not None and self.container.phase != "removed"

@@ -43,6 +43,7 @@ from stack.engine_api.well_known import (
 Json = dict[str, Any]
 
 CLUSTER_LABEL: Final = "com.stackyard.cluster"
+HAS_SUBPATHS: Final = ApiVersion(1, 45)
 _MOUNT_TARGET: Final = "ContainerSpec.Mounts target"
 
 
@@ -114,22 +115,27 @@ def _refuse_unsupported(task: Task, spec: ContainerSpec, api_version: ApiVersion
                 f"{what}: not supported by this version; remove it from the service"
             )
     container = extensions_of(task.spec).container
-    for what, needed in (*_needs_newer_api(spec), *newer_settings(container)):
+    filled = {one.volume for one in container.volume_fills} | {""}  # see `volume_fills`
+    for what, needed in (*_needs_newer_api(spec, filled), *newer_settings(container)):
         if api_version < needed:
             raise Unimplemented(
                 f"{what}: needs an engine with API {needed}; this node's engine has {api_version}"
             )
 
 
-def _needs_newer_api(spec: ContainerSpec) -> Iterable[tuple[str, ApiVersion]]:
+def _needs_newer_api(spec: ContainerSpec, filled: set[str]) -> Iterable[tuple[str, ApiVersion]]:
     for mount in spec.mounts:
         bind, volume = mount.bind_options, mount.volume_options
         if bind is not None and bind.create_mountpoint:
             yield "BindOptions.CreateMountpoint", ApiVersion(1, 42)
         if bind is not None and (bind.read_only_non_recursive or bind.read_only_force_recursive):
             yield "BindOptions.ReadOnlyNonRecursive and ReadOnlyForceRecursive", ApiVersion(1, 44)
-        if volume is not None and volume.subpath:
-            yield "VolumeOptions.Subpath", ApiVersion(1, 45)
+        if (
+            volume is not None
+            and volume.subpath
+            and not (volume.no_copy and mount.source in filled)
+        ):
+            yield "VolumeOptions.Subpath", HAS_SUBPATHS
 
 
 def _labels(task: Task, spec: ContainerSpec, cluster_id: ClusterId) -> Mapping[str, str]:

@@ -31,6 +31,7 @@ from cluster.executor.mounted_files import TaskSource
 from cluster.executor.node_description import node_description
 from cluster.executor.node_volumes import compared_since_s
 from cluster.executor.task_files import TaskFiles, file_rules
+from cluster.executor.volume_fills import VolumeFills
 from cluster.log import log
 from cluster.model.container_request import FEATURE as CONTAINERS
 from cluster.model.encryption import FEATURE as ENCRYPTION
@@ -87,6 +88,7 @@ class DockerExecutor:
             images=Images(engine, self._pulled, directories=lambda: self.directories),
             source=source,
             files=self._files,
+            fills=VolumeFills(engine, self._files, cluster_id),
             forbidden=forbidden,
             compared_since_s=compared_since_s(state_dir),
             networks=networks,

@@ -69,11 +69,16 @@ def step_task(task: Task, number: int) -> Task:
     step = extensions_of(task.spec).pre_start[number]
     return replace(
         task,
-        id=TaskId(f"{task.id}{_SUFFIX}{number + 1}"),
+        id=part_id(task.id, str(number + 1)),
         spec=step_spec(task.spec, step),
         endpoint_spec=None,
         steps=(),
     )
+
+
+def part_id(task_id: TaskId, name: str) -> TaskId:
+    """Return an ID for something that a task owns on its node, such as a step."""
+    return TaskId(f"{task_id}{_SUFFIX}{name}")
 
 
 def owner_of(task_id: TaskId) -> TaskId:

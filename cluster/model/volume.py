@@ -24,6 +24,7 @@ BACKUPS_FEATURE: Final = "copies"
 """What a node reports if it makes and keeps backups."""
 
 DUMP_FILE: Final = "dump"
+PENDING_DUMP: Final = ".stackyard-dump"  # beside a volume's data, until that is restored from it
 
 LINK_PORT: Final = 2378
 LISTEN: Final = "listen"

@@ -6,7 +6,7 @@ import click
 import msgspec
 
 from stack.cli.stack_argument import stack_argument
-from stack.console.command_context import pass_client
+from stack.console.command_context import pass_client, print_warnings
 from stack.console.output.tables import Listing, format_options
 from stack.console.terminal import say
 from stack.deploy.converge import read_progress
@@ -40,7 +40,8 @@ def status(client: EngineClient, stack: str, *, listing: Listing) -> None:
     """
     state = stack_state(client, stack)
     note = describe_rollout(state)
-    found = [one.after_rollback().members for one in read_progress(client, stack, ())]
+    services = read_progress(client, stack, ())
+    found = [one.after_rollback().members for one in services]
     if not found:
         raise StackError(f"nothing found in stack: {stack}{note and f': {note}'}")
     rows = [{**row, "counts": _counts(row)} for row in found]
@@ -56,6 +57,7 @@ def status(client: EngineClient, stack: str, *, listing: Listing) -> None:
         if row["reason"].startswith("schedule ") and "; next run " in row["reason"]:
             row |= {"phase": "scheduled", "counts": ""}
     listing.show(rows, _COLUMNS)
+    print_warnings(text for one in services for text in one.warnings)
     if listing.form == "table":
         is_left = any(row["phase"] == "stopped" for row in found) and not state.get("Lease")
         advice = way_back(client, stack) if is_left else []

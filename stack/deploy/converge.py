@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable
 
-from stack.deploy.events import ServiceEvent
+from stack.deploy.events import ServiceEvent, WarningEvent
 from stack.deploy.poller import Poller
 from stack.deploy.progress import Progress, has_ended, progress_of, update_id, update_state
 from stack.engine.client import EngineClient, Filters
@@ -25,6 +25,9 @@ from stack.engine_api.rollout_rules import (
 from stack.engine_api.timestamps import unix_time
 from stack.errors import NotConverged, RolledBack, TimedOut, Unschedulable
 from stack.translate.object_names import stack_label
+
+Notify = Callable[[ServiceEvent | WarningEvent], None]
+Notified = dict[str, ServiceEvent | WarningEvent]
 
 
 def list_ended(
@@ -51,7 +54,7 @@ def converge(
     *,
     timeout_s: float,
     stable_s: float,
-    notify: Callable[[ServiceEvent], None],
+    notify: Notify,
     poller: Poller = Poller(),  # noqa: B008 (frozen)
 ) -> None:
     """Poll until every service runs all its tasks of the present spec, and no update is under way.
@@ -120,14 +123,16 @@ def read_progress(
 
 def notify_changes(
     services: Iterable[Progress],
-    notified: dict[str, ServiceEvent],
-    notify: Callable[[ServiceEvent], None],
+    notified: Notified,
+    notify: Notify,
 ) -> None:
-    """Notify of the services whose progress differs from the last event in `notified`."""
-    for event in (service.event for service in services):
-        if notified.get(event.name) != event:
-            notified[event.name] = event
-            notify(event)
+    """Notify of the progress and the warnings of services, as far as `notified` lacks them."""
+    for service in services:
+        events: Notified = {text: WarningEvent(message=text) for text in service.warnings}
+        for key, event in {**events, service.name: service.event}.items():
+            if notified.get(key) != event:
+                notified[key] = event
+                notify(event)
 
 
 def _by_service(tasks: list[Task]) -> defaultdict[str, list[Task]]:
@@ -140,10 +145,10 @@ def _by_service(tasks: list[Task]) -> defaultdict[str, list[Task]]:
 class _Watch:
     """Applies the rules to each poll, and remembers since when their conditions hold."""
 
-    def __init__(self, notify: Callable[[ServiceEvent], None], stable_s: float) -> None:
+    def __init__(self, notify: Notify, stable_s: float) -> None:
         self._notify = notify
         self._stable_s = stable_s
-        self._events: dict[str, ServiceEvent] = {}
+        self._events: Notified = {}
         self._unplaced_since: dict[str, float] = {}
         self._failed: list[str] = []
         self._steady_since: float | None = None

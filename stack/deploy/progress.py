@@ -17,10 +17,13 @@ from stack.engine_api.rollout_rules import (
     ENDED,
     MOST_CRASHES,
     REQUESTED_ROLLBACK,
+    RESTART_LOOP,
+    RESTART_LOOP_REMEDY,
     ServiceFacts,
     TaskFacts,
     ended_places,
 )
+from stack.engine_api.task_warnings import warnings_in, with_warnings
 from stack.engine_api.timestamps import unix_time
 
 _LONGEST_PAUSE_S = 60.0
@@ -67,6 +70,7 @@ class Progress(NamedTuple):
     culprits: tuple[FailedTask, ...] = ()  # the tasks to blame, the newest last
     running_since: str = ""  # when the last of its present tasks began to run; "" if none runs
     remark: str = ""  # what is worth knowing although it is done
+    warnings: tuple[str, ...] = ()  # of the nodes about its newest tasks
 
     @property
     def name(self) -> str:
@@ -107,7 +111,8 @@ class Progress(NamedTuple):
         facts = self.facts
         culprits = facts.recoverable or facts.hopeless or facts.failed
         errors = [task.error for task in culprits if task.error]
-        reasons = (self.remark,) if facts.is_done else errors or self.waiting or _ends(facts)
+        ends = _ends(facts)
+        reasons = (*ends, self.remark) if facts.is_done else errors or self.waiting or ends
         return {
             "name": self.name,
             "phase": self.phase,
@@ -127,11 +132,8 @@ class Progress(NamedTuple):
 
 
 def _ends(facts: ServiceFacts) -> tuple[str, ...]:
-    """Why a service does not run whose tasks end well again and again, as Compose's jobs do."""
-    ended = [task.place for task in facts.tasks if task.is_present and task.state == "complete"]
-    if facts.is_job or facts.restart != "any" or len(ended) == len(set(ended)):
-        return ()
-    return ('it ends with exit code 0 and is started again: a job needs restart: "no"',)
+    """Why a service is started again and again although no task fails, as Compose's jobs are."""
+    return (f"{RESTART_LOOP}: {RESTART_LOOP_REMEDY}",) if facts.loops else ()
 
 
 def progress_of(
@@ -152,7 +154,8 @@ def progress_of(
     """
     if is_scheduled(service):  # its runs are no part of a deployment
         idle = ServiceFacts(name=service["Spec"]["Name"], tasks=(), wanted=0)
-        return Progress(facts=idle, remark=schedule_line(service))
+        warnings = task_warnings(_by_age(current)[-1:])
+        return Progress(facts=idle, remark=schedule_line(service), warnings=warnings)
     if job_mode(service):
         iteration = _iteration(service.get("JobStatus") or {})
         current = [task for task in current if _iteration(task) == iteration]
@@ -173,7 +176,15 @@ def progress_of(
             default="",
         ),
         remark=_about_ports(service, facts) or schedule_line(service),
+        warnings=task_warnings(current),
     )
+
+
+def task_warnings(tasks: Iterable[Task]) -> tuple[str, ...]:
+    """Return what the nodes warn of for the newest task of each slot, each text once."""
+    newest = {(t.get("ServiceID"), t.get("Slot") or t.get("NodeID")): t for t in _by_age(tasks)}
+    messages = (task.get("Status", {}).get("Message", "") for task in newest.values())
+    return tuple(dict.fromkeys(one for message in messages for one in warnings_in(message)))
 
 
 def _facts(
@@ -195,7 +206,7 @@ def _facts(
                 place=_place(service, task),
                 state=_state(task),
                 error=_reason(task),
-                message=task.get("Status", {}).get("Message", ""),
+                message=with_warnings(task.get("Status", {}).get("Message", ""), ()),
                 is_wanted=_is_wanted(task),
                 is_present=task["ID"] in present,
                 is_new=task["ID"] not in seen,
@@ -206,6 +217,7 @@ def _facts(
         wanted=_wanted(service, everything),
         is_job=job_mode(service),
         restart=policy.get("Condition") or "any",
+        has_restart_policy=bool(policy),
         max_attempts=policy.get("MaxAttempts") or 0,
         update=update.get("State", ""),
         update_message=update.get("Message", ""),
@@ -327,7 +339,8 @@ def _is_waiting(task: Task) -> bool:
 
 def _reason(task: Task) -> str:
     status = task.get("Status", {})
-    return status.get("Err") or (status.get("Message", "") if status.get("State") else "")
+    message = with_warnings(status.get("Message", ""), ()) if status.get("State") else ""
+    return status.get("Err") or message
 
 
 def _by_age(tasks: Iterable[Task]) -> list[Task]:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 
-from stack.deploy.converge import notify_changes, read_progress
+from stack.deploy.converge import Notified, notify_changes, read_progress
 from stack.deploy.deployment_status import consequence
-from stack.deploy.events import AnyEvent, ServiceEvent, WarningEvent
+from stack.deploy.events import AnyEvent, WarningEvent
 from stack.deploy.failure_details import failure_events
 from stack.deploy.poller import INTERVAL_S, Poller
 from stack.deploy.progress import FailedTask, failed_task
@@ -47,7 +47,7 @@ def follow_rollout(
             `timeout_s` has passed.
         NotConverged: it failed otherwise, or another client has deployed or removed the stack.
     """
-    notified: dict[str, ServiceEvent] = {}
+    notified: Notified = {}
     failure: Json = {}
     began = reached_at = poller.now()
     while True:

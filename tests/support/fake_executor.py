@@ -126,6 +126,7 @@ class FakeController:
         self._executor = executor
         self._id = task.id
         self._on_change = on_change
+        self.warnings: list[str] = []
 
     def close(self) -> None:
         if self._executor.listeners.get(self._id) == self._on_change:

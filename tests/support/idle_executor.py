@@ -73,6 +73,7 @@ class IdleController:
     def __init__(self, task_id: TaskId, on_change: Callable[[], None]) -> None:
         self._id = task_id
         self._on_change = on_change
+        self.warnings: list[str] = []
         self.container: ObservedContainer | None = None
 
     def close(self) -> None:

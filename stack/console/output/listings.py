@@ -8,9 +8,11 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping
 
+from stack.console.command_context import print_warnings
 from stack.console.output.rows import is_table
 from stack.console.output.tables import Listing, age, short_id
 from stack.console.terminal import one_line, say
+from stack.deploy.progress import task_warnings
 from stack.deploy.schedule_status import is_scheduled, schedule_line
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Service, ServiceStatus, Task, node_name
@@ -119,6 +121,7 @@ def show_tasks(client: EngineClient, tasks: Iterable[Task], listing: Listing) ->
             row["Name"] = f"\\_ {name}" if name == previous else name
             previous = name
     listing.show(rows, TASK_COLUMNS)
+    print_warnings(task_warnings(tasks))
 
 
 def show_schedules(services: Iterable[Service], listing: Listing) -> None:

@@ -23,11 +23,11 @@ from cluster.features.volumes.node.files import (
     remove_tree,
     write_out,
 )
-from cluster.features.volumes.node.pending_dumps import PENDING_DUMP, staged_dump
+from cluster.features.volumes.node.pending_dumps import staged_dump
 from cluster.locality.policies import policies_of
 from cluster.model.hooks import HookResult
 from cluster.model.task import Task
-from cluster.model.volume import DUMP_FILE
+from cluster.model.volume import DUMP_FILE, PENDING_DUMP
 from cluster.model.volume_mounts import volumes_of
 from stack.engine_api.extensions import Hook
 

@@ -11,7 +11,7 @@ import asyncio
 import contextlib
 import os
 import posixpath
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Container, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -23,6 +23,7 @@ from cluster.executor.container import ContainerController, NodeParts
 from cluster.executor.hooks import last_lines
 from cluster.executor.observed_container import without_secrets
 from cluster.executor.template_context import TemplateContext
+from cluster.executor.volume_fills import CLONE_LABEL, whole_target
 from cluster.features.backups.node.checksums import damaged_files
 from cluster.features.backups.node.clones import clone_tree
 from cluster.features.backups.node.directories import CHECKSUMS, FILES, BackupDirectories
@@ -39,7 +40,7 @@ from cluster.model.secrets_configs import ConfigSpec, SecretSpec
 from cluster.model.service import NetworkAttachmentConfig, TaskExtensions
 from cluster.model.task import Task
 from cluster.model.units import Timestamp
-from cluster.model.volume import DUMP_FILE, VolumeBackup
+from cluster.model.volume import DUMP_FILE, PENDING_DUMP, VolumeBackup
 from stack.engine_api.extensions import ContainerExtensions, Hook
 from stack.engine_api.wording import name_some
 
@@ -129,7 +130,7 @@ class RestoreTests:
                         dumps[volume] = opened.enter_context(dump)
                     else:
                         sources[volume] = files
-                await self._clone(order.task, sources)
+                await self._clone(order.task, sources, dumps)
             await controller.start()
             has_check = await self._wait_ready(controller)
             for volume, dump in dumps.items():
@@ -148,7 +149,7 @@ class RestoreTests:
                 raise FailedPrecondition(f"its health check failed after the restore: {said}")
         return RestoreTestResult(reached="healthy" if has_check else "started")
 
-    async def _clone(self, task: Task, sources: Mapping[str, Path]) -> None:
+    async def _clone(self, task: Task, sources: Mapping[str, Path], dumps: Container[str]) -> None:
         """Fill the anonymous volumes that stand where the service has these volumes."""
         assert task.spec.container_spec is not None
         fill = TemplateContext(task, await self._node.describe()).fill
@@ -157,13 +158,20 @@ class RestoreTests:
             one["Destination"].strip("/"): Path(one["Source"]) for one in made if one.get("Name")
         }
         for mount in task.spec.container_spec.mounts:
-            if mount.type == "volume" and (files := sources.get(fill(mount.source, "source"))):
-                root = roots.get(posixpath.normpath(fill(mount.target, "target")).strip("/"))
-                if root is None:
-                    raise FailedPrecondition(f"the engine has made no volume at {mount.target}")
-                await in_thread(empty_directory, root)  # of the image's files
-                subpath = mount.volume_options.subpath if mount.volume_options else ""
-                await clone_tree(_within(files, subpath), root)
+            name, target = fill(mount.source, "source"), fill(mount.target, "target")
+            if mount.type != "volume" or not (name in sources or name in dumps):
+                continue
+            whole = roots.get(whole_target(target).strip("/"))
+            root = whole or roots.get(posixpath.normpath(target).strip("/"))
+            if root is None:
+                raise FailedPrecondition(f"the engine has made no volume at {mount.target}")
+            if name in dumps:  # as in a real restore, it gets no files of the project
+                root.with_name(PENDING_DUMP).mkdir()
+                (root.with_name(PENDING_DUMP) / DUMP_FILE).touch()
+                continue
+            await in_thread(empty_directory, root)  # of the image's files
+            subpath = mount.volume_options.subpath if mount.volume_options and not whole else ""
+            await clone_tree(_within(sources[name], subpath), root)
 
     async def _wait_ready(self, controller: ContainerController) -> bool:
         """Wait until the container is healthy, or steady; return whether it has a health check."""
@@ -205,6 +213,7 @@ def _isolated(task: Task) -> Task:
     """Return a task that reaches neither a network, nor the node, nor data of its service."""
     container, extensions = task.spec.container_spec, extensions_of(task.spec)
     assert container is not None
+    filled = {one.volume for one in extensions.container.volume_fills}
     hostname = container.hostname or task.id
     own_names = {task.service_name, *(alias for one in task.spec.networks for alias in one.aliases)}
     own_names |= set() if "{{" in hostname else {hostname}
@@ -213,7 +222,7 @@ def _isolated(task: Task) -> Task:
         labels=None,  # proxies and other tools would act on them
         hostname=hostname,
         hosts=(f"127.0.0.1 {' '.join(sorted(own_names))}", *container.hosts),
-        mounts=tuple(filter(None, map(_harmless, container.mounts))),
+        mounts=tuple(filter(None, (_harmless(mount, filled) for mount in container.mounts))),
     )
     kept = {name: getattr(extensions.container, name) for name in _KEPT_SETTINGS}
     spec = replace(
@@ -235,13 +244,17 @@ _KEPT_SETTINGS: Final = (
     "runtime",
     "security_opt",
     "shm_size",
+    "volume_fills",
 )
 
 
-def _harmless(mount: Mount) -> Mount | None:
+def _harmless(mount: Mount, filled: Container[str]) -> Mount | None:
     """Return what stands for a mount; of the node only single files, which cannot be written."""
     if mount.type == "volume":
-        options = VolumeOptions(no_copy=bool(mount.volume_options and mount.volume_options.no_copy))
+        own = mount.volume_options or VolumeOptions()
+        options = VolumeOptions(no_copy=own.no_copy)
+        if mount.source in filled:
+            options = replace(options, subpath=own.subpath, labels={CLONE_LABEL: mount.source})
         return Mount(target=mount.target, volume_options=options)
     if mount.type == "bind":
         return replace(mount, read_only=True) if Path(mount.source).is_file() else None

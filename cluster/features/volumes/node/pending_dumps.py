@@ -6,13 +6,10 @@ Transfers must know of such a dump: the volume is empty until then, and new data
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Final
 
 from cluster.errors import FailedPrecondition
 from cluster.features.volumes.node.files import remove_tree
-from cluster.model.volume import DUMP_FILE
-
-PENDING_DUMP: Final = ".stackyard-dump"
+from cluster.model.volume import DUMP_FILE, PENDING_DUMP
 
 
 def staged_dump(staged: Path) -> Path:
