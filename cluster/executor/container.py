@@ -76,7 +76,6 @@ from cluster.model.port_guard import ContainerGuards
 from cluster.model.registry_login import RegistryAuth
 from cluster.model.stack import stack_of
 from cluster.model.task import Task
-from cluster.model.volume_mounts import has_volumes
 from cluster.task_group import wait_at_most
 from stack.engine_api.extensions import Hook
 from stack.engine_api.well_known import TASK_ID_LABEL
@@ -157,8 +156,8 @@ class ContainerController:
         if not self._exists():
             await self._node.hooks.prepare(self._task)
         await self._make()
-        if has_volumes(self._task):  # last, so that the image is there when the wait ends
-            await check_former_writers(self._engine, self._task, self._id())
+        # last, so that the image is there when the wait ends
+        await check_former_writers(self._engine, self._task, self._id())
 
     async def _make(self) -> None:
         joined = await self._joined_networks()
@@ -232,7 +231,10 @@ class ContainerController:
         except NotFound as error:
             if "image" not in str(error).lower():
                 raise
-            if pull_policy == "never":
+            pushed = self._node.images.pushed  # the managers are no registry
+            if pull_policy == "never" and not (
+                pushed and pushed.name_of(image) and await pushed.has(image)
+            ):
                 raise NotFound(
                     f"No such image: {image} (its pull_policy is never: load it on this node, or "
                     "allow pulling)"

@@ -1,4 +1,4 @@
-"""Keeps a task from starting beside the container whose volume it takes over.
+"""Keeps a task from starting beside the container whose volume or path it takes over.
 
 That is the container of a compose project, or any other that is no task of this cluster. Two
 databases on one volume destroy it, and neither notices the other, as each has its own process IDs.
@@ -6,6 +6,7 @@ databases on one volume destroy it, and neither notices the other, as each has i
 
 from __future__ import annotations
 
+import posixpath
 from typing import Any, Final
 
 from cluster.engine.engine import Engine
@@ -14,10 +15,13 @@ from cluster.executor.create_payload import CLUSTER_LABEL
 from cluster.model.stack import stack_of
 from cluster.model.task import Task
 from cluster.model.volume import is_own
+from cluster.model.volume_mounts import has_volumes, mounts_of
+from stack.engine_api.host_paths import is_within, normal_path
 from stack.engine_api.well_known import SERVICE_ID_LABEL
 
 _PROJECT_LABEL: Final = "com.docker.compose.project"
 _SERVICE_LABEL: Final = "com.docker.compose.service"
+_DIRECTORY_LABEL: Final = "com.docker.compose.project.working_dir"
 _LIVE: Final = ["running", "paused", "restarting"]
 _STARTED: Final = [*_LIVE, "exited"]
 
@@ -26,12 +30,13 @@ async def check_former_writers(engine: Engine, task: Task, container_id: str) ->
     """Check that the created container of a task would not be the second writer of a volume.
 
     A container that joins a volume of the service, as one for backups does, stops no task. That of
-    the same service in the compose project with the stack's name always does.
+    the same service in the compose project with the stack's name always does. For a bind mount it
+    is the service of that name in the project that has the path.
 
     Raises:
         Unavailable: the task must wait; the text says what to stop.
     """
-    for volume in sorted(_written(await engine.inspect(container_id))):
+    for volume in sorted(_written(await engine.inspect(container_id)) if has_volumes(task) else ()):
         writers = [
             one
             for one in await engine.list_containers({"volume": [volume], "status": _LIVE})
@@ -39,13 +44,34 @@ async def check_former_writers(engine: Engine, task: Task, container_id: str) ->
         ]
         if writers and await _may_be_shared(engine, task, volume):
             writers = [one for one in writers if _service_name(one) == task.service_name]
-        if writers:
-            names = sorted(min(w.get("Names") or [w["Id"]], key=len).lstrip("/") for w in writers)
-            host = (await engine.info())["Name"]
-            raise Unavailable(
-                f"waiting: container {names[0]} still writes to volume {volume}: run "
-                f"`docker stop {' '.join(names)}` on {host}"
-            )
+        await _wait_for(engine, writers, f"volume {volume}")
+    paths = [one.source for one in mounts_of(task.spec) if one.type == "bind" and not one.read_only]
+    name = task.service_name.removeprefix(f"{stack_of(task.service_labels)}_")
+    filters = {"label": [f"{_SERVICE_LABEL}={name}"], "status": _LIVE}
+    namesakes = await engine.list_containers(filters) if paths else []
+    for path in map(normal_path, paths):
+        await _wait_for(engine, [one for one in namesakes if _keeps_data(one, path)], path)
+
+
+async def _wait_for(engine: Engine, writers: list[dict[str, Any]], storage: str) -> None:
+    if writers:
+        names = sorted(min(w.get("Names") or [w["Id"]], key=len).lstrip("/") for w in writers)
+        host = (await engine.info())["Name"]
+        raise Unavailable(
+            f"waiting: container {names[0]} still writes to {storage}: run "
+            f"`docker stop {' '.join(names)}` on {host}"
+        )
+
+
+def _keeps_data(container: dict[str, Any], path: str) -> bool:
+    """Whether a compose project's container may write to a path in or beside that project."""
+    labels, mounts = container["Labels"], container.get("Mounts") or ()
+    project = labels.get(_DIRECTORY_LABEL)
+    if not project or CLUSTER_LABEL in labels:
+        return False
+    above = posixpath.dirname(project)  # not "/", which has the engine's socket
+    is_near = is_within(path, project if above == "/" else above)
+    return is_near and any(one.get("RW") and one.get("Source") == path for one in mounts)
 
 
 async def _may_be_shared(engine: Engine, task: Task, volume: str) -> bool:

@@ -59,21 +59,24 @@ class VolumeFiles:
     """The files below an open directory; the methods raise `OSError`."""
 
     def __init__(self, top: int) -> None:
-        """Read the record of the volume."""
+        """Read the record of the volume, and add what was written before a crash."""
         self._top, stored = top, b""
         with contextlib.suppress(OSError):
             stored = os.getxattr(top, ATTRIBUTE)
         with contextlib.suppress(OSError):
             stored = stored or _content(top, RECORD_FILE, rules.MOST_RECORD_BYTES) or b""
-        self.record = rules.decoded(stored)
-        self._stored = rules.encoded(self.record)
+        self.record = record = rules.decoded(stored)
+        self._stored = rules.encoded(record)
+        for path, begun in record.pending.items():
+            if self._found(path) == begun.digest:
+                record.files[path] = begun
+        if last := record.files.get(record.torn):
+            record.files[record.torn] = last._replace(digest=self._found(record.torn))
+        record.pending, record.torn = {}, ""
 
     def deliver(self, entries: Mapping[str, Entry], stamp: Stamp) -> Unapplied:
         """Bring in the project's files, unless a task of a later spec has brought its own."""
         record, left = self.record, Unapplied([], [])
-        for path, begun in record.pending.items():
-            if self._found(path) == begun.digest:
-                record.files[path] = begun
         wanted, archive = rules.wanted_of(entries, record)
         if archive != record.archive:
             if stamp.is_before(record.stamp):
@@ -96,7 +99,7 @@ class VolumeFiles:
                 left.conflicts.append(path)
             elif found != _DIRECTORY and stamp.spec_version <= record.stamp.spec_version:
                 left.staying.insert(0, path)  # only said by the tasks of that deployment
-        record.pending, record.torn, record.archive = {}, "", archive
+        record.pending, record.archive = {}, archive
         return left
 
     def _change(
@@ -207,8 +210,6 @@ class VolumeFiles:
 
     def _found(self, path: str) -> bytes:
         """Return the digest of what the volume has at a path."""
-        if path == self.record.torn and path in self.record.files:
-            return self.record.files[path].digest
         try:
             with self._parent(path) as (directory, name):
                 mode = os.lstat(name, dir_fd=directory).st_mode
@@ -232,7 +233,7 @@ class VolumeFiles:
                     same = f"/proc/self/fd/{one}"
                     if last.mode != wanted.mode:
                         os.chmod(same, _shared(wanted.mode, os.fstat(one)))  # noqa: PTH101
-                    if last.digest == wanted.digest and path != self.record.torn:
+                    if last.digest == wanted.digest:
                         return
                     if path in self.record.mounted:
                         self._overwrite(path, same, entry.content)

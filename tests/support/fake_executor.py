@@ -31,6 +31,7 @@ class FakeContainer:
     cause: str = ""
     ports: tuple[PortConfig, ...] = ()
     hostname: str = ""
+    is_stopped: bool = False
     has_start_period: bool = False
     has_volume: bool = False
 
