@@ -7,12 +7,16 @@ gets them in its environment, and no other task gets the same names.
 The device requests of a task, such as for GPUs, become such resources. A request for a number or
 for certain names reserves them. A request for all devices of a kind reserves none: the container
 gets all devices of the node, also those that others use.
+
+A requested name may be an index from 0, as `nvidia-smi` shows it. Of named devices it stands for
+the one at that place in the node's list. Of counted ones it reserves one under that index.
 """
 
 from __future__ import annotations
 
+import re
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
@@ -20,6 +24,8 @@ from cluster.model.resources import DiscreteResource, GenericResource, NamedReso
 from cluster.model.service import TaskSpec
 from cluster.model.spec_struct import ObjectStruct
 from stack.engine_api.extensions import DeviceRequest
+
+_INDEX = re.compile(r"0|[1-9][0-9]{0,5}")
 
 
 class GenericAmounts(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -38,16 +44,19 @@ NO_GENERIC = GenericAmounts()
 class GenericPool:
     """The free generic resources of a node; numbers fall below zero if reservations exceed them."""
 
-    __slots__ = ("names", "numbers")
+    __slots__ = ("_declared", "_indexes", "names", "numbers")
 
     def __init__(self, resources: Iterable[GenericResource] = ()) -> None:
-        amounts = amounts_of(resources)
+        self._declared = tuple(resources)
+        self._indexes: frozenset[tuple[str, str]] = frozenset()  # taken ones, after their kind
+        amounts = amounts_of(self._declared)
         self.numbers: dict[str, int] = dict(amounts.numbers)
         self.names: dict[str, tuple[str, ...]] = dict(amounts.names)
 
     def copy(self) -> GenericPool:
         """Return a copy."""
         other = GenericPool()
+        other._declared, other._indexes = self._declared, self._indexes
         other.numbers = self.numbers.copy()
         other.names = self.names.copy()
         return other
@@ -56,8 +65,8 @@ class GenericPool:
         """Whether the amounts are free here, or in `allowed`."""
         for kind in {*amounts.numbers, *amounts.names}:
             free = self._names_with(kind, allowed)
-            wanted = amounts.names.get(kind, ())
-            if not set(wanted) <= set(free):
+            wanted = self._wanted(amounts, kind)
+            if not all(name in free or self._is_free_index(kind, name) for name in wanted):
                 return False
             number = self.numbers.get(kind, 0) + (allowed.numbers.get(kind, 0) if allowed else 0)
             if amounts.numbers.get(kind, 0) + len(wanted) > number + len(free):
@@ -70,7 +79,7 @@ class GenericPool:
         """Take amounts that `covers` accepts, by name where possible, and return the resources."""
         taken: list[GenericResource] = []
         for kind in sorted({*amounts.numbers, *amounts.names}):
-            wanted = amounts.names.get(kind, ())
+            wanted = self._wanted(amounts, kind)
             number = amounts.numbers.get(kind, 0)
             free = [name for name in self._names_with(kind, allowed) if name not in wanted]
             chosen = sorted((*wanted, *free[:number]))
@@ -90,13 +99,31 @@ class GenericPool:
         for kind, number in amounts.numbers.items():
             self.numbers[kind] = self.numbers.get(kind, 0) - number
 
+    def _wanted(self, amounts: GenericAmounts, kind: str) -> Collection[str]:
+        """Return the wanted names; an index of a named device becomes its name."""
+        if kind not in amounts.names:
+            return ()
+        named = (one.named_resource_spec for one in self._declared)
+        names = [one.value for one in named if one is not None and one.kind == kind]
+        by_index = {str(index): name for index, name in enumerate(names)}
+        return {name if name in names else by_index.get(name, name) for name in amounts.names[kind]}
+
+    def _is_free_index(self, kind: str, name: str) -> bool:
+        if not _INDEX.fullmatch(name) or (kind, name) in self._indexes:
+            return False
+        return int(name) < amounts_of(self._declared).numbers.get(kind, 0)
+
     def _names_with(self, kind: str, allowed: GenericPool | None) -> tuple[str, ...]:
         own = self.names.get(kind, ())
         if allowed is None:
             return own
         return (*own, *(name for name in allowed.names.get(kind, ()) if name not in own))
 
-    def _drop_names(self, kind: str, gone: Iterable[str]) -> None:
+    def _drop_names(self, kind: str, gone: Collection[str]) -> None:
+        for name in gone:
+            if self._is_free_index(kind, name):
+                self._indexes |= {(kind, name)}
+                self.numbers[kind] -= 1
         left = self.names.get(kind)
         if left:
             gone = set(gone)
@@ -152,22 +179,25 @@ def shared_kinds_of(spec: TaskSpec) -> tuple[str, ...]:
 def with_names(
     requests: Iterable[DeviceRequest], given: Iterable[GenericResource]
 ) -> tuple[DeviceRequest, ...]:
-    """Replace requests for a number by requests for the named devices assigned to the task.
+    """Replace requests for a number or for indexes by the named devices assigned to the task.
 
     If the node has only a number of devices, the driver chooses.
     """
     requests = tuple(requests)
     named = {(kind_of(request), name) for request in requests for name in request.device_ids}
+    assigned = amounts_of(given).names
     free = {
         kind: [name for name in names if (kind, name) not in named]
-        for kind, names in amounts_of(given).names.items()
+        for kind, names in assigned.items()
     }
     found: list[DeviceRequest] = []
     for request in requests:
         names = free.get(kind_of(request), [])
-        if 0 < request.count <= len(names):
-            chosen, names[:] = names[: request.count], names[request.count :]
-            found.append(replace(request, count=0, device_ids=tuple(chosen)))
+        kept = [name for name in request.device_ids if name in assigned.get(kind_of(request), ())]
+        number = request.count or len(request.device_ids) - len(kept)
+        if 0 < number <= len(names):
+            chosen, names[:] = names[:number], names[number:]
+            found.append(replace(request, count=0, device_ids=(*kept, *chosen)))
         else:
             found.append(request)
     return tuple(found)

@@ -7,6 +7,7 @@ import pytest
 from cluster.model.generic_resources import (
     NO_GENERIC,
     GenericAmounts,
+    GenericPool,
     amounts_of,
     claims_of,
     kind_of,
@@ -66,3 +67,34 @@ def test_assigned_devices_are_in_the_request_to_the_driver() -> None:
         request(1, of=("tpu",)),
     )
     assert with_names(asked, ()) == asked
+
+
+def wants(*requests: DeviceRequest) -> GenericAmounts:
+    return amounts_of(claims_of(spec(*requests)))
+
+
+@pytest.mark.parametrize(
+    ("declared", "second"),
+    [
+        ((GenericResource(discrete_resource_spec=DiscreteResource(kind="gpu", value=2)),), "1"),
+        (named("GPU-z", "GPU-a"), "GPU-a"),
+    ],
+)
+def test_an_index_reserves_that_device_once(declared, second: str) -> None:
+    pool = GenericPool(declared)
+    assert pool.covers(wants(request(0, "0", "1")))
+    assert not any(pool.covers(wants(request(0, name))) for name in ("2", "01", "-1", "GPU-x"))
+    assert not pool.covers(wants(request(0, "0"), request(2)))
+    given = pool.take(wants(request(0, "1")))
+    assert with_names([request(0, "1")], given) == (request(0, second),)
+    under_a_new_leader = GenericPool(declared)
+    assert under_a_new_leader.covers(amounts_of(given))
+    under_a_new_leader.hold(given)
+    for left in (pool, pool.copy(), under_a_new_leader):
+        for refused in (request(0, "1"), request(0, second), request(2)):
+            assert not left.covers(wants(refused))
+        assert left.covers(wants(request(0, "0")))
+        assert left.covers(wants(request(1)))
+        assert left.covers(wants(request(0, "1")), GenericPool(given))  # for its replacement
+    assert pool.take(wants(request(0, "1")), GenericPool(given)) == given
+    assert pool.covers(wants(request(1)))
