@@ -56,7 +56,9 @@ from stack.engine_api.extensions import (
 from stack.engine_api.extensions import container_problems as setting_problems
 from stack.engine_api.well_known import EXTENSION_LABEL, PREDEFINED_NETWORKS
 
-MAX_NAME_LENGTH: Final = 63
+MAX_NAME_LENGTH: Final = 200
+"""With the IDs of a node and a task, a container's name still has no more than DNS can carry."""
+
 MAX_REPLICAS: Final = 100_000
 """Far more than a cluster can run; catches typing errors."""
 
@@ -73,7 +75,7 @@ _MESH_PROTOCOLS: Final = (None, "tcp", "udp")
 _ENDPOINT_MODES: Final = ("", "vip", "dnsrr")
 
 # The pattern never backtracks over a long text: that would block the leader for minutes.
-_NAME: Final = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9_-]*[a-zA-Z0-9])?")
+_NAME: Final = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9_.-]*[a-zA-Z0-9])?")
 
 
 def service_problems(spec: ServiceSpec, former: ServiceSpec | None = None) -> Iterator[Problem]:
@@ -156,11 +158,11 @@ def _of_name(name: str) -> Iterator[Problem]:
         yield Problem("Name", "it is required")
     elif len(name) > MAX_NAME_LENGTH:
         yield Problem("Name", f"name must be {MAX_NAME_LENGTH} characters or fewer: {shown(name)}")
-    elif not _NAME.fullmatch(name):
+    elif not _NAME.fullmatch(name) or ".." in name:
         yield Problem(
             "Name",
             f"name must be valid as a DNS name component: {name!r} may hold letters, digits, "
-            "- and _, and must begin and end with a letter or digit",
+            "-, _ and single dots, and must begin and end with a letter or digit",
         )
 
 

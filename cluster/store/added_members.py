@@ -12,6 +12,7 @@ from typing import Any, Final, get_args
 
 import msgspec
 
+from cluster.model.secrets_configs import Config, Secret
 from cluster.model.service import Service
 from cluster.model.volume_mounts import is_shared, mounts_of
 from cluster.store.change import StoredObject
@@ -51,6 +52,7 @@ PASSED_OVER: Final = frozenset(
         "PortExtensions.allow",
         "PortExtensions.allow_at",
         "Service.follows_storage",  # without it, a service is placed as that manager would
+        "Task.stay",  # without it, a task of a removed service is stopped at once
         "VolumeHome.doubt",
     }
 )
@@ -64,6 +66,10 @@ def additions_in(value: Any) -> Iterator[tuple[int, str]]:
     """Yield the values of `ADDED` for all that a stored object, or a part of one, makes use of."""
     if isinstance(value, Service) and any(map(is_shared, mounts_of(value.spec.task_template))):
         yield 3, "shared volumes"  # a label, which an older leader would keep and not follow
+    if isinstance(value, Service) and ("." in value.spec.name or len(value.spec.name) > 63):
+        yield 3, "service names with dots or over 63 characters"  # an older leader refuses updates
+    if isinstance(value, Secret | Config) and len(value.spec.name) > 64:
+        yield 3, "names of secrets and configs over 64 characters"
     if isinstance(value, msgspec.Struct):
         if kind := ADDED.get(type(value).__name__):
             yield kind

@@ -42,7 +42,7 @@ def _port(**members: Any) -> dict[str, Any]:
     [
         ({"Name": "bad name!"}, "name must be valid as a DNS name component"),
         ({"Name": "-a"}, "name must be valid as a DNS name component"),
-        ({"Name": "a" * 64}, "name must be 63 characters or fewer"),
+        ({"Name": "a" * 201}, "name must be 200 characters or fewer"),
         ({"Name": ""}, "Name: it is required"),
         ({"Mode": {"Replicated": {}, "Global": {}}}, "must specify only one service mode"),
         ({"Mode": {"Replicated": {"Replicas": -1}}}, "Mode.Replicated.Replicas: -1 is below 0"),

@@ -77,8 +77,8 @@ BY_HAND = [
 """Labels that a file can set in place of the client."""
 
 REFUSED = [
-    Slip("services.my.db", "may hold letters, digits, - and _", "--\n  my.db: #!\n    image: i"),
-    Slip(f"services.{'a' * 60}", "63 characters or fewer", f"--\n  {'a' * 60}: #!\n    image: i"),
+    Slip("services.my..db", "digits, -, _ and single dots", "--\n  my..db: #!\n    image: i"),
+    Slip(f"services.{'a' * 196}", "200 characters or fewer", f"--\n  {'a' * 196}: #!\n    image: i"),
     Slip("services.WEB", "another service is called shop_WEB", "--\n  WEB: #!\n    image: i"),
     Slip("services.web", "the most is 1500000", f"environment: {{A: &a {'a' * 800_000}, B: *a}}"),
     Slip("services.web", "at most 65536 are allowed", f"annotations: {{a: {'a' * 70_000}}}"),
