@@ -18,6 +18,7 @@ from stack.compose.types import (
     RestartPolicy,
     UpdateConfig,
 )
+from stack.engine_api.well_known import MAY_COMPLETE_LABEL
 
 _Notify = Callable[[Notice], None]
 
@@ -47,6 +48,7 @@ def read_deploy(service: Reader, notice: _Notify) -> Deploy:
         notice(back.notice("failure_action", problem))
     return deploy.read(
         Deploy,
+        **({} if any(map(service.has, _OF_SERVERS)) else {"labels": {MAY_COMPLETE_LABEL: "true"}}),
         mode=mode,
         replicas=replicas,
         endpoint_mode=deploy.string("endpoint_mode").lower(),
@@ -58,6 +60,9 @@ def read_deploy(service: Reader, notice: _Notify) -> Deploy:
         placement=_placement(deploy.below("placement")),
     )
 
+
+_OF_SERVERS = ("restart", "deploy", "ports", "x-stack")
+"""Without any of these keys a service may be a job, which Compose runs once."""
 
 _MODES = ("replicated", "global", "replicated-job", "global-job")
 _LIMITS = ("cpus", "mem_limit", "pids_limit")

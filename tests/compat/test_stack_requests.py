@@ -12,6 +12,7 @@ import pytest
 
 from stack.compose.loader import load
 from stack.compose.source import Source, SourceFile
+from stack.engine_api.well_known import MAY_COMPLETE_LABEL
 from stack.errors import ComposeError
 from stack.translate.stack_spec import stack_spec
 from tests.compat.stack_differences import DIFFERENCES
@@ -57,6 +58,7 @@ def ours(name: str) -> dict[str, Any]:
         if credentials and credentials["Config"]:
             credentials["Config"] = f"id-{credentials['Config']}"
         service["Labels"].pop(EXTENSION_LABEL, None)  # what Docker's client has no way to say
+        service["Labels"].pop(MAY_COMPLETE_LABEL, None)
     text = json.dumps({kind: found for kind, found in bodies.items() if found})
     return meaning(json.loads(text))
 

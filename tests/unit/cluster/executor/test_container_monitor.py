@@ -356,3 +356,25 @@ def test_a_pause_alone_makes_no_container_unhealthy(streak, codes, health) -> No
     state = {"Status": "running", "Health": {"Status": "unhealthy", "FailingStreak": streak}}
     state["Health"]["Log"] = log
     assert inspected_container({"Id": "1", "State": state}).health == health
+
+
+@pytest.mark.parametrize("how", ["by itself", "signal", "unwatched"])
+def test_only_an_end_that_was_watched_without_a_signal_is_the_containers_own(how: str) -> None:
+    async def end() -> ObservedContainer:
+        bench = Bench()
+        bench.engine.put()
+        async with at_work(bench):
+            if how == "signal":
+                await bench.engine.event("kill", signal="15")
+            bench.engine.put("exited", ExitCode=0)
+            if how != "unwatched":
+                await bench.engine.event("die", exitCode="0")
+            bench.engine.go_away()
+            await bench.monitor.wait_unreachable()
+            bench.engine.come_back()
+            await bench.monitor.wait_synced()
+            await bench.monitor.refresh(T, "c1")
+            return bench.view
+
+    ended = run_virtual(end())
+    assert (ended.exit_code, ended.is_stopped) == (0, how != "by itself")
