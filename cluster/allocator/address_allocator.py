@@ -158,6 +158,8 @@ def _given(state: ClusterState, network: Network) -> Iterator[str]:
         yield from (i.address for i in service.endpoint.virtual_ips if i.network_id == network.id)
     for task in state.tasks.find("network", network.id):
         yield from (a.address for a in task.networks if a.network_id == network.id)
+        if task.stay is not None:
+            yield from (i.address for i in task.stay.virtual_ips if i.network_id == network.id)
     yield from (a.address for a in state.attachments.find("network", network.id))
     if network.spec.ingress:
         yield from (node.ingress_address for node in state.nodes if node.ingress_address)

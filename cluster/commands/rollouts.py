@@ -27,7 +27,7 @@ from msgspec.structs import replace
 from cluster.allocator.service_networks import networks_to_join
 from cluster.commands.networks import remove_network
 from cluster.commands.secrets_configs import remove_file
-from cluster.commands.services import drop_service, hand_over_ports, remove_service
+from cluster.commands.services import drop_services, hand_over_ports, remove_service
 from cluster.commands.stack_revisions import archive_if_empty, record_revision, services_of_stack
 from cluster.commands.stacks import find_revision, restore_revision
 from cluster.errors import ClusterError
@@ -138,8 +138,7 @@ def _complete(tx: Transaction, name: str, rollout: Rollout, new_id: NewId) -> No
     _store(tx, name, rollout)
     ids = set(rollout.surplus_services)
     surplus = [one for one in services_of_stack(before, name) if one.id in ids]
-    for service in surplus:
-        drop_service(tx, service)
+    drop_services(tx, surplus)
     hand_over_ports(tx, name)
     if rollout.is_pruning:
         _prune_networks(tx, name, rollout, new_id)

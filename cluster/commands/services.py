@@ -28,7 +28,9 @@ from cluster.model.meta import Meta
 from cluster.model.registry_login import RegistryAuth
 from cluster.model.service import Service, ServiceSpec, UpdateStatus
 from cluster.model.stack import stack_of
+from cluster.model.task import Stay
 from cluster.model.task_state import TaskState
+from cluster.orchestrator.dependencies import dependents_among
 from cluster.orchestrator.update_failures import (
     is_in_progress,
     is_rollback,
@@ -196,12 +198,26 @@ def remove_service(tx: Transaction, service_text: str) -> ServiceId:
     return service.id
 
 
-def drop_service(tx: Transaction, service: Service) -> None:
+def drop_service(tx: Transaction, service: Service, dependents: tuple[ServiceId, ...] = ()) -> None:
     """Remove a service but keep its stack, even if no service is left in it."""
     remember_paths(tx, service)
     for task in tx.state.tasks_of_service(service.id):
-        tx.update(replace(task, desired_state=TaskState.REMOVE))
+        if dependents and task.is_serving:
+            stay = Stay(dependents=dependents, virtual_ips=service.endpoint.virtual_ips)
+            tx.update(replace(task, stay=stay))
+        else:
+            tx.update(replace(task, desired_state=TaskState.REMOVE))
     tx.delete(service)
+
+
+def drop_services(tx: Transaction, services: Collection[Service]) -> None:
+    """Remove services at once; the tasks of each serve on until those of its dependents have ended.
+
+    `cluster.orchestrator.task_reaper` stops them then.
+    """
+    awaited = dependents_among(tx.state, services)
+    for service in services:
+        drop_service(tx, service, awaited.get(service.id, ()))
 
 
 def hand_over_ports(tx: Transaction, stack: str) -> None:

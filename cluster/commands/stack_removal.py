@@ -10,7 +10,7 @@ from typing import TypeVar
 
 from cluster.commands.networks import remove_network
 from cluster.commands.secrets_configs import remove_file
-from cluster.commands.services import drop_service, hand_over_ports
+from cluster.commands.services import drop_services, hand_over_ports
 from cluster.commands.stack_revisions import archive_if_empty
 from cluster.errors import NotFound
 from cluster.model.network import Network
@@ -43,8 +43,7 @@ def remove_from_stack(tx: Transaction, name: str, wanted: Removal) -> None:
         FailedPrecondition: a service that stays, or a plain container, uses a network.
     """
     state = tx.state
-    for service in _of_stack(name, state.services, wanted.services, "Services"):
-        drop_service(tx, service)
+    drop_services(tx, list(_of_stack(name, state.services, wanted.services, "Services")))
     hand_over_ports(tx, name)
     if wanted.services:
         archive_if_empty(tx, name)

@@ -36,7 +36,7 @@ from cluster.commands.services import (
     Accepted,
     Credentials,
     create_service,
-    drop_service,
+    drop_services,
     update_service,
     with_spec,
 )
@@ -196,8 +196,7 @@ def deploy_stack(
         former = record_revision(tx, name, new_id, message="as it was found", author="")
         if not message and any(has_failed(tx.state, s) for s in services_of_stack(tx.state, name)):
             message = AFTER_FAILURE.format(former)
-    for service in giving_way:
-        drop_service(tx, service)
+    drop_services(tx, giving_way)
     made = _create_objects(tx, name, wanted, new_id, attempt)
     ids: list[ServiceId] = []
     released = _released_ports(tx.state, wanted)
@@ -428,10 +427,9 @@ def restore_revision(
     specs = [_with_networks(tx.state, spec, replacements) for spec in revision.services]
     present = {service.spec.name: service for service in services_of_stack(tx.state, name)}
     wanted = {spec.name: spec for spec in specs}
-    for service in list(present.values()):
-        after = wanted.get(service.spec.name)
-        if after is None or after.mode_name != service.spec.mode_name:
-            drop_service(tx, present.pop(service.spec.name))
+    modes = {spec.name: spec.mode_name for spec in specs}
+    gone = [key for key, one in present.items() if modes.get(key) != one.spec.mode_name]
+    drop_services(tx, [present.pop(key) for key in gone])
     released = release_ports((service, wanted[key]) for key, service in present.items())
     ids: list[ServiceId] = []
     warnings: list[str] = []

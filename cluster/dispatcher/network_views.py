@@ -34,7 +34,7 @@ from cluster.model.network_view import (
 )
 from cluster.model.node import Node
 from cluster.model.port_guard import FEATURE as PORTS
-from cluster.model.service import Service, numbers_of
+from cluster.model.service import Service, ServiceSpec, numbers_of
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.stack import stack_of
 from cluster.model.task import Task
@@ -84,6 +84,7 @@ class NetworkViews:
             self._update_task(task.id, None)
         for service in state.services:
             self._update_service(None, service)
+        self._update_removed(state.tasks)
 
     def apply(self, changes: Iterable[Change], state: ClusterState) -> AffectedNodes:
         """Drop the cached parts that the changes alter, and return the affected nodes.
@@ -121,6 +122,7 @@ class NetworkViews:
                     is_all = True
                 case _:
                     pass
+        networks |= self._update_removed(state.task(one) or before.task(one) for one in tasks)
         for task_id, node_id in tasks.items():
             joined = set(self._networks_on.get(node_id, ()))
             altered = self._update_task(task_id, before.task(task_id))
@@ -207,6 +209,18 @@ class NetworkViews:
                 endpoint = _service(new, network_id) if new and network_id in joined else None
                 _put(self._services, network_id, service.id, endpoint)
                 networks.add(network_id)
+        return networks
+
+    def _update_removed(self, tasks: Iterable[Task | None]) -> set[NetworkId]:
+        """Keep the removed services of these tasks in their networks while tasks of them stay."""
+        networks: set[NetworkId] = set()
+        for task, stay in {t.service_id: (t, t.stay) for t in tasks if t and t.stay}.values():
+            labels = task.service_labels
+            spec = ServiceSpec(name=task.service_name, labels=labels, task_template=task.spec)
+            gone = Service(id=task.service_id, meta=task.meta, spec=spec, spec_version=0)
+            gone = replace(gone, endpoint=replace(gone.endpoint, virtual_ips=stay.virtual_ips))
+            stays = any(one.is_active for one in self.state.tasks_of_service(gone.id))
+            networks |= self._update_service(gone, gone if stays else None)
         return networks
 
     def _network(self, state: ClusterState, network: Network) -> NetworkView:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from cluster.model.container import Driver
-from cluster.model.endpoint import EndpointSpec, NetworkAttachment, PortConfig
+from cluster.model.endpoint import EndpointSpec, NetworkAttachment, PortConfig, VirtualIp
 from cluster.model.ids import NodeId, ServiceId, TaskId
 from cluster.model.meta import Meta
 from cluster.model.resources import GenericResource
@@ -40,12 +40,19 @@ class TaskStatus(ObjectStruct, frozen=True, kw_only=True, gc=False):
     hooks_done: int = 0  # of `Task.steps` and then `post_start`, those that have succeeded
 
 
+class Stay(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """Keeps a task of a removed service, with its names and virtual IPs, for removed dependents."""
+
+    dependents: tuple[ServiceId, ...] = ()
+    virtual_ips: tuple[VirtualIp, ...] = ()
+
+
 class Task(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="task", tag_field="kind"):
     """One attempt to run a service's container on one node.
 
     Writers: `desired_state`, `start_after` the orchestrator; `node_id` the scheduler (the
     orchestrator for global services); `assigned_generic_resources` the scheduler; `is_moving` the
-    rebalancer; `is_restarted` the API; `status` and `running_since` as in
+    rebalancer; `is_restarted` and `stay` the API; `status` and `running_since` as in
     `task_state.TRANSITIONS`; `networks` the allocator, once, and `default_log_driver` with it; the
     rest is fixed when the task is made. The scheduler also shuts down former writers of storage.
     """
@@ -73,6 +80,7 @@ class Task(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="task", tag_fi
     networks: tuple[NetworkAttachment, ...] = ()  # its addresses, released when it ends
     default_log_driver: Driver | None = None  # of the cluster, if its spec has none
     steps: tuple[int, ...] = ()  # the numbers, from 0, of the `pre_start` steps that it runs
+    stay: Stay | None = None  # it counts while the task is wanted
 
     @property
     def is_of_job(self) -> bool:

@@ -11,7 +11,7 @@ tasks:
 
 They are checked once for each spec, until its first task is created. Until then the service keeps
 running with its previous spec. Later failures of a dependency have no effect. A rollback does not
-wait.
+wait. Services that are removed together stop in the reverse order.
 
 Only stored objects are read, so a new leader decides alike.
 """
@@ -19,10 +19,12 @@ Only stored objects are read, so a new leader decides alike.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
+from contextlib import suppress
+from graphlib import CycleError, TopologicalSorter
 
 from msgspec.structs import replace
 
-from cluster.model.ids import NewId, TaskId
+from cluster.model.ids import NewId, ServiceId, TaskId
 from cluster.model.service import ReplicatedMode, Service, ServiceMode
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
@@ -93,6 +95,32 @@ def plan_running_spec(
     before = replace(service, spec=spec, spec_version=newest.spec_version, update_status=None)
     planned = plan(state, before, now, new_id, without)
     return replace(planned, update=tuple(t for t in planned.update if isinstance(t, Task)))
+
+
+def dependents_among(
+    state: ClusterState, services: Collection[Service]
+) -> dict[ServiceId, tuple[ServiceId, ...]]:
+    """Return for services that are removed together which of the others must stop before each.
+
+    One that serves nothing, such as a completed job, passes its own dependents on. If dependencies
+    form a cycle, which only the API allows, there is no order.
+    """
+    by_name = {service.spec.name: service.id for service in services}
+    direct: dict[ServiceId, list[ServiceId]] = {}
+    for service in services:
+        for name in dependencies_of(service.spec.labels).keys() & by_name.keys():
+            direct.setdefault(by_name[name], []).append(service.id)
+    found: dict[ServiceId, tuple[ServiceId, ...]] = {}
+    passed_on: dict[ServiceId, set[ServiceId]] = {}
+    with suppress(CycleError):
+        for one in TopologicalSorter(direct).static_order():
+            before = {other for each in direct.get(one, ()) for other in passed_on[each]}
+            found[one] = tuple(sorted(before))
+            tasks = state.tasks_of_service(one)
+            is_alive = any(not task.status.state.is_terminal for task in tasks)
+            serves = any(task.is_serving for task in tasks)
+            passed_on[one] = ({one} if is_alive else set()) | (set() if serves else before)
+    return found
 
 
 def _has_started(state: ClusterState, service: Service) -> bool:

@@ -183,7 +183,8 @@ class SlotReconciler:
                 continue
             if task.is_wanted:
                 return False
-            deadline = self._stop_deadline(slot, task)
+            stopped_at = self._now if slot.has_changed(task) else task.meta.updated_at
+            deadline = stop_deadline(task, stopped_at)
             if deadline > self._now:
                 self.wake_times.append(deadline)
                 has_ended = False
@@ -315,15 +316,16 @@ class SlotReconciler:
             return True  # scaled to one meanwhile; the node lets the replacement wait for this stop
         return state >= TaskState.READY and replacement.start_after <= self._now
 
-    def _stop_deadline(self, slot: Slot, task: Task) -> Timestamp:
-        container = task.spec.container_spec
-        grace_ns = container.stop_grace_period if container else None
-        if grace_ns is None:
-            grace_ns = DEFAULT_STOP_GRACE_PERIOD_NS
-        if extensions_of(task.spec).pre_stop:
-            grace_ns += PRE_STOP_TIMEOUT_NS
-        stopped_at = self._now if slot.has_changed(task) else task.meta.updated_at
-        return after(stopped_at, grace_ns + STOP_TIMEOUT_NS)
+
+def stop_deadline(task: Task, stopped_at: Timestamp) -> Timestamp:
+    """Return until when others wait for the end of a task that was told to stop."""
+    container = task.spec.container_spec
+    grace_ns = container.stop_grace_period if container else None
+    if grace_ns is None:
+        grace_ns = DEFAULT_STOP_GRACE_PERIOD_NS
+    if extensions_of(task.spec).pre_stop:
+        grace_ns += PRE_STOP_TIMEOUT_NS
+    return after(stopped_at, grace_ns + STOP_TIMEOUT_NS)
 
 
 def new_task(

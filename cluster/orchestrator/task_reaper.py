@@ -6,7 +6,8 @@
 * A task to be removed is deleted once it has ended, if it never had a node, or when its node is
   down or gone. If that node returns, it removes containers without a task.
 * The tasks of a removed service are deleted together, shortly after the last one has ended:
-  clients that wait for a removal count them.
+  clients that wait for a removal count them. Those with a `Stay` are stopped only after the tasks
+  of their dependents, or when another service takes their name.
 * Tasks on a node that was removed become ORPHANED, as no node will report on them. So do those on a
   node that has been down for a day, once they are replaced or outdated: until then the node may
   return and keep them (`node_return`). One that is bound to its data stays, as the next one must
@@ -32,6 +33,7 @@ from cluster.model.units import SECOND_NS, Timestamp, after
 from cluster.orchestrator.node_return import is_replaced
 from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from cluster.orchestrator.restart_policy import is_attempt, policy_of
+from cluster.orchestrator.slot_reconciler import stop_deadline
 from cluster.orchestrator.slots import TASK_WRITES, Slot, group, with_desired_state
 from cluster.store.change import Change, Created, Deleted, Plan, StoredObject
 from cluster.store.state import ClusterState
@@ -151,6 +153,13 @@ class _Reaping:
 
     def remove_together(self, tasks: list[Task]) -> None:
         """Desire REMOVE for all tasks, and delete them shortly after the last has ended."""
+        staying = next((task for task in tasks if task.is_active), None)
+        if staying is not None and self._is_needed(staying):
+            self._wakes.append(after(self._now, REMOVAL_PAUSE_NS))  # no key leads here from those
+            for task in tasks:
+                if not task.is_active and task.desired_state is not TaskState.REMOVE:
+                    self._update(with_desired_state(task, TaskState.REMOVE, self._now))
+            return
         removed = [
             task
             if task.desired_state is TaskState.REMOVE
@@ -190,6 +199,17 @@ class _Reaping:
             is_history = task.status.state.is_terminal and not task.is_wanted
             if is_history and task.id not in keep:
                 self._deleted[task.id] = task
+
+    def _is_needed(self, task: Task) -> bool:
+        """Whether a task of a removed service must still serve those of its dependents."""
+        if task.stay is None or self._state.service_by_name(task.service_name) is not None:
+            return False
+        return any(
+            not self._is_over(other)
+            and (other.is_wanted or stop_deadline(other, other.meta.updated_at) > self._now)
+            for dependent in task.stay.dependents
+            for other in self._state.tasks_of_service(dependent)
+        )
 
     def _is_awaited(self, task: Task) -> bool:
         service = self._state.service(task.service_id)

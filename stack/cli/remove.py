@@ -18,7 +18,7 @@ from stack.engine.client import EngineClient
     "--timeout",
     "timeout_s",
     default=60.0,
-    text="How long to wait until all tasks have stopped.",
+    text="How long to wait until all tasks have stopped, and again for each dependency.",
 )
 @yes_option
 @wait_lock_option

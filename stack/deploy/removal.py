@@ -1,7 +1,8 @@
 """Removes a stack, or some of its objects, and waits until the tasks have ended.
 
 `stackd` removes services, secrets and configs with one request, and the networks with another when
-the tasks have left them.  Docker Swarm and older releases get a request for each object.
+the tasks have left them.  It stops the services of one request in the reverse order of
+``depends_on`` by itself.  Docker Swarm and older releases get a request for each object.
 """
 
 from __future__ import annotations
@@ -10,10 +11,11 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 
 from stack.deploy.events import ObjectEvent, line_of
-from stack.deploy.plan import Step
+from stack.deploy.plan import Step, in_order
 from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient
-from stack.engine.payloads import FileKind, Json
+from stack.engine.payloads import FileKind, Json, Task
+from stack.engine_api.extensions import dependencies_of
 from stack.errors import EngineError, EngineUnreachable, NotFound, TimedOut, Unavailable
 from stack.translate.object_names import stack_label
 
@@ -75,8 +77,8 @@ def remove_objects(
 
     A secret or config that is used outside of the stack stays, unless the stack `is_whole`: then
     that is an error, and its tasks are waited for even if it has no networks.  `timeout_s` is for
-    the tasks to end, and again for each network to be free.  With `at_once` the server takes many
-    objects in a request.
+    the tasks to end, and again for each service that others depend on and each network to be free.
+    With `at_once` the server takes many objects in a request.
 
     Raises:
         TimedOut: tasks were still there when the time was over.
@@ -85,10 +87,10 @@ def remove_objects(
     removals = sorted(removals, key=lambda step: _ORDER.index(step.kind))
     services = {step.object_id for step in removals if step.kind == "service"}
     networks = [step for step in removals if step.kind == "network"]
-    tasks: list[str] = []
+    tasks: list[Task] = []
     if is_whole or (services and networks):
         known = client.tasks({"label": stack_label(stack)})
-        tasks = [task["ID"] for task in known if is_whole or task["ServiceID"] in services]
+        tasks = [task for task in known if is_whole or task["ServiceID"] in services]
 
     def remove_each(steps: Sequence[Step]) -> None:
         for step in steps:
@@ -112,15 +114,17 @@ def remove_objects(
             if len(steps) == 1:
                 remove_each(steps)
             else:
-                remove_together(steps[: len(steps) // 2])
-                remove_together(steps[len(steps) // 2 :])
+                first = sum(step.kind == "service" for step in steps)  # these stay together
+                half = first if 0 < first < len(steps) else len(steps) // 2
+                remove_together(steps[:half])
+                remove_together(steps[half:])
         else:
             for step in steps:
                 notify(step.event)
 
     remove = remove_together if at_once else remove_each
     remove([step for step in removals if step.kind != "network"])
-    _wait_for_tasks(client, tasks, timeout_s, poller)
+    _wait_in_turns(client, tasks, removals, timeout_s, poller)
     remove(networks)
 
 
@@ -136,6 +140,21 @@ def stop_services(
         tasks = [task["ID"] for task in client.tasks({"service": step.object_id})]
         _remove(client, step, is_whole=False)
         _wait_for_tasks(client, tasks, timeout_s, poller)
+
+
+def _wait_in_turns(
+    client: EngineClient, tasks: list[Task], removals: list[Step], timeout_s: float, poller: Poller
+) -> None:
+    """Wait for the tasks that stop at once, then for those of each dependency in its turn."""
+    services = {step.name: step for step in removals if step.kind == "service"}
+    specs = in_order(step.current["Spec"] for step in services.values())
+    needed = {name for spec in specs for name in dependencies_of(spec.get("Labels") or {})}
+    later = (services[spec["Name"]].object_id for spec in specs[::-1] if spec["Name"] in needed)
+    turns: dict[str, list[str]] = {one: [] for one in ("", *later)}
+    for task in tasks:
+        turns.get(task.get("ServiceID", ""), turns[""]).append(task["ID"])
+    for turn in turns.values():
+        _wait_for_tasks(client, turn, timeout_s, poller)
 
 
 def _ids_by_kind(steps: Iterable[Step]) -> Json:

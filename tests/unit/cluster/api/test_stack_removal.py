@@ -136,7 +136,7 @@ async def test_what_is_too_large_for_a_log_entry_goes_in_parts(
 
     monkeypatch.setattr(stacks, "remove_from_stack", with_small_entries)
     await api.rm()
-    assert (api.writes, api.lines) == ([f"POST {REMOVE}"] * 4, LINES)
+    assert (api.writes, api.lines) == ([f"POST {REMOVE}"] * 6, LINES)
     assert not await api.ids("services")
 
 

@@ -1,0 +1,125 @@
+"""Services that are removed together stop in the reverse order of `depends_on`."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec.structs import replace
+
+from cluster.allocator.address_allocator import AddressAllocator
+from cluster.commands.services import drop_services
+from cluster.dispatcher.network_views import NetworkViews
+from cluster.model.ids import NetworkId, NodeId
+from cluster.model.node import NETWORK_PLUGIN, Node
+from cluster.model.service import Service
+from cluster.store.transaction import Transaction
+from stack.engine_api.extensions import Dependency, Extensions, label_text
+from stack.engine_api.well_known import EXTENSION_LABEL
+from tests.support.builders import make_cluster, make_network, make_node, make_service
+from tests.support.cluster_model import Behaviour, ClusterModel
+
+
+def service(name: str, *needs: str, **more: Any) -> Service:
+    needed = {one: Dependency(required=False) for one in needs}
+    labels = {EXTENSION_LABEL: label_text(Extensions(depends_on=needed))} if needs else {}
+    return make_service(name, labels=labels, networks=["net"], **{"image": "slow", **more})
+
+
+def node(name: str) -> Node:
+    made = make_node(name)
+    assert made.description is not None
+    engine = replace(made.description.engine, plugins=(NETWORK_PLUGIN,))
+    return replace(made, description=replace(made.description, engine=engine))
+
+
+def running(*services: Service) -> ClusterModel:
+    behaviours = {"slow": Behaviour(stop_s=10), "stuck": Behaviour(stop_s=10_000)}
+    network = make_network("net", subnet="10.0.1.0/24")
+    model = ClusterModel(
+        make_cluster(), node("a"), node("b"), network, *services, behaviours=behaviours
+    )
+    model.run_for(30)
+    return model
+
+
+def remove(model: ClusterModel, *names: str) -> Transaction:
+    tx = Transaction(model.state, model.now)
+    drop_services(tx, [model.service(name) for name in names])
+    model._commit(tx)
+    model.settle()
+    return tx
+
+
+def serving(model: ClusterModel, after_s: float = 0) -> set[str]:
+    model.run_for(after_s)
+    return {task.service_name for task in model.state.tasks if task.is_serving}
+
+
+def test_each_service_serves_until_its_dependents_have_ended_also_under_a_new_leader() -> None:
+    model = running(service("db"), service("api", "db"), service("web", "api"), service("alone"))
+    remove(model, "alone", "api", "db", "web")
+    assert not list(model.state.services)
+    assert serving(model, 9) == {"api", "db"}
+    model.change_leader()
+    assert serving(model, 2) == {"db"}
+    assert serving(model, 11) == set()
+    model.run_for(11)
+    assert not list(model.state.tasks)
+
+
+def test_a_service_without_tasks_passes_its_dependents_on() -> None:
+    model = running(service("db"), service("job", "db", replicas=0), service("web", "job"))
+    remove(model, "db", "job", "web")
+    assert serving(model, 9) == {"db"}
+    assert serving(model, 2) == set()
+
+
+def test_nothing_waits_for_a_dependent_that_stays_or_in_a_cycle() -> None:
+    model = running(service("db"), service("web", "db"))
+    remove(model, "db")
+    assert serving(model) == {"web"}
+    model = running(service("db"), service("web", "db"))
+    model.change_service("db", labels=service("db", "web").spec.labels)
+    remove(model, "db", "web")
+    assert serving(model) == set()
+
+
+def test_the_wait_ends_if_a_dependent_does_not_stop_or_its_node_is_lost() -> None:
+    model = running(service("db"), service("web", "db", image="stuck"))
+    remove(model, "db", "web")
+    assert serving(model, 69) == {"db"}
+    assert serving(model, 2) == set()
+    model = running(service("db"), service("web", "db", image="stuck"))
+    remove(model, "db", "web")
+    model.lose_node(model.tasks("web")[0].node_id)
+    assert serving(model, 1) == set()
+
+
+def test_a_new_service_of_the_same_name_ends_the_wait() -> None:
+    model = running(service("db"), service("web", "db", image="stuck"))
+    remove(model, "db", "web")
+    model.put(replace(service("db2"), spec=service("db").spec))
+    model.run_for(1)
+    assert not model.wanted("db")
+
+
+def test_names_and_virtual_addresses_stay_as_long() -> None:
+    model = running(service("db"), service("web", "db"))
+    here, network = NodeId(model.tasks("web")[0].node_id), model.state.network(NetworkId("net"))
+    assert network is not None
+    views, address = NetworkViews(model.state), model.service("db").endpoint.virtual_ips[0].address
+    taken, _ = AddressAllocator(model.state, {}).counts(network)
+
+    def names(of: NetworkViews) -> dict[str, str]:
+        view = of.view_of(here)
+        return {
+            one.name: one.vip for net in (view.networks if view else ()) for one in net.services
+        }
+
+    views.apply(remove(model, "db", "web").changes, model.state)
+    assert names(views) == names(NetworkViews(model.state)) == {"db": address}
+    assert AddressAllocator(model.state, {}).counts(network)[0] == taken - 1  # that of web
+    tx = Transaction(model.state, model.now)
+    tx.delete(model.tasks("db")[0])
+    views.apply(tx.changes, tx.state)
+    assert names(views) == {}
