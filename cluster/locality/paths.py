@@ -5,7 +5,7 @@ Nodes do not report paths, so the cluster goes by where tasks ran. A task may ru
 1. on the node that is recorded for its service and the path (`claims`);
 2. otherwise on one that is recorded for other services of its stack, such as one that it replaces;
 3. without records, where its slot ran last with the path, or else where those services did;
-4. if there are none, anywhere.
+4. if there are none, on the node that the service's label of held paths names, or else anywhere.
 
 Services that constraints keep apart each have their own data, and do not count for each other.
 Two kinds of paths keep no task: those on a network file system, and those of a service that an
@@ -30,7 +30,7 @@ from cluster.model.units import Timestamp
 from cluster.model.volume import PathHome
 from cluster.store.state import ClusterState
 from cluster.store.table import Table
-from stack.engine_api.host_paths import is_within
+from stack.engine_api.host_paths import held_paths_in, is_within, overlap
 
 
 def path_homes(state: ClusterState) -> Sequence[PathHome]:
@@ -81,6 +81,9 @@ def nodes_of_path(state: ClusterState, path: Storage, task: Task) -> dict[NodeId
         last = last_run_with(state, path, task)
         ran = [last] if last is not None else _last_runs_of_others(state, path, service)
         found = {one.node_id: str(one.node_id) for one in ran} or found
+    if not found:
+        held = held_paths_in(service.spec.labels).items()
+        found = {NodeId(node_id): node_id for name, node_id in held if overlap(name, path.name)}
     for node_id in found:
         if (node := state.node(node_id)) is not None:
             found[node_id] = node.shown_name

@@ -7,6 +7,7 @@ the doctor. The answer follows from the services' specs; `task_places` adds wher
 |---|---|---|
 | volume | a named local volume | a single task, the task of its slot, or all tasks if `shared` |
 | path | a bind mount that a single task of the stack may write | all single tasks that mount it |
+| path | a bind mount in the service's label of held paths | all its tasks, also if they only read |
 | temporary | a tmpfs or scratch volume of several services | their single tasks, on any node |
 
 Global services need no storage, and neither do several replicas with one volume name or path: each
@@ -44,6 +45,7 @@ from cluster.model.volume_mounts import (
 from cluster.store.state import ClusterState
 from cluster.store.table import Table
 from stack.engine_api.host_paths import (
+    held_paths_in,
     is_within,
     may_hold_data,
     normal_path,
@@ -81,6 +83,7 @@ class Use(NamedTuple):
     is_binding: bool
     is_of_slot: bool
     is_of_step: bool = False  # only a `pre_start` step has the mount
+    is_held: bool = False  # a path that the service's label says to be on one node
 
     @property
     def is_written(self) -> bool:
@@ -116,9 +119,10 @@ def uses_of(service: Service, slot: int = 1, spec: TaskSpec | None = None) -> It
         if not kind or not found or not (storage := _storage(kind, found.name, labels)):
             continue
         if kind != "path" or normal_path(mount.source) not in _same_paths(service):
-            binds = is_single(service.spec) or found.is_of_slot or is_shared(mount)
+            is_held = kind == "path" and storage.name in held_paths_in(labels)
+            binds = is_single(service.spec) or found.is_of_slot or is_shared(mount) or is_held
             is_binding = binds and not service.spec.is_global
-            yield Use(storage, mount, is_binding, found.is_of_slot, number >= len(own))
+            yield Use(storage, mount, is_binding, found.is_of_slot, number >= len(own), is_held)
 
 
 def mounted_by(task: Task) -> Iterator[tuple[Storage, Mount]]:
@@ -225,7 +229,8 @@ class StorageMap:
         for use in self._binding(uses):
             storage = use.storage
             if storage.kind == "path":
-                found.update(self._written_paths.find(storage), [storage] * use.is_written)
+                found.update(self._written_paths.find(storage))
+                found.update([storage] if use.is_written or use.is_held else ())
             elif storage.kind == "volume" or self._services_with[storage] > 1:
                 found.add(storage)
         return frozenset(found)

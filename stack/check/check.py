@@ -11,7 +11,8 @@ from collections.abc import Callable, Iterable, Iterator
 from msgspec.structs import replace
 
 from stack.check.kept_storage import kept_storage
-from stack.check.project import Place, Project, relative_mounts
+from stack.check.project import Place, Project
+from stack.check.project_paths import first_deployed, of_note
 from stack.check.refusals import refusals, unfollowed_schedules
 from stack.check.rule import Finding, Severity
 from stack.check.rules import (
@@ -38,6 +39,9 @@ from stack.compose.yaml_reader import read_yaml
 from stack.errors import ComposeError, UsageError
 from stack.translate.stack_spec import stack_spec
 
+_OF_PATHS = ("bind-absolute", "volume-device")
+"""Rules that do not know which further spellings stand for a path of the project."""
+
 
 def check(
     source: Source,
@@ -59,14 +63,12 @@ def check(
     """
     files = [file.name for file in source.files]
     findings: list[Finding] = []
-    written = _tree(lambda: merged_tree(source, stack))
-    tree = _tree(lambda: resolve(source, Options(stack=stack, profiles=profiles)).root) or written
+    tree = _tree(lambda: resolve(source, Options(stack=stack, profiles=profiles)).root)
+    tree = tree or _tree(lambda: merged_tree(source, stack))
     project: Project | None = None
     if tree is not None:
         project = Project(
             tree,
-            directories=(source.directory, source.home),
-            relative=relative_mounts(written) if written is not None else (),
             nodes=nodes,
             read_file=source.read_file,
         )
@@ -79,6 +81,10 @@ def check(
         findings.append(refusal)
     else:
         findings += map(of_notice, loaded.notices)
+        loaded, notes = first_deployed(loaded)
+        decided = {note.key for note in notes}
+        findings = [one for one in findings if one.rule not in _OF_PATHS or one.path not in decided]
+        findings += map(of_note, notes)
         findings += _of_translation(loaded, project, tuple(findings))
     findings += _of_specification(source, refusal)
     if tree is not None:

@@ -6,17 +6,19 @@ The answer is the managers' own, `cluster.locality.storage`, applied to the requ
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import combinations, product
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
 
 from cluster.errors import InvalidArgument
 from cluster.locality.storage import StorageGroup, StorageMap, Use, uses_of
-from cluster.model.constraint import parse
-from cluster.model.ids import ServiceId
+from cluster.model.constraint import node_fits, parse
+from cluster.model.ids import NodeId, ServiceId
 from cluster.model.meta import Meta
+from cluster.model.node import Node, NodeDescription, NodeSpec, NodeStatus
 from cluster.model.service import Service, ServiceSpec, task_extensions
 from cluster.rules.extensions import decode_extensions
 from stack.check.project import Part, Project, ServicePart
@@ -37,6 +39,8 @@ def kept_storage(project: Project, wanted: StackSpec) -> Iterator[Finding]:
     for part, use in uses:
         if use.is_of_step or (mount := _mount_of(part, use)) is None:
             continue
+        if mount.text("type") == "bind" and use.storage.kind != "path":
+            continue  # the decision about the project's paths has said it
         if not use.is_binding:
             is_temporary = use.storage.kind == "temporary" and use.storage in bound
             is_expected = is_temporary or bool(storages.group_of(use.storage).services)
@@ -48,6 +52,20 @@ def kept_storage(project: Project, wanted: StackSpec) -> Iterator[Finding]:
     for group in storages.groups:
         if len(group.services) > 1:
             yield _of_group(group, by_name)
+
+
+def suits(constraints: Iterable[str], node: Mapping[str, Any]) -> bool:
+    """Whether a node, as the API shows it, meets some placement constraints."""
+    spec = msgspec.convert(node["Spec"], NodeSpec)
+    described = Node(
+        id=NodeId(node["ID"]),
+        meta=Meta(),
+        spec=spec,
+        role=spec.role,
+        description=msgspec.convert(node["Description"], NodeDescription),
+        status=NodeStatus(addr=node["Status"].get("Addr", "")),
+    )
+    return node_fits(constraints, described)
 
 
 def _services(wanted: StackSpec) -> Iterator[Service]:

@@ -8,7 +8,7 @@ here; the loader reports them.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Iterator
 
 import msgspec
 
@@ -154,8 +154,6 @@ class Project:
         self,
         root: Mapping,
         *,
-        directories: Iterable[str] = (),
-        relative: Collection[Mark] = (),
         nodes: int | None = None,
         read_file: Callable[[str], bytes | None] = lambda _: None,
     ) -> None:
@@ -163,16 +161,9 @@ class Project:
 
         Args:
             root: the merged tree with short syntax expanded.
-            directories: the project's and the user's home; paths below them are treated as relative
-                paths that were made absolute.
-            relative: places of relative paths in the files.
             nodes: number of nodes of the cluster, if known.
             read_file: reads a file of the project, as `Source.read_file` does.
         """
-        self._directories = tuple(
-            directory.rstrip("/") + "/" for directory in directories if directory.strip("/")
-        )
-        self._relative = relative
         self.nodes = nodes
         self.read_file = read_file
         self.root = Part(root, Place("", root.mark))
@@ -195,30 +186,3 @@ class Project:
         if not service.has("build") and service.has("image"):
             service = self._builders.get(service.text("image"), service)
         return service.below("build")
-
-    def as_written(self, path: str) -> str:
-        """Return a path that was made absolute as a file has it, if it is in the project."""
-        for directory in self._directories[:1]:
-            if path.startswith(directory):
-                return f"./{path.removeprefix(directory)}"
-        return path
-
-    def is_relative(self, path: str, place: Place) -> bool:
-        """Whether a path leads into the project's directory or the user's home."""
-        is_below = bool(self._directories) and f"{path}/".startswith(self._directories)
-        return place.mark in self._relative or is_relative(path) or is_below
-
-
-def is_relative(path: str) -> bool:
-    """Whether a path in a file is relative to the project or the user's home."""
-    return path.startswith((".", "~"))
-
-
-def relative_mounts(root: Mapping) -> set[Mark]:
-    """The places of mounts with relative paths, in a tree whose paths are not resolved."""
-    return {
-        mount.place.mark
-        for service in Project(root).services
-        for mount in service.items("volumes")
-        if is_relative(mount.text("source"))
-    }

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import json
-import re
 from collections.abc import Iterator
 
 from stack.check.project import Part, Project, ServicePart
 from stack.check.proxy_rules import OF_STACKD, proxy_of
 from stack.check.rule import Found, Rule, RuleTable, Severity
+from stack.compose.tree import Scalar
 from stack.compose.volume_keys import SAFE_RESTORE, restore_risk
-from stack.errors import ComposeError
 
 _OF_THE_SYSTEM = ("/etc/localtime", "/etc/timezone", "/proc", "/sys", "/dev", "/run/udev")
 _ENGINE_SOCKETS = ("/var/run/docker.sock", "/run/docker.sock")
@@ -18,7 +16,6 @@ _ON_MANAGERS = (
     f"mount the directory {OF_STACKD}:{OF_STACKD}, keep the service on managers "
     "(deploy.placement.constraints: [node.role == manager]), and"
 )
-_OF_CODE = frozenset(("app", "code", "docker-entrypoint-initdb.d", "migrations", "scripts", "src"))
 
 RULES = RuleTable()
 
@@ -30,49 +27,19 @@ def _mounts(project: Project, kind: str) -> Iterator[tuple[ServicePart, Part, st
                 yield service, mount, mount.text("source")
 
 
-@RULES.add(
+BIND_RELATIVE = Rule(
     "bind-relative",
-    Severity.ERROR,
-    "Bind mount from the project's directory",
-    "The path is resolved on the node that runs the task, which has no project directory.",
-    "use a config for a file, a named volume for data, and copy code into the image",
+    Severity.NOTE,
+    "Mount from the project's directory",
+    "What is only read travels to the nodes. What may be written stays and is kept: in a volume, "
+    "or where it is if stack runs on a node. A path that cannot be sent is an error.",
+    "nothing needs to change; see docs/project-files.md",
 )
-def _bind_relative(project: Project) -> Found:
-    for _, mount, source in _mounts(project, "bind"):
-        if project.is_relative(source, mount.place) and not _is_on_all_nodes(mount):
-            text = f"{source} is a path on this machine, which other nodes do not have"
-            yield mount.place, text, _instead_of_path(project, source, mount)
+RULES.append(BIND_RELATIVE)  # `stack.project_files` decides
 
 
 def _is_on_all_nodes(mount: Part) -> bool:
-    return mount.below("x-stack").is_true("same_on_all_nodes")
-
-
-def _instead_of_path(project: Project, source: str, mount: Part) -> str:
-    """Return what takes the place of a mounted file, or else of a directory."""
-    target = mount.text("target")
-    try:
-        content = project.read_file(source)
-    except ComposeError:  # a directory, or too large for a config
-        content = None
-    is_code = not _OF_CODE.isdisjoint(path.rpartition("/")[2] for path in (source, target))
-    if not content and (is_code or mount.is_true("read_only")):
-        return (
-            f"copy it into the image (COPY DIRECTORY {target} in a Dockerfile), or make a config "
-            "of each file; only data that tasks write needs a named volume"
-        )
-    if not content:
-        return (
-            "for data use a named volume, and fill it: tar -C DIRECTORY -c . | stack volume load "
-            "--plain --node NODE STACK_VOLUME; copy code into the image, and make a config "
-            "of each file with settings"
-        )
-    name = re.sub(r"[^a-zA-Z0-9]+", "_", source.rpartition("/")[2]).strip("_") or "file"
-    file, target = (json.dumps(path) for path in (project.as_written(source), target))
-    return (
-        f"use a config, which tasks can only read: configs: [{{source: {name}, target: {target}}}] "
-        f"at the service, and configs: {{{name}: {{file: {file}}}}} at the top level"
-    )
+    return any(map(mount.below("x-stack").is_true, ("same_on_all_nodes", "host_path")))
 
 
 @RULES.add(
@@ -88,7 +55,7 @@ def _instead_of_path(project: Project, source: str, mount: Part) -> str:
 def _bind_absolute(project: Project) -> Found:
     for _, mount, source in _mounts(project, "bind"):
         is_safe = _is_known(source) or _is_on_all_nodes(mount)
-        if not project.is_relative(source, mount.place) and not is_safe:
+        if not _is_of_project(mount, "source") and not is_safe:
             text = f"{source} is a path on the task's node, which may lack it or have other files"
             if mount.below("bind").is_true("create_host_path"):
                 text += ": it is not created there, as docker compose does (create_host_path)"
@@ -96,12 +63,17 @@ def _bind_absolute(project: Project) -> Found:
     for service, _, source in _mounts(project, "volume"):
         options = _volume(project, source).below("driver_opts")
         device, place = options.text("device"), options.at("device")
-        is_path = device.startswith("/") and not project.is_relative(device, place)
+        is_path = device.startswith("/") and not _is_of_project(options, "device")
         is_bind = not {"bind", "rbind"}.isdisjoint(options.text("o").split(","))
         if is_path and is_bind and not service.is_pinned and not _is_known(device):
             text = f"{device} is a path on the task's node, and keeps no task with its data"
             instead = "use a named volume without a device, or add deploy.placement.constraints"
             yield place, text, instead
+
+
+def _is_of_project(part: Part, key: str) -> bool:
+    path = part.get(key)
+    return isinstance(path, Scalar) and (path.is_relative or path.text.startswith("."))
 
 
 def _volume(project: Project, key: str) -> Part:
@@ -188,14 +160,13 @@ def _volume_external(project: Project) -> Found:
     Severity.ERROR,
     "Volume from the project's directory",
     "The local driver resolves the path on the node that runs the task.",
-    "use an absolute path that every node has, or a network file system",
+    "mount the directory itself, as ./data:/data, or use an absolute path that every node has",
 )
 def _volume_device(project: Project) -> Found:
     for volume in project.volumes.values():
-        device = volume.below("driver_opts").text("device")
-        place = volume.below("driver_opts").at("device")
-        if volume.text("driver") in {"", "local"} and project.is_relative(device, place):
-            yield place, f"{device} is a path on this machine"
+        options = volume.below("driver_opts")
+        if volume.text("driver") in {"", "local"} and _is_of_project(options, "device"):
+            yield options.at("device"), f"{options.text('device')} is a path on this machine"
 
 
 @RULES.add(

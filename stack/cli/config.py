@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import json
 import sys
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 import msgspec
 
-from stack.compose.loader import load
+from stack.compose.loader import Loaded, load
 from stack.compose.render import as_written, escaped, render, service_hashes
 from stack.compose.resolve import Options, Resolved, resolve
 from stack.compose.source import Source
@@ -23,6 +23,9 @@ from stack.console.files import write_private
 from stack.console.option_groups import format_choice, option_group
 from stack.console.project import ProjectOptions, load_project, project_options, report
 from stack.errors import ComposeError, UsageError
+
+if TYPE_CHECKING:
+    from stack.translate.stack_spec import StackSpec
 
 _LISTS = ("services", "volumes", "networks", "images", "profiles")
 
@@ -145,14 +148,14 @@ def _report_as_deployed(
 
     A project that cannot be deployed can still be printed: its error is a warning.
     """
-    from stack.check.refusals import refusals, translated
+    from stack.check.refusals import refusals
 
     project = options.project
     try:
         loaded = load(
             source, options.stack, project.profiles, builds=options.builds, resolved=resolved
         )
-        wanted = translated(loaded)
+        wanted, of_paths = _first_deployed(loaded)
     except ComposeError as error:
         if project.strict:
             raise
@@ -162,7 +165,18 @@ def _report_as_deployed(
     further = [notice for notice in loaded.notices if notice not in said]
     ending = "" if project.strict else " (stack deploy fails)"
     refused = (f"{one}{ending}" for one in refusals(wanted))
-    report([*further, *wanted.notes, *refused], strict=project.strict)
+    report([*further, *of_paths, *wanted.notes, *refused], strict=project.strict)
+
+
+def _first_deployed(loaded: Loaded) -> tuple[StackSpec, list[str]]:
+    """Translate a project as for a new stack; also return the warnings about its mounted paths."""
+    from stack.check.project_paths import first_deployed
+    from stack.check.refusals import translated
+
+    loaded, notes = first_deployed(loaded)
+    if errors := [str(one) for one in notes if one.level == "error"]:
+        raise ComposeError("\n".join(errors))
+    return translated(loaded), [str(one) for one in notes if one.level == "warning"]
 
 
 def _text(resolved: Resolved, options: _Options) -> str:
@@ -194,10 +208,11 @@ def _hashes(shown: Any, names: str) -> str:
 
 
 def _objects(options: _Options) -> str:
-    from stack.check.refusals import refusals, translated
+    from stack.check.refusals import refusals
 
     loaded = load_project(options.project, options.stack, builds=options.builds)
-    spec = translated(loaded)
+    spec, of_paths = _first_deployed(loaded)
+    report(of_paths, strict=options.project.strict)
     refused = refusals(spec)
     if not all(one.is_of_stackd for one in refused):  # no server would create these objects
         raise ComposeError("\n".join(map(str, refused)))

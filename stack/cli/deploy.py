@@ -11,8 +11,8 @@ import functools
 import click
 import msgspec
 
-from stack.check.refusals import misnamed_images, translated
-from stack.cli.deployable import apply_rules, deployable
+from stack.check.refusals import misnamed_images
+from stack.cli.deployable import apply_rules, deployable, stack_of
 from stack.compose.source import open_file
 from stack.console.command_context import api_client, print_warnings
 from stack.console.image_options import ImageOptions, StackPinning, image_options
@@ -107,7 +107,7 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
             wanted = deployable(loaded, lambda: api_client(ctx), strict=project.strict)
         else:  # the rules take time to load, and a stack that does not change needs none
             loaded = load_project(project, stack)
-            wanted = translated(loaded)
+            wanted = stack_of(loaded, lambda: api_client(ctx), strict=False)
             report(wanted.notes, strict=False)
             judge = functools.partial(apply_rules, wanted, lambda: api_client(ctx))
             if any(misnamed_images(loaded.root)):  # the comparison asks about images
@@ -122,6 +122,10 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
             return show_differences(
                 client, wanted, images, prune=prune, out="", form=changes_form, is_tried=True
             )
+        if wanted.created_paths:
+            from stack.cli.project_paths import create_paths
+
+            create_paths(wanted)
         pinning = StackPinning(msgspec.structs.replace(images, strict=project.strict), client)
         choices = DeployOptions(
             images=pinning, waiting=waiting, plan=plan, stack=stack_options, judge=judge

@@ -23,11 +23,24 @@ def deployable(loaded: Loaded, connect: Callable[[], EngineClient], *, strict: b
     Raises:
         ComposeError: all that would be refused, or with `strict` not applied, a line for each.
     """
-    wanted = translated(loaded)
+    wanted = stack_of(loaded, connect, strict=strict)
     report([*wanted.notes, *map(str, refusals(wanted) if strict else ())], strict=strict)
     if not strict:
         apply_rules(wanted, connect)
     return wanted
+
+
+def stack_of(loaded: Loaded, connect: Callable[[], EngineClient], *, strict: bool) -> StackSpec:
+    """Translate a project; the cluster is asked only if it mounts paths of its own.
+
+    Raises:
+        ComposeError: what no request can say, or a mounted path that cannot be deployed.
+    """
+    if not loaded.compose.mounts_own_paths:
+        return translated(loaded)
+    from stack.cli.project_paths import stack_with_paths  # other projects do not need it
+
+    return stack_with_paths(loaded, connect(), strict=strict)
 
 
 def apply_rules(wanted: StackSpec, connect: Callable[[], EngineClient]) -> None:

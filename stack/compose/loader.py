@@ -37,11 +37,13 @@ ends the loading; warnings are collected.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from collections.abc import Mapping as AbstractMapping
 
 import msgspec
 
 from stack.compose.builds import Build, read_builds, without_builds
 from stack.compose.keys import ROOT
+from stack.compose.mount_keys import device_path
 from stack.compose.network_drivers import cluster_driver
 from stack.compose.normalise import with_image_names
 from stack.compose.reader import Reader
@@ -71,6 +73,8 @@ class Loaded(msgspec.Struct, frozen=True):
     notices: tuple[Notice, ...]
     root: Mapping  # the merged files, which know their lines
     builds: tuple[Build, ...] = ()
+    directory: str = ""  # the project's
+    environment: AbstractMapping[str, str] = {}  # the variables that were filled in
 
 
 def load(
@@ -107,13 +111,13 @@ def load(
         root = without_builds(root)
     notices += check_keys(root)
     environment = resolved.environment
-    context = LoadContext(environment, source.read_file, notices.append)
+    context = LoadContext(environment, source.read_file, notices.append, source.directory)
     compose = _project(root, resolved.name, context)
     former = _former_reading(source, stack)
     compose = msgspec.structs.replace(compose, former=former, disabled=resolved.disabled)
     order = [file.name for file in source.files]
     in_order = sorted(dict.fromkeys(notices), key=lambda notice: _position(notice, order))
-    return Loaded(compose, tuple(in_order), root, found)
+    return Loaded(compose, tuple(in_order), root, found, source.directory, environment)
 
 
 def _no_services(profiles: tuple[str, ...]) -> str:
@@ -182,7 +186,8 @@ def _volume(key: str, reader: Reader, project: str, context: LoadContext) -> Vol
     name, (role, policy) = _own_name(key, reader, project), volume_keys(reader)
     for notice in volume_notices(reader):
         context.notice(notice)
-    return reader.read(Volume, key=key, name=name, role=role, policy=policy)
+    path = None if name or reader.boolean("external") else device_path(reader, context.directory)
+    return reader.read(Volume, key=key, name=name, role=role, policy=policy, project=path)
 
 
 def _file_object(key: str, reader: Reader, project: str, context: LoadContext) -> FileObject:

@@ -10,12 +10,19 @@ import re
 from collections.abc import Callable
 
 import msgspec
+from msgspec.structs import replace
 
 from stack.compose.interpolation import Unfilled
-from stack.compose.tree import Mapping, Node, Scalar, change_at, change_maps, text_at
+from stack.compose.tree import Mapping, Mark, Node, Scalar, change_at, change_maps, text_at, text_of
 
 _REMOTE = re.compile(
     r"(?:https?|git|ssh|git\+ssh|oci|docker-image|target|service)(?:://|:)|git@|github\.com/"
+)
+_IN_CURRENT = re.compile(r"\$\{?PWD\b")
+_MOUNTED = (
+    "services.*.volumes.*.source",
+    "services.*.pre_start.*.volumes.*.source",
+    "volumes.*.driver_opts.device",
 )
 _WINDOWS = re.compile(r"[A-Za-z]:[\\/]|\\\\")
 
@@ -62,6 +69,25 @@ def resolve_service_paths(service: Mapping, base: BaseDirectory) -> Mapping:
     return change_maps(service, "pre_start.*", lambda step: resolve_service_paths(step, base))
 
 
+def with_current_directory(root: Mapping, written: Mapping) -> Mapping:
+    """Mark the mounted paths as relative that begin with ``$PWD`` in the document as `written`."""
+    marks: set[Mark] = set()
+
+    def find(node: Node) -> Node:
+        source = node.get("source") if isinstance(node, Mapping) else node
+        marks.update([source.mark] if source and _IN_CURRENT.match(text_of(source)) else ())
+        return node
+
+    def mark(node: Node) -> Node:
+        is_found = isinstance(node, Scalar) and node.mark in marks
+        return replace(node, is_relative=True) if is_found else node
+
+    for path in _MOUNTED:
+        change_at(written, path.removesuffix(".source"), find)
+        root = change_at(root, path, mark) if marks else root
+    return root
+
+
 def _mount(mount: Node, base: BaseDirectory) -> Node:
     if isinstance(mount, Scalar) and mount.text.startswith((".", "~")):  # short, with variables
         source, colon, rest = mount.text.partition(":")
@@ -86,6 +112,8 @@ def _resolver(base: BaseDirectory, empty: str) -> Callable[[Node], Node]:
     def resolve(node: Node) -> Node:
         if not isinstance(node, Scalar) or not isinstance(node.value, str):
             return node
-        return Scalar(base.local(node.value) or empty, node.mark, node.tag)
+        path = base.local(node.value) or empty
+        is_relative = node.is_relative or (path != node.value and not node.value.startswith("~"))
+        return Scalar(path, node.mark, node.tag, is_relative=is_relative)
 
     return resolve

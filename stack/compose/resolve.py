@@ -29,7 +29,7 @@ from stack.compose.normalise import (
     without_absent_dependencies,
 )
 from stack.compose.own_keys import meant_key
-from stack.compose.paths import BaseDirectory, resolve_paths
+from stack.compose.paths import BaseDirectory, resolve_paths, with_current_directory
 from stack.compose.short_syntax import expand
 from stack.compose.source import MAX_FILE_BYTES, Source
 from stack.compose.structure import check_required, check_structure
@@ -283,7 +283,7 @@ class _ProjectLoader:
         # These only hold anchors. `stack config` prints none, so its output would be refused.
         extensions = (item for item in tree.entries.items() if item[0].startswith("x-"))
         holders = [name for name, entry in extensions if meant_key(name, entry.value, ROOT)]
-        return expand(without(tree, *holders))
+        return with_current_directory(expand(without(tree, *holders)), document)
 
     def _documents(self, file: str) -> list[Node] | None:
         """The documents of an included or extended file, read once; None if it does not exist."""

@@ -14,6 +14,7 @@ from stack.compose.deploy_reader import read_deploy
 from stack.compose.http_routes import read_http
 from stack.compose.keys import ROOT, STEP
 from stack.compose.merge import finish, merge_values
+from stack.compose.mount_keys import SAME, mounted_path
 from stack.compose.own_keys import SERVICE_KEYS
 from stack.compose.quantities import size_bytes
 from stack.compose.reader import ANY_INTEGER, Reader
@@ -32,7 +33,7 @@ from stack.compose.types import (
     ServiceNetwork,
     Ulimit,
 )
-from stack.compose.volume_keys import is_same_on_all_nodes
+from stack.compose.volume_keys import volume_notices
 from stack.engine_api.extensions import (
     BlockIo,
     Condition,
@@ -53,6 +54,7 @@ class LoadContext(msgspec.Struct, frozen=True):
     environment: AbstractMapping[str, str]
     read_file: Callable[[str], bytes | None]
     notice: Callable[[Notice], None]  # called with each warning
+    directory: str  # the project's
 
 
 def read_service(name: str, reader: Reader, context: LoadContext) -> Service:
@@ -85,7 +87,7 @@ def read_service(name: str, reader: Reader, context: LoadContext) -> Service:
         healthcheck=_healthcheck(reader.below("healthcheck"), context),
         ports=tuple(_port(mark, item) for mark, item in reader.maps("ports")),
         mounts=(
-            *(_mount(mark, item) for mark, item in reader.maps("volumes")),
+            *(_mount(mark, item, context) for mark, item in reader.maps("volumes")),
             *_tmpfs_mounts(reader),
         ),
         networks=tuple(
@@ -177,7 +179,7 @@ def _published(mark: Mark, item: Reader, text: str) -> tuple[int, int]:
     return first, last
 
 
-def _mount(mark: Mark, reader: Reader) -> Mount:
+def _mount(mark: Mark, reader: Reader, context: LoadContext) -> Mount:
     kind, source = reader.string("type"), reader.string("source")
     if not reader.string("target"):
         raise fail(mark, reader.path, "a mount needs a target")
@@ -188,7 +190,11 @@ def _mount(mark: Mark, reader: Reader) -> Mount:
     members = reader.members(Mount)
     for part in ("bind", "image", "volume", "tmpfs"):
         members |= reader.below(part).members(Mount)
-    return Mount(**members, is_same_on_all_nodes=is_same_on_all_nodes(reader))
+    project = mounted_path(mark, reader, context.directory)
+    for notice in volume_notices(reader):
+        context.notice(notice)
+    is_same = bool(reader.below("x-stack").boolean(SAME))
+    return Mount(**members, is_same_on_all_nodes=is_same, project=project)
 
 
 def _tmpfs_mounts(reader: Reader) -> Iterator[Mount]:

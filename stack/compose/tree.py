@@ -48,6 +48,7 @@ class Scalar(msgspec.Struct, frozen=True, eq=False, gc=False):
     mark: Mark
     tag: str = ""
     is_cut: bool = False  # YAML took the beginning of the text for a tag, anchor or comment
+    is_relative: bool = False  # a path that was written relative to a directory of the project
 
     @property
     def text(self) -> str:

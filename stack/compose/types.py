@@ -11,6 +11,7 @@ from collections.abc import Mapping
 
 import msgspec
 
+from stack.compose.tree import Mark
 from stack.engine_api.backup_policy import BackupPolicy
 from stack.engine_api.extensions import (
     ContainerExtensions,
@@ -58,6 +59,19 @@ class Port(_Part, frozen=True, kw_only=True):
     allow: tuple[str, ...] = ()  # x-allow: the only sources that reach it; () means all
 
 
+class ProjectPath(_Part, frozen=True, kw_only=True):
+    """A path of the project that is mounted, with the keys of ``x-stack`` at the mount."""
+
+    source: str  # absolute, on this machine
+    mark: Mark
+    key: str  # such as "services.web.volumes[0]"
+    is_relative: bool = True  # else it is an absolute path that lies in the project's directory
+    is_on_hosts: bool | None = None  # host_path
+    must_exist: bool = False  # create_host_path is false
+    role: str = ""  # as of a `Volume`, and so is `policy`
+    policy: BackupPolicy = BackupPolicy()
+
+
 class Mount(_Part, frozen=True, kw_only=True):
     """A mount; `source` is a volume's key in the file, an absolute path, or "" for neither.
 
@@ -79,6 +93,7 @@ class Mount(_Part, frozen=True, kw_only=True):
     mode: int = 0
     options: tuple[str, ...] = ()  # from the service key "tmpfs", such as "noexec"
     is_same_on_all_nodes: bool = False  # x-stack.same_on_all_nodes, of a bind mount
+    project: ProjectPath | None = None
 
 
 class ServiceNetwork(_Part, frozen=True, kw_only=True):
@@ -303,6 +318,7 @@ class Volume(DeclaredObject, frozen=True, kw_only=True):
 
     role: str = ""  # "scratch" or "shared", if x-stack has that key
     policy: BackupPolicy = BackupPolicy()  # the other keys of x-stack
+    project: ProjectPath | None = None  # its device, if that is a directory of the project
 
 
 class FileObject(DeclaredObject, frozen=True, kw_only=True):
@@ -338,3 +354,10 @@ class Compose(_Part, frozen=True, kw_only=True):
     built_images: tuple[str, ...] = ()  # those of services with a `build` that is not carried out
     disabled: tuple[str, ...] = ()  # the services whose profiles are not enabled
     former: FormerReading | None = None
+
+    @property
+    def mounts_own_paths(self) -> bool:
+        """Whether a mount or a volume has a path of the project."""
+        steps = (step.container for one in self.services for step in one.pre_start)
+        mounts = (mount for one in (*self.services, *steps) for mount in one.mounts)
+        return any(one.project for one in mounts) or any(v.project for v in self.volumes.values())

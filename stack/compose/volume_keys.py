@@ -1,4 +1,4 @@
-"""Reads ``x-stack`` of a volume (scratch, shared, backups) and of a mount (same_on_all_nodes)."""
+"""Reads ``x-stack`` of a volume (scratch, shared, backups)."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ from stack.engine_api.well_known import SCRATCH, SHARED, VOLUME_LABEL
 SAFE_RESTORE: Final = "use the recipe for PostgreSQL in docs/databases.md"
 
 _ROLES: Final = (SCRATCH, SHARED)
-_SAME: Final = "same_on_all_nodes"
 _DURATIONS: Final = "_s"
 _KEYS: Final = POLICY_KEYS | {former: POLICY_KEYS[key] for key, former in FORMER_KEYS.items()}
+VOLUME_KEYS: Final = (*_ROLES, *_KEYS)
 _NEVER: Final = ("never", "none", *FALSE)
 
 
@@ -33,7 +33,7 @@ def volume_keys(volume: Reader, *others: str) -> tuple[str, BackupPolicy]:
 
     `others` are further keys of this ``x-stack``, which the caller reads.
     """
-    reader = volume.below("x-stack").only(*others, *_ROLES, *_KEYS)
+    reader = volume.below("x-stack").only(*others, *VOLUME_KEYS)
     given: dict[str, str] = {}  # the key of each member, as the user has spelled it
     for key in reader.node.entries if reader.node else ():
         if key in _KEYS and (first := given.setdefault(_KEYS[key], key)) != key:
@@ -81,17 +81,6 @@ def keys_of_labels(labels: Mapping[str, str]) -> dict[str, Any]:
             if (value := getattr(policy, member)) != getattr(usual, member):
                 keys[key] = f"{value}s" if member.endswith(_DURATIONS) else value
     return {key: list(one) if isinstance(one, tuple) else one for key, one in keys.items()}
-
-
-def is_same_on_all_nodes(mount: Reader) -> bool:
-    """Whether a bind mount says that its path has the same content on all nodes."""
-    reader = mount.below("x-stack")
-    for key in reader.node.entries if reader.node else ():
-        if mount.string("type") == "volume" and (key in _ROLES or key in _KEYS):
-            raise reader.fail(key, "has no effect at a mount: write it at the top-level volume")
-    if reader.only(_SAME).has(_SAME) and mount.string("type") != "bind":
-        raise reader.fail(_SAME, "is only for a bind mount: remove it")
-    return bool(reader.boolean(_SAME))
 
 
 def _value(reader: Reader, key: str) -> Any:

@@ -15,6 +15,12 @@ import msgspec
 SAME_PATHS_LABEL: Final = "com.stackyard.same-paths"
 """On a service: a JSON list of the sources of its bind mounts that are the same on all nodes."""
 
+HELD_PATHS_LABEL: Final = "com.stackyard.held-paths"
+"""On a service: a JSON object with the sources of bind mounts whose files one node has, and its ID.
+
+All tasks run there, also replicas and readers, until the cluster records another node for the path.
+"""
+
 _OF_THE_HOST: Final = (
     *("/dev", "/proc", "/sys", "/run", "/var/run"),
     *("/etc/localtime", "/etc/timezone", "/etc/machine-id", "/lib/modules"),
@@ -60,3 +66,17 @@ def same_paths_labels(paths: Iterable[str]) -> dict[str, str]:
     """Return the labels of a service that finds these paths on all nodes."""
     listed = sorted(set(paths))
     return {SAME_PATHS_LABEL: msgspec.json.encode(listed).decode()} if listed else {}
+
+
+def held_paths_in(labels: Mapping[str, str] | None) -> Mapping[str, str]:
+    """Return the first node of each path that holds a service; an invalid label names none."""
+    text = (labels or {}).get(HELD_PATHS_LABEL)
+    try:
+        return msgspec.json.decode(text, type=dict[str, str]) if text else {}
+    except msgspec.DecodeError:  # earlier releases have stored any label unchecked
+        return {}
+
+
+def held_paths_labels(nodes: Mapping[str, str]) -> dict[str, str]:
+    """Return the labels of a service that these paths hold on a node."""
+    return {HELD_PATHS_LABEL: msgspec.json.encode(nodes, order="sorted").decode()} if nodes else {}

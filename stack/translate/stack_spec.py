@@ -35,6 +35,7 @@ class StackSpec(msgspec.Struct, frozen=True):
     built_images: tuple[str, ...] = ()  # as in `Compose`
     disabled: tuple[str, ...] = ()  # full names of the services whose profiles are not enabled
     first_fills: tuple[FirstFill, ...] = ()
+    created_paths: frozenset[str] = frozenset()  # sources of bind mounts to create on this node
     former: FormerReading | None = None
     tree: Tree | None = None  # the merged files, where errors are to name lines
 

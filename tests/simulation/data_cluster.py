@@ -57,6 +57,7 @@ from stack.console.output import deploy_output
 from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient
 from stack.engine.endpoint import Endpoint
+from stack.engine_api import project_files
 from tests.compat.memory_node import MemoryNode, counting_ids
 from tests.simulation.data_hosts import Host, HostRequests
 from tests.simulation.data_ledger import Ledger
@@ -75,6 +76,7 @@ _CAPABILITIES = (
     *(one.FEATURE for one in (container_request, hooks, offsite, volume, volume_recovery)),
     volume.BACKUPS_FEATURE,
     ANNOUNCES_RESTART,
+    project_files.FEATURE,
 )
 
 

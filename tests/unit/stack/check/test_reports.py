@@ -18,7 +18,7 @@ services:
   web:
     image: nginx:1.27
     container_name: web
-    volumes: [./conf:/etc/conf]
+    volumes: [{type: bind, source: ./conf, target: /conf, bind: {create_host_path: false}}]
 """
 FOUND = check(Source((SourceFile("my file.yml", TEXT.encode()),), "/srv/shop", {}, "/home/u"))
 

@@ -85,7 +85,7 @@ FOUND = [  # rule, file, line
     ("proxy-network", proxied(TRAEFIK, IN_TWO, ROUTED), 4),
     ("refused", web("cap_add:", "- NET_ADMIN", "- NET_ADMN"), 6),
     ("bind-relative", web("volumes: [./conf:/etc/conf]"), 4),
-    ("bind-relative", web("volumes: [~/conf:/etc/conf]"), 4),
+    ("bind-absolute", web("volumes: [~/conf:/etc/conf]"), 4),
     ("bind-relative", web("volumes:", "- {type: bind, source: ., target: /app}"), 5),
     ("bind-absolute", web("volumes: [/srv/data:/data]"), 4),
     ("engine-socket", web("volumes: [/var/run/docker.sock:/var/run/docker.sock]"), 4),
@@ -95,7 +95,7 @@ FOUND = [  # rule, file, line
     ("volume-external", web("volumes: [data:/data]", top="volumes: {data: {external: true}}"), 5),
     (
         "volume-device",
-        web("volumes: [data:/data]", top="volumes: {data: {driver_opts: {o: bind, type: none, device: ./data}}}"),
+        web("volumes: [data:/data]", top="volumes: {data: {driver_opts: {type: ext4, device: ./disk}}}"),
         5,
     ),
     ("volume-moves", web("volumes: [data:/data]", MANY, top=SHARED), 4),
@@ -342,7 +342,7 @@ def test_several_files_are_checked_as_one_project() -> None:
 
 
 def test_findings_are_unique_and_in_the_order_of_the_file() -> None:
-    found = look(web("container_name: x", "volumes: [./a:/a, ./b:/b]", "ports: ['127.0.0.1:1:1']"))
+    found = look(web("container_name: xy", "volumes: [./a:/a, ./b:/b]", "ports: ['127.0.0.1:1:1']"))
     assert [one.mark.line for one in found] == sorted(one.mark.line for one in found)
     assert len(set(found)) == len(found)
     assert [one.path for one in found if one.rule == "bind-relative"] == [
@@ -400,20 +400,6 @@ def test_an_invalid_file_is_a_single_error(text: str) -> None:
     assert found.message
 
 
-def test_the_advice_for_a_mounted_file_is_a_config_that_passes(tmp_path: Path) -> None:
-    def errors(text: str) -> list[Finding]:
-        source = Source((SourceFile("a.yml", text.encode()),), str(tmp_path), {}, "/home/u")
-        return [one for one in check(source) if one.severity is Severity.ERROR]
-
-    (tmp_path / "nginx.conf").write_text("events {}")
-    file, directory = errors(web("volumes: [./nginx.conf:/etc/nginx/nginx.conf:ro, .:/data]"))
-    assert "stack volume load --plain" in directory.instead
-    _, at_service, at_top = file.instead.removesuffix(" at the top level").split("configs: ")
-    assert at_top == '{nginx_conf: {file: "./nginx.conf"}}'
-    at_service = at_service.removesuffix(" at the service, and ")
-    assert not errors(web(f"configs: {at_service}", top=f"configs: {at_top}"))
-
-
 def test_caddy_docker_proxy_is_led_to_the_stackd_of_a_manager() -> None:
     text = proxied(f"{CADDY}, {PINNED}, volumes: ['/var/run/docker.sock:/s']", "labels: [caddy=a]")
     found = {one.rule: one for one in look(text)}
@@ -430,19 +416,6 @@ def test_traefik_is_led_to_the_swarm_provider_even_on_a_manager() -> None:
     assert "deploy.labels" in found.instead
     advised = text.replace("/var/run/docker.sock:/s", "/run/stackyard:/run/stackyard")
     assert {one.severity for one in look(advised)} <= {Severity.NOTE}
-
-
-@pytest.mark.parametrize(
-    ("mount", "advice"),
-    [
-        ("./migrations:/sql", "copy it into the image (COPY DIRECTORY /sql "),
-        ("./site:/www:ro", "copy it into the image (COPY DIRECTORY /www "),
-        ("./uploads:/uploads", "for data use a named volume"),
-    ],
-)
-def test_the_advice_for_a_directory_fits_its_use(mount: str, advice: str) -> None:
-    [found] = [one for one in look(web(f"volumes: ['{mount}']")) if one.rule == "bind-relative"]
-    assert found.instead.startswith(advice)
 
 
 @pytest.mark.parametrize("rule", ["restart", "depends-on-condition"])

@@ -67,7 +67,13 @@ def test_a_shared_volume_is_no_scratch_volume() -> None:
         ("volume", "shared: true", "shared: has no effect at a mount: write it at the top-level"),
         ("volume", "backups: 1", "backups: has no effect at a mount"),
         ("volume", "same_on_all_nodes: true", "same_on_all_nodes: is only for a bind mount"),
-        ("bind", "shared: true", "shared: unknown; there are same_on_all_nodes"),
+        (
+            "bind",
+            "sharde: true",
+            "sharde: unknown; there are same_on_all_nodes, host_path, scratch",
+        ),
+        ("bind", "host_path: true, backups: 1", "backups: is not for a path on the hosts"),
+        ("volume", "host_path: true", "host_path: is only for a bind mount"),
         ("bind", "same_on_all_nodes: maybe", "same_on_all_nodes: must be a boolean"),
     ],
 )

@@ -1,0 +1,122 @@
+"""Asks the cluster and the disk about the paths that a project mounts, and applies the decision.
+
+`stack.project_files.decision` has the rules. `deployable` loads this only for such projects.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import os
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from stack.check.refusals import translated
+from stack.compose.loader import Loaded
+from stack.console.project import report
+from stack.console.terminal import one_line, say
+from stack.engine.client import EngineClient
+from stack.errors import ComposeError, EngineError
+from stack.project_files.decision import Decision
+from stack.project_files.disk import ProjectDisk
+from stack.project_files.facts import Facts, Node, facts_of
+from stack.project_files.mounting import mounted
+from stack.project_files.uses import uses_in
+from stack.translate.object_names import stack_label
+from stack.translate.stack_spec import StackSpec
+
+_NO_PATH = "bind source path does not exist"
+
+
+def stack_with_paths(loaded: Loaded, client: EngineClient, *, strict: bool) -> StackSpec:
+    """Translate a project for this cluster, and print what is new about its paths.
+
+    Raises:
+        ComposeError: a path cannot be deployed, or with `strict` there is a warning.
+    """
+    compose = loaded.compose
+    if not client.has_project_files(compose.name):
+        _warn_of_bind_mounts(loaded)
+        return translated(loaded)
+    disk = ProjectDisk(loaded.directory, loaded.root.mark.file)
+    facts = _facts(client, compose.name)
+    decision = Decision(compose, loaded.directory, disk, facts, _OwnNode(client).find)
+    compose = mounted(decision)
+    notes = [one for one in dict.fromkeys(decision.notes) if one.is_news]
+    if errors := [str(one) for one in notes if one.level == "error"]:
+        raise ComposeError("\n".join(errors))
+    report((str(one) for one in notes if one.level == "warning"), strict=strict)
+    for note in (one for one in notes if one.level == "note"):
+        say(f"note: {one_line(str(note))}", err=True)
+    wanted = translated(replace(loaded, compose=compose))
+    created = frozenset(decision.missing_directories())
+    return replace(wanted, created_paths=created, first_fills=tuple(decision.first_fills))
+
+
+def create_paths(wanted: StackSpec) -> None:
+    """Create the missing directories of bind mounts on this node, as Compose does.
+
+    Raises:
+        ComposeError: that is not possible.
+    """
+    for path in sorted(wanted.created_paths):
+        try:
+            os.makedirs(path, exist_ok=True)  # noqa: PTH103 (pathlib is slow to import)
+        except OSError as error:
+            raise ComposeError(f"{path} cannot be created: {error.strerror}") from None
+
+
+def _warn_of_bind_mounts(loaded: Loaded) -> None:
+    uses = [one for one in uses_in(loaded.compose) if one.mount.project and not one.is_on_hosts]
+    lack = "the server takes no files of a project, which needs this release on all managers"
+    for use in (one for one in uses if one.wants_volume or one.path.is_on_hosts is False):
+        raise ComposeError(f"{use.path.mark}: {use.path.key}.x-stack: {lack}: use a named volume")
+    for use in [one for one in uses if one.path.is_relative][:1]:
+        text = f"{lack}, so relative paths stay bind mounts: a task needs {use.local} on its node"
+        report([f"{use.path.mark}: {use.path.key}: {text}"], strict=False)
+
+
+def _facts(client: EngineClient, stack: str) -> Facts:
+    label = {"label": stack_label(stack)}
+    services, volumes = client.services(label), client.volumes()
+    facts = facts_of(stack, services, volumes)
+    if all(one.held_on or one.source in facts.homes for one in facts.binds):
+        return facts
+    rejected: dict[str, bool] = {}  # as after a deployment from a laptop by an earlier release
+    for task in client.tasks(label):
+        status, service_id = task["Status"], task.get("ServiceID", "")
+        if status["State"] not in {"new", "pending", "assigned", "accepted", "preparing"}:
+            is_rejected = _NO_PATH in status.get("Err", "")
+            rejected[service_id] = rejected.get(service_id, True) and is_rejected
+    return facts_of(stack, services, volumes, [one for one in rejected if rejected[one]])
+
+
+class _OwnNode:
+    """Asks whether this client runs on a node; one that does not asks only once."""
+
+    def __init__(self, client: EngineClient) -> None:
+        self._client = client
+        self._is_elsewhere = False
+        self._inspect = functools.cache(client.node)
+
+    def find(self, path: str, constraints: Sequence[str]) -> Node | str:
+        from stack.engine.own_node import own_node  # only new paths need it
+
+        found = None
+        with contextlib.suppress(EngineError):  # a token that may only read
+            found = None if self._is_elsewhere else own_node(self._client, [path])
+        self._is_elsewhere = found is None
+        if found is None or path not in found.same:
+            is_unknown = found is not None and path in found.unknown
+            return (
+                f"{found.name} does not offer it for a bind mount" if found and is_unknown else ""
+            )
+        from stack.check.kept_storage import suits
+
+        node = self._inspect(found.id)
+        if node["Spec"].get("Availability", "active") != "active":
+            return f"{found.name} takes no new tasks"
+        if not suits(constraints, node):
+            return f"constraints keep its services away from {found.name}"
+        return Node(found.id, found.name)

@@ -1,0 +1,1 @@
+"""Decides what the relative paths that a project mounts become in a cluster."""

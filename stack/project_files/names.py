@@ -1,0 +1,47 @@
+"""Names the volumes and secrets that stand for paths of a project, alike in every checkout."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from typing import Final
+
+PATH_LABEL: Final = "com.stackyard.project-path"
+"""On a volume: the path that it stands for, relative to the project's directory."""
+
+EMPTY: Final = "empty-"
+"""Begins the key of an archive that has no files."""
+
+_LONGEST_SECRET: Final = 64
+_LONGEST_PATH: Final = 100
+_DIGITS: Final = 8
+_PLAIN: Final = re.compile(r"\w+(?:[.-]\w+)*", re.ASCII)
+
+
+def volume_key(path: str, *, is_file: bool) -> str:
+    """Return ``dir-data--db`` for ``data/db``; a digest ends the key of a path with other signs."""
+    parts = path.split("/")
+    is_plain = len(path) <= _LONGEST_PATH and all(map(_PLAIN.fullmatch, parts))
+    name = "--".join(parts) if is_plain else f"{_readable(path)}---{_digest(path)}"
+    return f"{'file' if is_file else 'dir'}-{name}"
+
+
+def archive_key(kind: str, paths: tuple[str, ...]) -> str:
+    """Return the key of the archive of some paths, among those whose keys begin with `kind`."""
+    return f"{kind}{_readable(paths[0])[:24]}-{_digest(repr(paths))}"
+
+
+def secret_name(stack: str, key: str) -> str:
+    """Return the name of an archive's secret; "" if it can be made of the key as usual."""
+    name = f"{stack}_{key}"
+    if len(name) <= _LONGEST_SECRET:
+        return ""
+    return f"{name[: _LONGEST_SECRET - _DIGITS]}{_digest(name)}"
+
+
+def _readable(path: str) -> str:
+    return "-".join(_PLAIN.findall(path))[:40] or "project"
+
+
+def _digest(text: str) -> str:
+    return hashlib.sha256(text.encode(errors="replace")).hexdigest()[:_DIGITS]
