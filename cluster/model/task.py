@@ -38,6 +38,7 @@ class TaskStatus(ObjectStruct, frozen=True, kw_only=True, gc=False):
     ports: tuple[PortConfig, ...] = ()  # host-mode ports as bound by the engine
     is_unhealthy: bool = False  # its health check failed; it is being stopped
     hooks_done: int = 0  # of `Task.steps` and then `post_start`, those that have succeeded
+    warnings: tuple[str, ...] = ()  # of its node, such as an edited file that was not applied
 
 
 class Stay(ObjectStruct, frozen=True, kw_only=True, gc=False):

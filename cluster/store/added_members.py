@@ -53,6 +53,7 @@ PASSED_OVER: Final = frozenset(
         "PortExtensions.allow_at",
         "Service.follows_storage",  # without it, a service is placed as that manager would
         "Task.stay",  # without it, a task of a removed service is stopped at once
+        "TaskStatus.warnings",
         "VolumeHome.doubt",
     }
 )
