@@ -1,10 +1,11 @@
-"""`depends_on` and migrations decide the order of first deployments and updates."""
+"""`depends_on` and migrations decide the order of first deployments, updates and removals."""
 
 from __future__ import annotations
 
 from typing import Any
 
-from tools.lab.cluster import Cluster, lean, wait_for
+from tests.support.host_firewalls import restart_engine
+from tools.lab.cluster import Cluster, idle, lean, wait_for
 
 READY_AFTER_2_S = "test -e /tmp/ready || { sleep 2; touch /tmp/ready; false; }"
 
@@ -83,3 +84,82 @@ def test_a_dependent_service_restarts_with_its_dependency_if_requested(cluster: 
     cluster.deploy("shop", {"db": healthy("2"), "web": web("1", **after)})
     wait_for("new tasks of web", lambda: not cluster.container_ids("shop_web") & old)
     cluster.wait_running("shop_web", 2, without=old)
+
+
+def test_services_with_dots_and_long_names_work_and_stop_after_their_dependents(
+    cluster: Cluster,
+) -> None:
+    stack, key = "security-monitoring-of-the-whole-company", "wazuh-agent-for-all-the-servers"
+    agent, manager = f"{stack}_{key}", f"{stack}_wazuh.manager"
+    # The agent's last words need its connection, and then the name and the address again.
+    last_words = (
+        "import signal, socket, sys, time\n"
+        "def stop(*_):\n"
+        "    time.sleep(2)\n"
+        "    for one in (kept, socket.create_connection(('wazuh.manager', 7000))):\n"
+        "        one.sendall(b'bye')\n"
+        "        one.close()\n"
+        "    sys.exit()\n"
+        "signal.signal(signal.SIGTERM, stop)\n"
+        "kept = socket.create_connection(('wazuh.manager', 7000))\n"
+        "print('connected', flush=True)\n"
+        "signal.pause()\n"
+    )
+    listen = "trap exit TERM; nc -ll -p 7000 -e sh -c 'cat >>/data/heard' & wait"
+    services = {
+        "wazuh.manager": {
+            **idle(placement={"constraints": ["node.hostname == h2"]}),
+            "command": ["sh", "-c", listen],
+            "hostname": "wazuh.manager",
+            "volumes": ["what-the-agents-have-said-to-their-manager:/data"],
+        },
+        key: {
+            **idle(placement={"constraints": ["node.hostname == h3"]}),
+            "command": ["python3", "-c", last_words],
+            "depends_on": ["wazuh.manager"],
+            "configs": ["settings-of-all-the-agents-of-wazuh"],
+        },
+    }
+    network = {"name": f"{stack}_network-of-the-manager-and-its-agents"}
+    file = cluster.compose_file(
+        {
+            "services": services,
+            "networks": {"default": network},
+            "volumes": {"what-the-agents-have-said-to-their-manager": {}},
+            "configs": {"settings-of-all-the-agents-of-wazuh": {"content": "all"}},
+        }
+    )
+    cluster.stack("deploy", "-c", file, "--stable", "0", "--resolve-image", "never", stack)
+    wait_for("a connection", lambda: "connected" in cluster.stack("logs", key).stdout)
+    names = f"wazuh.manager {manager} tasks.wazuh.manager tasks.{manager} {key} tasks.{key}"
+    look_up = "import socket, sys; print(*map(socket.gethostbyname, sys.argv[1:]))"
+    found = cluster.stack("exec", f"{agent}.1", "python3", "-c", look_up, *names.split())
+    short, full, task, same_task, *own = found.stdout.split()
+    assert (short, task) == (full, same_task)
+    assert len({short, task, *own}) == 4
+    assert cluster.stack("exec", "wazuh.manager.1", "hostname").stdout == "wazuh.manager\n"
+    assert f"{manager}.1" in cluster.stack("ps", stack).stdout
+
+    cluster.stack("rm", "--yes", stack)
+    assert not cluster.containers()
+    cluster.stack("rollback", stack)
+    assert cluster.service_names() == {agent, manager}
+    assert cluster.stack("exec", "wazuh.manager", "cat", "/data/heard").stdout == "byebye"
+
+
+def test_a_job_without_restart_runs_once_and_a_stopped_server_comes_back(cluster: Cluster) -> None:
+    plain = {"image": "stackyard/test:1", "network_mode": "host"}  # it exits with 0 on SIGTERM
+    services = {"seed": {**plain, "command": "true"}, "server": plain}
+    cluster.deploy("shop", services)
+    [server] = cluster.containers("shop_server")
+    cluster.lab.engine(server.host, "POST", f"/containers/{server.id}/stop")
+    cluster.wait_running("shop_server", 1, without={server.id})
+    [server] = cluster.containers("shop_server")
+    restart_engine(cluster.lab, server.host)
+    cluster.wait_running("shop_server", 1, without={server.id})
+    assert [task.state for task in cluster.tasks("shop_seed")] == ["complete"]
+    with cluster.unchanged("shop_seed", "shop_server"):
+        cluster.deploy("shop", services)
+    status = cluster.stack("status", "shop").stdout
+    assert "completed" in status
+    assert "started again" not in status

@@ -24,6 +24,15 @@ def test_a_slot_that_ends_well_twice_is_told_how_to_be_a_job(slots, is_named) ->
     assert ('a job needs restart: "no"' in reason) == is_named
 
 
+def test_a_loop_is_named_also_while_a_task_runs() -> None:
+    service = {"ID": "s", "Spec": {"Name": "seed"}}
+    tasks = [
+        {"ID": str(n), "Slot": 1, "DesiredState": desired, "Status": {"State": state}}
+        for n, (desired, state) in enumerate([*[("shutdown", "complete")] * 2, ("running",) * 2])
+    ]
+    assert 'a job needs restart: "no"' in progress_of(service, tasks, tasks, ()).line
+
+
 def spec_of(**keys: object) -> dict:
     text = json.dumps({"services": {"seed": {"image": "busybox", **keys}}})
     source = Source((SourceFile("compose.yml", text.encode()),), "/shop", {}, "/root")
