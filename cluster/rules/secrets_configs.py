@@ -11,7 +11,7 @@ from cluster.model.secrets_configs import ConfigSpec, SecretSpec
 from cluster.rules.problem import Problem, of_error, unplaced
 from stack.engine_api.project_files import ARCHIVE_LABEL, MOST_BYTES, unpack
 
-_MAX_NAME_LENGTH: Final = 64
+_MAX_NAME_LENGTH: Final = 255
 _LIMITS_BYTES: Final = {"secret": 512_000, "config": 1_024_000}
 _TEMPLATING: Final = "golang"
 _NAME: Final = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9_.-]*[a-zA-Z0-9])?")
@@ -30,7 +30,7 @@ def secret_or_config_problems(spec: SecretSpec | ConfigSpec) -> Iterator[Problem
     elif len(spec.name) > _MAX_NAME_LENGTH or not _NAME.fullmatch(spec.name):
         yield unplaced(
             "Name",
-            "invalid name, only 64 [a-zA-Z0-9-_.] characters allowed, and the start and end "
+            "invalid name, only 255 [a-zA-Z0-9-_.] characters allowed, and the start and end "
             "character must be [a-zA-Z0-9]",
         )
     if kind == "secret" and ARCHIVE_LABEL in (spec.labels or ()):

@@ -26,5 +26,6 @@ DIFFERENCES: dict[str, str] = {
     "net bad subnet": _OURS_IS_400,
     "net create missing name": _OURS_IS_400,
     "net missing": "a network that does not exist is a 404; Docker Swarm 20.10 says 500",
+    "secret bad name": "the message names our limit of 255 characters; Docker Swarm has 64",
     "bad mount": "a mount that no engine would make is refused when the service is made",
 }

@@ -26,7 +26,7 @@ from tests.compat.memory_node import counting_ids
 from tests.support.memory_store import MemoryStore
 
 SECRET, CONFIG = SecretId("s" * 25), ConfigId("c" * 25)
-BAD_NAME = "invalid name, only 64"
+BAD_NAME = "invalid name, only 255"
 
 
 def _store() -> MemoryStore:
@@ -59,7 +59,7 @@ def _config(name: str = "conf", config_id: str = CONFIG, path: str = "/conf") ->
         (SecretSpec(data=b"x"), "name must be provided"),
         (SecretSpec(name="bad name!", data=b"x"), BAD_NAME),
         (SecretSpec(name="-a", data=b"x"), BAD_NAME),
-        (SecretSpec(name="a" * 65, data=b"x"), BAD_NAME),
+        (SecretSpec(name="a" * 256, data=b"x"), BAD_NAME),
         (SecretSpec(name="a"), "secret data must be larger than 0 and less than 512000 bytes"),
         (SecretSpec(name="a", data=b"x" * 512_000), "less than 512000 bytes"),
         (SecretSpec(name="a", data=b"x", templating=Driver(name="jinja")), "'jinja' is unknown"),

@@ -181,7 +181,7 @@ REFUSED = [
     Slip("networks.b.ipam.config[0].subnet", "overlaps 10.5.0.0/16 of network shop_a", "networks: [a, b]\n--\nnetworks:\n  a: {ipam: {config: [{subnet: 10.5.0.0/16}]}}\n  b: {ipam: {config: [{subnet: 10.5.1.0/24}]}} #!"),
     Slip("secrets.s.file", "is empty", "secrets: [s]\n--\nsecrets:\n  s:\n    file: empty #!"),
     Slip("secrets.s.driver", "secrets of plugins", "secrets: [s]\n--\nsecrets:\n  s:\n    driver: vault #!"),
-    config("name", "only 64 [a-zA-Z0-9-_.]", "content: a\n    name: conf_ #!"),
+    config("name", "only 255 [a-zA-Z0-9-_.]", "content: a\n    name: conf_ #!"),
     config("template_driver", "use golang", "content: a\n    template_driver: jinja #!"),
     config("content", "{{.A}} is unknown", "template_driver: golang\n    content: '{{.A}}' #!"),
     web("x-stack.http", "no '*'", 'x-stack: {http: "*.example.com"} #!'),
