@@ -41,10 +41,14 @@ class Refusal(NamedTuple):
 
 
 class Outcome(NamedTuple):
-    """The first refusal of each object by its kind and name, or of the kind "stack"; warnings."""
+    """The first refusal of each object by its kind and name, or of the kind "stack"; warnings.
+
+    `state` is the whole one after the deployment, if nothing is refused.
+    """
 
     refusals: Mapping[tuple[str, str], Refusal]
     warnings: tuple[str, ...]
+    state: ClusterState | None = None
 
 
 def try_deployment(
@@ -73,7 +77,7 @@ def try_deployment(
         return whole
     own = _tried(Transaction(visible(state, token), now), name, wanted, new_id, token, sizes)
     if not whole.refusals:
-        return Outcome({}, own.warnings)
+        return Outcome({}, own.warnings, whole.state)
     hidden = {key: Refusal(one.member, _OF_OTHERS) for key, one in whole.refusals.items()}
     return Outcome(own.refusals or hidden, ())
 
@@ -115,4 +119,4 @@ def _tried(
                 check_change(change, tx.state, before, token, others)
         with attempt("stack", name):
             check_quota(tx, before, token, sizes)
-    return Outcome(refusals, warnings)
+    return Outcome(refusals, warnings, None if refusals else tx.state)

@@ -26,6 +26,7 @@ from cluster.api.routing import NOT_AUDITED, Routes
 from cluster.commands.image_scope import pinned
 from cluster.commands.leases import break_lease, release_lease, take_lease
 from cluster.commands.lookup import find_each, find_network, find_service
+from cluster.commands.node_needs import NodeNeeds
 from cluster.commands.stack_removal import Removal, remove_from_stack
 from cluster.commands.stack_revisions import has_services, services_of_stack
 from cluster.commands.stack_trial import Refusal, try_deployment
@@ -41,6 +42,7 @@ from cluster.errors import AlreadyExists, NotFound, PermissionDenied
 from cluster.model.ids import ServiceId
 from cluster.model.logs import LogSelection
 from cluster.model.network import NetworkSpec
+from cluster.model.node_paths import PathsOrder
 from cluster.model.service import TaskSpec
 from cluster.model.stack import stack_of
 from cluster.store.state import ClusterState
@@ -132,7 +134,10 @@ async def make_revision(api: RequestContext, request: ApiRequest) -> web.StreamR
 
 @ROUTES.add("POST", "/stacks/{name}/try", audit=NOT_AUDITED, tokens="stack")
 async def try_revision(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """List what a deployment with this body would be refused for; nothing is changed."""
+    """List what a deployment with this body would be refused for; nothing is changed.
+
+    With ``nodes`` it also lists the paths and devices that the nodes lack for its services.
+    """
     store, name, token = api.node.store(), request.parameter("name"), api.caller.token
     wanted = decode_deployment(await request.body(), request.version)
     refusals = {}
@@ -150,7 +155,15 @@ async def try_revision(api: RequestContext, request: ApiRequest) -> web.StreamRe
         {"Kind": kind, "Name": called, "Member": refusal.member, "Message": refusal.text}
         for (kind, called), refusal in {**outcome.refusals, **refusals}.items()
     ]
-    return json_response({"Refusals": shown, "Warnings": list(outcome.warnings)})
+    answer: dict[str, object] = {"Refusals": shown, "Warnings": list(outcome.warnings)}
+    if outcome.state is not None and strict_flag(request.query, "nodes"):
+        names = (one.spec.name for one in wanted.services)
+        needs = NodeNeeds(state, outcome.state, names, api.clock.now())
+        order = PathsOrder(paths=needs.paths)
+        reports = await api.node.manager().find_paths(needs.nodes.values(), order, token)
+        keys = ("Name", "Member", "Message", "Failure", "Path")
+        answer["Lacks"] = [dict(zip(keys, one, strict=True)) for one in needs.lacks(reports)]
+    return json_response(answer)
 
 
 async def _check_network(api: RequestContext, network: NetworkSpec) -> None:

@@ -1,0 +1,204 @@
+"""Finds the paths and devices that changed services need, and that their nodes lack.
+
+A trial of a deployment (`stack_trial`) gives the state, and the nodes say which paths they have.
+Only what is certain to fail is refused; the rest is a warning.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Final, NamedTuple
+
+from cluster.locality.places import VolumePlaces, suits
+from cluster.locality.task_places import TaskPlaces
+from cluster.model.generic_resources import GenericPool, amounts_of
+from cluster.model.hooks import extensions_of, runs_of
+from cluster.model.ids import NodeId
+from cluster.model.node import Node
+from cluster.model.node_paths import MOST_CHARACTERS, MOST_PATHS, PathsReport
+from cluster.model.service import Service, ServiceSpec
+from cluster.model.stack import stack_of
+from cluster.model.task import Task
+from cluster.model.task_state import TaskState
+from cluster.model.timetable import schedule_of
+from cluster.model.units import Timestamp
+from cluster.model.volume_mounts import all_mounts, is_single, mounts_of
+from cluster.orchestrator.slot_reconciler import new_task
+from cluster.rules.containers import CONTAINER
+from cluster.rules.extensions import PLACE
+from cluster.scheduler.requirements import requirements_of
+from cluster.store.state import ClusterState
+from stack.engine_api.host_paths import is_within, normal_path
+from stack.engine_api.rollout_rules import RolloutFailure
+from stack.engine_api.wording import name_some
+
+_NAMED: Final = 3
+_HELD: Final = " (its data keeps it there: see `stack volume move` and `stack volume use`)"
+
+
+class Lack(NamedTuple):
+    """What nodes lack for a member of a service; `failure` is "" if a deployment may succeed."""
+
+    service: str
+    member: str
+    text: str
+    failure: RolloutFailure
+    path: str = ""
+
+
+class _Need(NamedTuple):
+    service: Service
+    nodes: list[Node]  # that may get its tasks
+    reason: str  # why its storage allows no others
+    paths: dict[str, str]  # each with its member
+    starts_tasks: bool
+
+
+class NodeNeeds:
+    """The needs of some services of one stack; `nodes` are to be asked for `paths`."""
+
+    def __init__(
+        self, before: ClusterState, state: ClusterState, names: Iterable[str], now: Timestamp
+    ) -> None:
+        self._state, self._now, self._places = state, now, TaskPlaces(state, now)
+        services = filter(None, map(state.service_by_name, names))
+        self._needs = [self._need(before, one) for one in services if _has_tasks(one.spec)]
+        self.nodes = {node.id: node for one in self._needs if one.paths for node in one.nodes}
+        paths = [*dict.fromkeys(path for one in self._needs for path in one.paths)][:MOST_PATHS]
+        while sum(map(len, paths)) > MOST_CHARACTERS:
+            paths.pop()
+        self.paths = tuple(paths)
+
+    def lacks(self, reports: Mapping[NodeId, PathsReport]) -> Iterator[Lack]:
+        """Yield what is lacking; a node without a report may have any path."""
+        numbers = {path: number for number, path in enumerate(self.paths)}
+        for need in self._needs:
+            yield from self._of_devices(need)
+            for path in (one for one in need.paths if one in numbers):
+                by_state: dict[str, list[str]] = {"present": [], "missing": [], "unknown": []}
+                for node in (one for one in need.nodes if one.spec.availability == "active"):
+                    report = reports.get(node.id)
+                    found = report.states[numbers[path]] if report else "unknown"
+                    by_state[found].append(node.shown_name)
+                if by_state["missing"]:
+                    yield self._of_path(need, path, *map(sorted, by_state.values()))
+
+    def _need(self, before: ClusterState, service: Service) -> _Need:
+        spec, former = service.spec, before.service(service.id)
+        paths: dict[str, str] = {}
+        for number, run in enumerate(runs_of(spec)):
+            for path, member in _paths_of(run.spec, self._places.volumes):
+                paths.setdefault(path, f"{PLACE}.pre_start[{number - 1}]" if number else member)
+        is_needy = paths or _device_member(spec)
+        nodes = [one for one in self._state.nodes if is_needy and suits(spec.task_template, one)]
+        reason = ""
+        if nodes and not spec.is_global and is_single(spec):
+            place = self._places.place_of(self._task(service))
+            if bound := [node for node in nodes if node.id in place.nodes]:
+                nodes, reason = bound, _HELD if len(bound) < len(nodes) else ""
+        is_kept = (
+            former and _has_tasks(former.spec) and former.spec.task_template == spec.task_template
+        )
+        return _Need(service, nodes, reason, paths, not is_kept and not schedule_of(spec.labels))
+
+    def _task(self, service: Service) -> Task:
+        state, now = TaskState.RUNNING, self._now
+        return new_task(service, 1, "", desired_state=state, start_after=now, restarts=0, now=now)
+
+    def _of_devices(self, need: _Need) -> Iterator[Lack]:
+        member = _device_member(need.service.spec)
+        if not member or not need.nodes:
+            return
+        wanted = requirements_of(self._task(need.service), self._state)
+        for node in need.nodes:
+            if node.description is None:
+                return
+            declared = node.description.resources.generic_resources
+            has = amounts_of(declared)
+            has_kinds = {*wanted.shared_devices} <= {*has.numbers, *has.names}
+            if has_kinds and GenericPool(declared).covers(wanted.generic):
+                return
+        amounts = dict.fromkeys(wanted.shared_devices, "1") | dict(wanted.generic.numbers)
+        asked = [f"{kind}={number}" for kind, number in amounts.items()]
+        asked += [f"{kind} {', '.join(names)}" for kind, names in wanted.generic.names.items()]
+        text = (
+            f"no node for this service has {' and '.join(asked)}{need.reason}: remove the request, "
+            "or declare the devices on a node that has them, as in "
+            f"`stackd --generic-resource {next(iter({**amounts, **wanted.generic.names}))}=2`"
+        )
+        yield Lack(
+            need.service.spec.name, member, text, "unschedulable" if need.starts_tasks else ""
+        )
+
+    def _of_path(
+        self, need: _Need, path: str, present: list[str], missing: list[str], unknown: list[str]
+    ) -> Lack:
+        text = f"{path} does not exist on {name_some(missing, _NAMED)}"
+        if len(present) == 1 or (present and len(missing) <= _NAMED):
+            rules = [f"== {present[0]}"] if len(present) == 1 else [f"!= {n}" for n in missing]
+            constraints = ", ".join(f"node.hostname {one}" for one in rules)
+            text += f", where tasks fail: add deploy.placement.constraints: [{constraints}]"
+        elif present:
+            text += (
+                f", where tasks fail: label the nodes that have it ({name_some(present, _NAMED)}), "
+                "and name the label in deploy.placement.constraints"
+            )
+        elif unknown:
+            text += f", where tasks fail; {name_some(unknown, _NAMED)} could not be asked"
+        else:
+            text += (
+                f", and no other node may run this service{need.reason}: create it where the "
+                "service is to run, correct the path, or remove it from the file"
+            )
+        is_certain = need.starts_tasks and not (present or unknown or self._may_appear(need, path))
+        name = need.service.spec.name
+        return Lack(name, need.paths[path], text, "failed" if is_certain else "", path)
+
+    def _may_appear(self, need: _Need, path: str) -> bool:
+        """Whether the deployment may create a path: by a container of its stack, or as a volume."""
+        stack, path = stack_of(need.service.spec.labels), normal_path(path)
+        for other in (one for one in self._state.services if stack_of(one.spec.labels) == stack):
+            template = other.spec.task_template
+            if other.id == need.service.id and not extensions_of(template).pre_start:
+                continue
+            written = (
+                m.source for m in all_mounts(template) if m.type == "bind" and not m.read_only
+            )
+            if any(is_within(path, one) and one != path for one in map(normal_path, written)):
+                return True
+            if is_within(path, "/dev") and extensions_of(template).container.privileged:
+                return True  # it may load a driver
+        return "/volumes/" in path and "/_data" in path
+
+
+def _has_tasks(spec: ServiceSpec) -> bool:
+    return bool(spec.total_completions if spec.mode_name == "replicated-job" else spec.replicas)
+
+
+def _paths_of(spec: ServiceSpec, volumes: VolumePlaces) -> Iterator[tuple[str, str]]:
+    """Yield the paths without which the engine starts no container, with their members."""
+    for number, mount in enumerate(mounts_of(spec.task_template)):
+        is_created = mount.bind_options is not None and mount.bind_options.create_mountpoint
+        if mount.type == "bind" and not is_created and "{{" not in mount.source:
+            yield mount.source, f"{CONTAINER}.Mounts[{number}]"
+        driver = mount.volume_options.driver_config if mount.volume_options else None
+        options = driver.options or {} if driver and driver.name in {"", "local"} else {}
+        is_bind = "bind" in options.get("o", "") and options.get("device", "").startswith("/")
+        if is_bind and not volumes.reported_on(mount.source):  # one that exists keeps its options
+            member = f"{CONTAINER}.Mounts[{number}].VolumeOptions.DriverConfig.Options.device"
+            yield options["device"], member
+    container = extensions_of(spec.task_template).container
+    for number, device in enumerate(container.devices):
+        is_ignored = container.privileged and device.target in {"", device.source}
+        if device.source.startswith("/") and not is_ignored:
+            yield device.source, f"{PLACE}.container.devices[{number}]"
+
+
+def _device_member(spec: ServiceSpec) -> str:
+    """Return the member that asks for declared devices, "" if there is none."""
+    resources = spec.task_template.resources
+    if extensions_of(spec.task_template).container.device_requests:
+        return f"{PLACE}.container.device_requests"
+    if resources and resources.reservations and resources.reservations.generic_resources:
+        return "TaskTemplate.Resources.Reservations.GenericResources"
+    return ""
