@@ -236,7 +236,7 @@ def _of_item(top: _At, service: _At, request: Json, member: str) -> _At | None:
     if number >= len(items):
         return None
     if name == "Mounts":
-        return _of_mount(top, service, number, rest)
+        return _of_mount(top, service, items[: number + 1], rest)
     found = _item(top, service, name, items[: number + 1])
     if found is None and name in _SORTED:
         return _key_of(service, member[: index.start()], _KEYS)
@@ -300,10 +300,19 @@ def _has(port: Node, target: int, published: int, protocol: str) -> bool:
     return is_published and is_same
 
 
-def _of_mount(top: _At, service: _At, number: int, rest: str) -> _At | None:
-    """Find a member of a mount; name, labels and options of a volume stand where it is declared."""
-    further = number - len(items_at(service.node, "volumes"))
-    mount = service.below("volumes", number)
+def _of_mount(top: _At, service: _At, items: list[Any], rest: str) -> _At | None:
+    """Find a member of the last of some mounts; name, labels and options are at the volume."""
+    unmatched = dict(enumerate(items_at(service.node, "volumes")))  # not all become mounts
+    further, mount = -1, None
+    for item in items:
+        fitting = (
+            n for n, one in unmatched.items() if text_at(one, "target") == item.get("Target")
+        )
+        if (number := next(fitting, None)) is None:
+            further, mount = further + 1, None
+        else:
+            mount = service.below("volumes", number)
+            del unmatched[number]
     if mount is None:
         return service.below("tmpfs", further) or service.below("shm_size")
     volume = top.below("volumes", text_at(mount.node, "source"))

@@ -151,6 +151,7 @@ def _inherited(project: Project) -> Found:
     "The HEALTHCHECK of the Dockerfile asks a server in the container. A worker that has none "
     "never becomes healthy: it is replaced again and again, and its deployment fails.",
     "give the service a healthcheck of its own, or healthcheck: {disable: true}",
+    in_deploy=True,
 )
 def _worker(project: Project) -> Found:
     for worker, server in _workers_of_servers(project):

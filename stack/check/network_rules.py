@@ -69,6 +69,7 @@ def _port_replicas(project: Project) -> Found:
     "Two services publish the same host port",
     "Their tasks cannot run on the same node, so fewer nodes are left for each.",
     "use a different port for each service",
+    in_deploy=True,
 )
 def _port_clash(project: Project) -> Found:
     owners: dict[str, list[tuple[ServicePart, Place]]] = defaultdict(list)
@@ -93,6 +94,7 @@ def _port_clash(project: Project) -> Found:
     "start-first with a host port",
     "The old task uses the port until it is stopped, which start-first does last.",
     "use update_config.order: stop-first",
+    in_deploy=True,
 )
 def _port_update(service: ServicePart) -> FoundInService:
     update = service.deploy.below("update_config")
@@ -109,7 +111,7 @@ def _port_update(service: ServicePart) -> FoundInService:
 
 @RULES.add_for_services(
     "port-loopback",
-    Severity.WARNING,
+    Severity.NOTE,
     "Port on a loopback address",
     "In host mode clients must run on the node of the task, in ingress mode on any node of the "
     "cluster.",
@@ -276,13 +278,14 @@ def _external_links(service: ServicePart) -> FoundInService:
 
 @RULES.add_for_services(
     "container-name",
-    Severity.WARNING,
+    Severity.NOTE,
     "container_name",
     "A service may have many tasks over time, each with its own container.",
-    "remove it: the service's name resolves in its networks, and stack ps lists its tasks",
+    "nothing, unless a script names the container: stack exec and stack logs take the service",
 )
 def _container_name(service: ServicePart) -> FoundInService:
-    if service.has("container_name"):
+    is_one = service.replicas <= 1 and service.deploy.text("mode") in {"", "replicated"}
+    if service.has("container_name") and is_one:  # otherwise it is not applied, with a warning
         text = (
             f"containers are named after their task; {service.text('container_name')} "
             "becomes a network alias of the service while it has one task"

@@ -126,6 +126,12 @@ class ServicePart(Part):
         """Whether the service has placement constraints."""
         return any(True for _ in self.deploy.below("placement").texts("constraints"))
 
+    @property
+    def most_per_node(self) -> int | None:
+        """How many of its tasks one node can run; None for any number."""
+        most = self.deploy.below("placement").number("max_replicas_per_node")
+        return 1 if any(self.host_ports()) else most
+
     def published_ports(self) -> Iterator[tuple[str, Part]]:
         """The published ports, such as "8080/tcp", with ranges expanded."""
         for port in self.items("ports"):

@@ -55,6 +55,7 @@ def proxy_of(service: ServicePart) -> Proxy | None:
     "Traefik's swarm provider and caddy-docker-proxy find the tasks of all nodes by the labels of "
     "the service. Those under labels are on its containers.",
     "move them to deploy.labels",
+    in_deploy=True,
 )
 def _proxy_labels(project: Project) -> Found:
     for service in project.services:
@@ -71,6 +72,7 @@ def _proxy_labels(project: Project) -> Found:
     "Proxy that does not ask a manager for services",
     "Only the stackd of a manager knows the services. Traefik's docker provider asks for none.",
     "keep it on managers: deploy.placement.constraints: [node.role == manager]",
+    in_deploy=True,
 )
 def _proxy_provider(project: Project) -> Found:
     for service in project.services:
@@ -92,6 +94,7 @@ def _proxy_provider(project: Project) -> Found:
     "Service for Traefik without a port",
     "Traefik's swarm provider takes no port from the image, and ignores the service.",
     "add traefik.http.services.NAME.loadbalancer.server.port to deploy.labels",
+    in_deploy=True,
 )
 def _proxy_port(project: Project) -> Found:
     for service, proxy in _served(project):
@@ -107,6 +110,7 @@ def _proxy_port(project: Project) -> Found:
     "A proxy answers 502 or 504 if it takes an address in a network that it is not in.",
     "put both into one network; for a service with several, name it in the label "
     "traefik.swarm.network, as 'docker network ls' shows it",
+    in_deploy=True,
 )
 def _proxy_network(project: Project) -> Found:
     for service, proxy in _served(project):

@@ -35,7 +35,11 @@ FoundInService = Iterator[tuple[Place | str, str]]  # the same; a key stands for
 
 
 class Rule(msgspec.Struct, frozen=True):
-    """A rule: its ID, severity, texts for users, and the function that applies it."""
+    """A rule: its ID, severity, texts for users, and the function that applies it.
+
+    With `in_deploy` its findings call for an action that nothing else names, so ``stack deploy``
+    warns of them too.
+    """
 
     id: str
     severity: Severity
@@ -43,6 +47,7 @@ class Rule(msgspec.Struct, frozen=True):
     why: str
     instead: str
     find: Callable[[Project], Found] = lambda _: iter(())
+    in_deploy: bool = False
 
     def finding(self, place: Place, message: str, instead: str = "") -> Finding:
         """Make a finding of the rule; `instead` replaces the rule's general fix."""
@@ -60,18 +65,32 @@ class RuleTable(list[Rule]):
     """Rules in the order of their functions, which decorators add."""
 
     def add(
-        self, name: str, severity: Severity, title: str, why: str, instead: str
+        self,
+        name: str,
+        severity: Severity,
+        title: str,
+        why: str,
+        instead: str,
+        *,
+        in_deploy: bool = False,
     ) -> Callable[[Callable[[Project], Found]], None]:
         """Add a rule whose function looks at a whole project."""
-        return lambda find: self.append(Rule(name, severity, title, why, instead, find))
+        return lambda find: self.append(Rule(name, severity, title, why, instead, find, in_deploy))
 
     def add_for_services(
-        self, name: str, severity: Severity, title: str, why: str, instead: str
+        self,
+        name: str,
+        severity: Severity,
+        title: str,
+        why: str,
+        instead: str,
+        *,
+        in_deploy: bool = False,
     ) -> Callable[[Callable[[ServicePart], FoundInService]], None]:
         """Add a rule whose function looks at one service at a time."""
 
         def add(find: Callable[[ServicePart], FoundInService]) -> None:
-            @self.add(name, severity, title, why, instead)
+            @self.add(name, severity, title, why, instead, in_deploy=in_deploy)
             def _(project: Project) -> Found:
                 for service in project.services:
                     for place, message in find(service):

@@ -14,6 +14,7 @@ from stack.check import health_rules, network_rules, proxy_rules, running_rules,
 from stack.check.project import Place, Project
 from stack.check.rule import Finding, Rule, Severity
 from stack.compose.tree import Mapping, Mark, Node, Notice, Sequence
+from stack.errors import UsageError
 
 NOT_LOADED = Rule(
     "not-loaded",
@@ -64,6 +65,16 @@ _PATH = re.compile(r"(?:([\w.\[\]-]+): )?(.*)", re.DOTALL)
 def find(project: Project) -> list[Finding]:
     """Apply all rules."""
     return [rule.finding(*found) for rule in RULES for found in rule.find(project)]
+
+
+def check_ignored(ignored: Iterable[str], command: str) -> None:
+    """Raise a `UsageError` if a value of a command's --ignore is not the ID of a rule."""
+    known = {rule.id for rule in RULES}
+    for rule_id in (one for one in ignored if one not in known):
+        raise UsageError(
+            f"Invalid value for --ignore: unknown rule {rule_id!r}: expected one of"
+            f" {', '.join(sorted(known))} (see 'stack {command} --help')"
+        )
 
 
 def of_loader(rule: Rule, text: str, files: Iterable[str]) -> Finding:

@@ -14,24 +14,24 @@ RULES = RuleTable()
     "build-only",
     Severity.NOTE,
     "build without image",
-    "A deployment builds images only with --build. The managers keep them for all nodes.",
-    "deploy with --build, or build and push the image before: stack build --push",
+    "A deployment builds the image if the cluster has none. The managers keep it for all nodes.",
+    "after a change of its sources, deploy with --build",
 )
 def _build_only(service: ServicePart) -> FoundInService:
     if service.has("build") and not service.has("image"):
-        yield "build", "only `stack deploy --build` brings this image to the nodes"
+        yield "build", "`stack deploy` builds this image once, and again only with --build"
 
 
 @RULES.add_for_services(
     "build",
     Severity.NOTE,
     "build with image",
-    "A deployment builds images only with --build.",
-    "deploy with --build, or build and push the image before: docker compose build --push",
+    "A deployment builds the image if neither the cluster nor its registry has it.",
+    "to run what the project's sources give, deploy with --build",
 )
 def _build(service: ServicePart) -> FoundInService:
     if service.has("build") and service.has("image"):
-        yield "build", f"without --build the nodes pull {service.text('image')}"
+        yield "build", f"{service.text('image')} is built only if it is missing, or with --build"
 
 
 @RULES.add(
@@ -60,6 +60,8 @@ def _image_latest(project: Project) -> Found:
 )
 def _pull_policy(service: ServicePart) -> FoundInService:
     policy = service.text("pull_policy")
+    if policy in {"never", "build"} and service.has("build"):
+        return
     if policy == "never":
         yield "pull_policy", "the image must be loaded on every node manually"
     elif policy not in {"", "always", "missing", "if_not_present"}:
@@ -152,6 +154,7 @@ def _hostname(service: ServicePart) -> FoundInService:
     "Containers on the same node get the address of one task instead of the service's, and "
     "keep it after the next update.",
     "remove hostname: the service's name resolves in its networks anyway",
+    in_deploy=True,
 )
 def _hostname_of_service(service: ServicePart) -> FoundInService:
     name = service.text("hostname")
@@ -166,6 +169,7 @@ def _hostname_of_service(service: ServicePart) -> FoundInService:
     "Same MAC address for several tasks",
     "Two tasks on the same node would conflict.",
     "remove mac_address, or run one task",
+    in_deploy=True,
 )
 def _mac_address(service: ServicePart) -> FoundInService:
     if service.has("mac_address") and service.is_many:
@@ -178,15 +182,14 @@ def _mac_address(service: ServicePart) -> FoundInService:
     "More tasks than the nodes can run",
     "Tasks without a suitable node stay pending. Only checked with --nodes.",
     "use fewer replicas, raise max_replicas_per_node, or use mode: global",
+    in_deploy=True,
 )
 def _replicas(project: Project) -> Found:
     for service in project.services:
         if service.is_global or not project.nodes:
             continue
-        most = service.deploy.below("placement").number("max_replicas_per_node")
-        why = "max_replicas_per_node"
-        if any(True for _ in service.host_ports()):
-            most, why = 1, "host ports"
+        most = service.most_per_node
+        why = "host ports" if any(service.host_ports()) else "max_replicas_per_node"
         if most and service.replicas > most * project.nodes:
             each = f"at most {most} per node ({why})"
             text = f"{service.replicas} tasks do not fit on a cluster of {project.nodes}: {each}"

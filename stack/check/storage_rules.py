@@ -92,6 +92,7 @@ def _is_known(source: str) -> bool:
     "An engine has its own containers only. The stackd of a manager serves the whole cluster.",
     f"{_ON_MANAGERS} let it ask {OF_STACKD}/stackd.sock for services and tasks; a program that "
     "only knows containers needs deploy.mode: global instead",
+    in_deploy=True,
 )
 def _engine_socket(project: Project) -> Found:
     for service, mount, source in _mounts(project, "bind"):
@@ -137,6 +138,7 @@ STORAGE_APART = Rule(
     "Their placement constraints exclude each other, so one waits, or they do not see each other's "
     "files.",
     "give them constraints that one node satisfies, or use a network file system",
+    in_deploy=True,
 )
 # `kept_storage` applies these.
 RULES += (VOLUME_REPLICAS, VOLUME_MOVES, STORAGE_GROUP, STORAGE_APART)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Callable
 from contextlib import suppress
 
 import click
@@ -56,10 +57,12 @@ def built_stack(
     *,
     is_dry: bool,
     plan: PlanFile | None = None,
+    judge: Callable[[EngineClient, StackSpec], object] = try_stack,
 ) -> StackSpec:
     """Load a project, build its images, push them unless `is_dry`, and return it with the digests.
 
     Unless images are never resolved, those that only this machine's engine has count as built.
+    `judge` is called before the build.
 
     Raises:
         StackHasMoved: `plan` does not fit; nothing was pushed.
@@ -68,7 +71,7 @@ def built_stack(
     wanted = deployable(loaded, lambda: client, strict=project.strict)
     if not loaded.builds:
         return wanted
-    try_stack(client, wanted, prune=True)  # what would be refused after the build
+    judge(client, wanted)
     engine, names = _build_for(client, loaded.builds)
     if images.resolve != "never":
         here = [name for name in images_without_registry(wanted, names) if engine.has(name)]

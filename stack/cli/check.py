@@ -7,12 +7,11 @@ import click
 from stack.check.check import check as find
 from stack.check.report import json_report, text_report
 from stack.check.rule import Severity
-from stack.check.rules import RULES
+from stack.check.rules import RULES, check_ignored
 from stack.check.sarif import sarif_report
 from stack.console.option_groups import format_choice
 from stack.console.project import ProjectOptions, source_options
 from stack.console.terminal import say
-from stack.errors import UsageError
 from stack.version import package_version
 
 
@@ -50,13 +49,7 @@ def check(
     Reports errors in the files, and settings that do not work as on one machine, with a suggested
     fix for each. Several FILEs are merged, as with -c. Nothing is sent to a cluster.
     """
-    known = {rule.id for rule in RULES}
-    for rule_id in ignored:
-        if rule_id not in known:
-            raise UsageError(
-                f"Invalid value for --ignore: unknown rule {rule_id!r}: expected one of"
-                f" {', '.join(sorted(known))} (see 'stack check --help')"
-            )
+    check_ignored(ignored, "check")
     source = project.source(further_files=arguments)
     found = find(source, profiles=project.profiles, nodes=nodes)
     findings = [one for one in found if one.rule not in ignored]

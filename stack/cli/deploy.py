@@ -7,23 +7,26 @@
 from __future__ import annotations
 
 import functools
+from collections.abc import Mapping, Sequence
 
 import click
 import msgspec
 
 from stack.check.refusals import misnamed_images
 from stack.cli.deployable import apply_rules, deployable, stack_of
+from stack.cli.preflight import Preflight
 from stack.compose.source import open_file
-from stack.console.command_context import api_client, print_warnings
+from stack.console.command_context import api_client
 from stack.console.image_options import ImageOptions, StackPinning, image_options
 from stack.console.output.deploy_output import JsonLines, Output, output_option
 from stack.console.project import ProjectOptions, load_project, project_options, report
 from stack.console.wait_options import lock_options, waiting_options
 from stack.deploy.deployment import Deployment, DeployOptions
 from stack.deploy.events import AddressEvent, WarningEvent
+from stack.deploy.image_digests import Distribution, Unbuilt
 from stack.deploy.options import StackOptions, WaitOptions
+from stack.deploy.plan import Step
 from stack.deploy.plan_file import PlanFile, read_plan
-from stack.deploy.trial import try_stack
 from stack.engine.client import EngineClient
 from stack.engine_api.extensions import routes_of
 from stack.engine_api.rollout_rules import LONGEST_ROLLOUT_S
@@ -34,7 +37,8 @@ _EXIT_CODES = """\b
 Exit codes:
   0  converged: all tasks are running, and jobs have completed
      (with --detach: the cluster has accepted the stack)
-  1  failed: the cluster rejected the stack, or tasks do not run
+  1  failed: the cluster rejected the stack, no node has a mounted path, or tasks
+     do not run
   2  wrong usage or an invalid compose file; nothing was changed
   3  rolled back: an update failed, and the previous version runs again
   4  unschedulable: there is no suitable node for a task
@@ -71,7 +75,15 @@ the last lines of its log.
     "builds",
     is_flag=True,
     help="Build images with the Docker Engine on this machine, and push them to the cluster; "
-    "--dry-run pushes none.",
+    "--dry-run pushes none. Without it, only images that the cluster lacks are built.",
+)
+@click.option("--no-build", is_flag=True, help="Build no image, even if the cluster lacks it.")
+@click.option(
+    "--ignore",
+    "ignored",
+    multiple=True,
+    metavar="RULE",
+    help="Do not warn of a rule of stack check. Repeatable.",
 )
 @click.pass_context
 def deploy(  # noqa: PLR0913 (one for each group of options)
@@ -86,6 +98,8 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
     stack_options: StackOptions,
     images: ImageOptions,
     builds: bool,
+    no_build: bool,
+    ignored: tuple[str, ...],
 ) -> int:
     """Deploy or update a stack from a compose file.
 
@@ -97,11 +111,30 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
             _check_times(waiting)
         plan = _read_plan(plan_path) if plan_path else None
         stack = stack or (plan.stack if plan else "")
+        if builds and no_build:
+            raise UsageError("--build and --no-build exclude each other")
+        images = msgspec.structs.replace(images, may_build=not (builds or no_build or plan))
+        prune = plan.prune if plan else stack_options.prune
+        preflight = Preflight(
+            output.show,
+            prune=prune,
+            is_detached=waiting.is_detached,
+            is_dry=dry_run,
+            ignored=ignored,
+        )
         judge = None
         if builds:
             from stack.cli.build import built_stack  # other deployments do not need it
 
-            wanted = built_stack(api_client(ctx), project, stack, images, is_dry=dry_run, plan=plan)
+            wanted = built_stack(
+                api_client(ctx),
+                project,
+                stack,
+                images,
+                is_dry=dry_run,
+                plan=plan,
+                judge=preflight.before_build,
+            )
         elif dry_run or project.strict:
             loaded = load_project(project, stack)
             wanted = deployable(loaded, lambda: api_client(ctx), strict=project.strict)
@@ -109,28 +142,44 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
             loaded = load_project(project, stack)
             wanted = stack_of(loaded, lambda: api_client(ctx), strict=False)
             report(wanted.notes, strict=False)
-            judge = functools.partial(apply_rules, wanted, lambda: api_client(ctx))
+            judge = functools.cache(lambda: apply_rules(wanted, lambda: api_client(ctx)))
             if any(misnamed_images(loaded.root)):  # the comparison asks about images
                 judge()
         client = api_client(ctx)
         if dry_run:
             from stack.cli.diff import show_differences  # other deployments do not need it
 
-            prune = plan.prune if plan else stack_options.prune
-            print_warnings(try_stack(client, wanted, prune=prune))
+            preflight.before_build(client, wanted)
             changes_form = "json" if isinstance(output, JsonLines) else "text"
             return show_differences(
                 client, wanted, images, prune=prune, out="", form=changes_form, is_tried=True
             )
-        if wanted.created_paths:
-            from stack.cli.project_paths import create_paths
 
-            create_paths(wanted)
-        pinning = StackPinning(msgspec.structs.replace(images, strict=project.strict), client)
+        def foresee(steps: Sequence[Step]) -> None:
+            preflight.before_changes(client, wanted, steps)
+            if wanted.created_paths:
+                from stack.cli.project_paths import create_paths
+
+                create_paths(wanted)
+
+        def supply(lacking: Mapping[str, Unbuilt]) -> Mapping[str, Distribution]:
+            from stack.cli.missing_images import supply_images  # most deployments lack none
+
+            if judge is not None:
+                judge()
+            check = functools.partial(preflight.before_build, client, wanted)
+            return supply_images(client, loaded, lacking, check)
+
+        images = msgspec.structs.replace(images, strict=project.strict)
         choices = DeployOptions(
-            images=pinning, waiting=waiting, plan=plan, stack=stack_options, judge=judge
+            images=StackPinning(images, client, supply if images.may_build else None),
+            waiting=waiting,
+            plan=plan,
+            stack=stack_options,
+            judge=judge,
+            foresee=foresee,
         )
-        Deployment(client, wanted, output.show, choices, output.poller()).run()
+        Deployment(client, wanted, preflight.show, choices, output.poller()).run()
         _show_addresses(client, wanted, output)
     output.end(is_detached=waiting.is_detached)
     return 0

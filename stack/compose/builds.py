@@ -15,7 +15,6 @@ from stack.compose.tree import (
     Node,
     Notice,
     Scalar,
-    change_maps,
     entries_at,
     fail,
     is_null,
@@ -24,7 +23,6 @@ from stack.compose.tree import (
     text_at,
     text_of,
     texts_at,
-    without,
 )
 
 _SERVICE = "service:"
@@ -68,11 +66,6 @@ class Build(msgspec.Struct, frozen=True, kw_only=True):
     no_cache: bool = False
     pull: bool = False
     privileged: bool = False
-
-
-def without_builds(root: Mapping) -> Mapping:
-    """Remove the ``build`` keys, which are no longer to be warned about."""
-    return change_maps(root, "services.*", lambda service: without(service, "build"))
 
 
 def read_builds(

@@ -41,7 +41,7 @@ from collections.abc import Mapping as AbstractMapping
 
 import msgspec
 
-from stack.compose.builds import Build, read_builds, without_builds
+from stack.compose.builds import Build, read_builds
 from stack.compose.keys import ROOT
 from stack.compose.mount_keys import device_path
 from stack.compose.network_drivers import cluster_driver
@@ -108,7 +108,6 @@ def load(
     notices = list(resolved.notices)
     if builds:
         found = read_builds(root, resolved.environment, notices.append)
-        root = without_builds(root)
     notices += check_keys(root)
     environment = resolved.environment
     context = LoadContext(environment, source.read_file, notices.append, source.directory)

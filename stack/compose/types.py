@@ -351,7 +351,7 @@ class Compose(_Part, frozen=True, kw_only=True):
     volumes: Mapping[str, Volume] = {}
     configs: Mapping[str, FileObject] = {}
     secrets: Mapping[str, FileObject] = {}
-    built_images: tuple[str, ...] = ()  # those of services with a `build` that is not carried out
+    built_images: tuple[str, ...] = ()  # those of services with a `build`
     disabled: tuple[str, ...] = ()  # the services whose profiles are not enabled
     former: FormerReading | None = None
 

@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import cache
 
 import click
@@ -16,9 +16,12 @@ from stack.console.option_groups import option_group
 from stack.console.project import report
 from stack.console.terminal import say
 from stack.deploy.image_digests import (
+    Distribution,
     Lookup,
     Resolved,
     ResolveImage,
+    Unbuilt,
+    buildable_images,
     engine_lookup,
     image_of,
     new_origins,
@@ -43,6 +46,7 @@ class ImageOptions(msgspec.Struct, frozen=True):
     with_login: bool
     strict: bool = False  # an unreachable registry is an error
     is_preview: bool = False  # an image that is not built yet is no error
+    may_build: bool = True  # the images that the cluster lacks
 
     def logins(self, services: Iterable[Json]) -> dict[str, str]:
         """The encoded registry login of each service, by the service's name."""
@@ -71,20 +75,26 @@ class ImageOptions(msgspec.Struct, frozen=True):
         Raises:
             StackError: an image has no digest.
         """
-        warnings, refused = resolved.warnings, resolved.refused
-        if self.is_preview:
-            warnings += resolved.unbuilt
-        else:
-            refused += resolved.unbuilt
-        report((text for text in warnings if text not in printed), strict=self.strict)
+        missing = (one for one in resolved.unbuilt.values() if one.kind == "missing")
+        unbuilt = [f"{one.text}: add --build, or run `stack build --push`" for one in missing]
+        refused = (*resolved.refused, *(() if self.is_preview and self.may_build else unbuilt))
+        report((text for text in resolved.warnings if text not in printed), strict=self.strict)
         if refused:
             raise StackError("\n".join(refused))
+
+
+Supply = Callable[[Mapping[str, Unbuilt]], Mapping[str, Distribution]]
 
 
 class StackPinning:
     """Pins the images of one stack, with one registry request per image and each line once."""
 
-    def __init__(self, choice: ImageOptions, client: EngineClient) -> None:
+    def __init__(
+        self, choice: ImageOptions, client: EngineClient, supply: Supply | None = None
+    ) -> None:
+        """Call `supply` once, with the images that the project can build and the cluster lacks."""
+        self._supply = supply
+        self._supplied: Mapping[str, Distribution] = {}
         self.logins = choice.logins
         self._choice = choice
         self._client = client
@@ -108,24 +118,33 @@ class StackPinning:
             StackError: an image has no digest.
         """
         choice = self._choice
+        if self._supplied:
+            from stack.deploy.build import pin_images  # most deployments build nothing
+
+            wanted = pin_images(wanted, self._supplied)
         if self._lookup is None:
             self._lookup = cache(registry_lookup(self._client.another, wanted.name))
         steps = tuple(step for spec in wanted.services for step in step_specs(spec))
         specs = (*wanted.services, *steps)
         known = {**observed.services, **observed_steps(observed.services.values())}
-        observed = msgspec.structs.replace(observed, services=known)
+        with_steps = msgspec.structs.replace(observed, services=known)
         resolved = resolve_images(
             specs,
-            observed,
+            with_steps,
             choice.resolve,
             choice.logins(specs),
             self._lookup,
             self._local,
-            wanted.built_images,
+            buildable_images(wanted),
         )
+        if resolved.unbuilt and self._supply is not None and not resolved.refused:
+            self._supplied, self._supply = self._supply(resolved.unbuilt), None
+            return self.pinned(wanted, observed)
+        if choice.is_preview and choice.may_build:
+            self._announce(resolved.unbuilt)
         choice.report(resolved, self._printed)
         self._printed.update(resolved.warnings)
-        for line in new_origins(wanted.name, specs, resolved.services, observed, self._who):
+        for line in new_origins(wanted.name, specs, resolved.services, with_steps, self._who):
             if line not in self._printed:
                 say(line, err=True)
                 self._printed.add(line)
@@ -134,6 +153,16 @@ class StackPinning:
         return msgspec.structs.replace(
             wanted, services=tuple(with_step_images(spec, steps) for spec in services)
         )
+
+    def _announce(self, unbuilt: Mapping[str, Unbuilt]) -> None:
+        """Say which images a deployment would build, or why it could not."""
+        for image, one in unbuilt.items():
+            from stack.deploy.build import why_not_built  # most projects lack no image
+
+            if one.kind != "local" and (why := why_not_built(self._client, image)):
+                report([f"{one.text}, {why}"], strict=False)
+            elif one.kind != "local":
+                say(f"{one.text}: stack deploy builds and pushes it", err=True)
 
 
 IMAGE_OPTIONS = (

@@ -7,6 +7,7 @@ with ``docker compose build``.
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -18,8 +19,10 @@ import msgspec
 from stack.compose.builds import Build
 from stack.deploy.image_digests import Distribution, has_registry, image_of, with_digest
 from stack.deploy.step_images import step_specs, with_step_images
+from stack.engine.client import EngineClient
 from stack.engine.endpoint import Endpoint
-from stack.errors import StackError, UsageError, reason_of
+from stack.engine.local_engine import LocalEngine, find_local_engine
+from stack.errors import EngineError, NotFound, StackError, UsageError, reason_of
 from stack.translate.object_names import full_image
 from stack.translate.stack_spec import StackSpec
 
@@ -49,6 +52,27 @@ def build_images(
             notify(f"warning: services.{build.service}.build.pull: {problem}")
         _build(build, engine, has_buildx=has_buildx)
     return [build.image for build in builds]
+
+
+def why_not_built(client: EngineClient, image: str) -> str:
+    """Return why a deployment cannot build and push an image, with a way out; "" if it can."""
+    elsewhere = "push it to a registry that `image:` names"
+    try:
+        client.pushed_blob(f"sha256:{'0' * 64}", image)
+    except NotFound:
+        return f"and this server takes no images, as stackd does: {elsewhere}"
+    except EngineError as error:
+        return f"and it cannot be pushed ({error}): {elsewhere}"
+    try:
+        with LocalEngine(find_local_engine(os.environ)) as engine:
+            engine.has(image)
+        if shutil.which("docker") is None:
+            raise UsageError(_NO_DOCKER)
+    except StackError as error:
+        return (
+            f"and this machine cannot build it ({error}): run `stack build --push` on one that can"
+        )
+    return ""
 
 
 def images_without_registry(wanted: StackSpec, built: Collection[str]) -> list[str]:

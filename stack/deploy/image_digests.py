@@ -18,6 +18,8 @@ from typing import Literal
 
 import msgspec
 
+from stack.compose.tree import Mapping as Tree
+from stack.compose.tree import entries_at, map_at, text_at
 from stack.deploy.plan import ObservedStack
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
@@ -25,6 +27,7 @@ from stack.engine_api.login_advice import login_advice
 from stack.engine_api.well_known import IMAGE_LABEL
 from stack.errors import EngineError, StackError
 from stack.translate.object_names import full_image, pinned_image
+from stack.translate.stack_spec import StackSpec
 
 ResolveImage = Literal["always", "changed", "never"]
 
@@ -37,6 +40,7 @@ class Distribution(msgspec.Struct, frozen=True):
 
     digest: str
     platforms: tuple[Json, ...] = ()
+    is_pushed: bool = False
 
 
 LookupResult = Distribution | StackError
@@ -49,16 +53,30 @@ Local = Callable[[str], tuple[str, ...] | None]
 engine does not have it."""
 
 
+class Unbuilt(msgspec.Struct, frozen=True):
+    """Why an image is to be built: no node has it, only the manager is known to, or by policy."""
+
+    kind: Literal["missing", "local", "always"]
+    text: str
+
+
+class Buildable(msgspec.Struct, frozen=True):
+    """An image that the project builds: the place of its ``build``, and its ``pull_policy``."""
+
+    place: str
+    policy: str
+
+
 class Resolved(msgspec.Struct, frozen=True):
     """Services with pinned images, warnings, and an error for each image without any digest.
 
-    `unbuilt` has the errors for those that the project can build.
+    `unbuilt` has, by their full names, those that the project can build and the cluster lacks.
     """
 
     services: tuple[Json, ...]
     warnings: tuple[str, ...]
     refused: tuple[str, ...] = ()
-    unbuilt: tuple[str, ...] = ()
+    unbuilt: Mapping[str, Unbuilt] = {}
 
 
 def resolve_images(
@@ -68,7 +86,7 @@ def resolve_images(
     logins: Mapping[str, str],
     lookup: Lookup,
     local: Local,
-    built: Iterable[str] = (),
+    built: Mapping[str, Buildable] = {},
 ) -> Resolved:
     """Pin the images of services.
 
@@ -80,9 +98,9 @@ def resolve_images(
         logins: encoded registry logins by service name.
         lookup: queries a registry; called in threads.
         local: looks in the manager's engine; called if the registry returns no digest.
-        built: the images that the project can build.
+        built: the images that the project can build, by their full names.
     """
-    services, built = tuple(services), {full_image(image) for image in built}
+    services = tuple(services)
     queries = {
         spec["Name"]: (image_of(spec), logins.get(spec["Name"], ""))
         for spec in services
@@ -93,31 +111,59 @@ def resolve_images(
         results = dict(zip(distinct, pool.map(lambda one: lookup(*one), distinct), strict=True))
     warnings: list[str] = []
     refused: list[str] = []
-    unbuilt: list[str] = []
+    unbuilt = {
+        image: Unbuilt("always", f"{one.place}: image {image} has pull_policy: build")
+        for image, one in built.items()
+        if one.policy == "build" and resolve != "never"
+        if any(full_image(image_of(spec)) == image for spec in services)  # else it is pinned
+    }
     pinned = []
     for spec in services:
         query = queries.get(spec["Name"])
         result = results[query] if query else None
+        build = built.get(full_image(image_of(spec))) if built else None
+        is_of_registry = isinstance(result, Distribution) and not result.is_pushed
+        if is_of_registry and build is not None and build.policy in {"never", "build"}:
+            result = StackError("it is only built, not pulled")
         if isinstance(result, Distribution):
             spec = with_digest(spec, result)  # noqa: PLW2901 - the same service
         elif result is not None:
             known = _known(spec, observed, local)
             image, has_login = image_of(spec), spec["Name"] in logins
             found = warnings if known.is_enough else refused
-            if not known.is_enough and full_image(image) in built:
-                found, text = unbuilt, _unbuilt_error(image, result)
+            if build is not None and not known.is_enough:
+                why = f", and its registry gave no digest ({result})" if "/" in image else ""
+                text = f"{build.place}: image {image} is not in the cluster{why}"
+                found, unbuilt[full_image(image)] = [], Unbuilt("missing", text)
             elif not known.is_enough and (advice := login_advice(str(result), is_sent=has_login)):
                 text = f"image {image}: its registry gave no digest ({result}): {advice}"
             elif known.text:
                 text = f"image {image}: its registry gave no digest ({result}){known.text}"
             else:
                 text = _tag_warning(image, result)
+                if build is not None and not _is_run(image, observed):
+                    local_only = f"{build.place}: image {image} is on the manager only"
+                    unbuilt.setdefault(full_image(image), Unbuilt("local", local_only))
             found.append(text)
             if known.pin is not None:
                 spec = with_digest(spec, known.pin)  # noqa: PLW2901 - the same service
         pinned.append(spec)
-    texts = (tuple(dict.fromkeys(found)) for found in (warnings, refused, unbuilt))
-    return Resolved(tuple(pinned), *texts)
+    return Resolved(
+        tuple(pinned), tuple(dict.fromkeys(warnings)), tuple(dict.fromkeys(refused)), unbuilt
+    )
+
+
+def buildable_images(wanted: StackSpec) -> dict[str, Buildable]:
+    """Return the images of services with a ``build``; one without ``image`` is never pulled."""
+    found: dict[str, Buildable] = {}
+    for key, entry in entries_at(wanted.tree, "services").items() if wanted.built_images else ():
+        if isinstance(entry.value, Tree) and map_at(entry.value, "build") is not None:
+            image, policy = text_at(entry.value, "image"), text_at(entry.value, "pull_policy")
+            if policy != "build" and image == f"{wanted.name}-{key}".lower():
+                policy = "never"
+            place = f"{entry.value.entries['build'].key_mark}: services.{key}.build"
+            found.setdefault(full_image(image), Buildable(place, policy))
+    return {image: one for image, one in found.items() if "@" not in image}
 
 
 def registry_lookup(open_client: Callable[[], EngineClient], stack: str) -> Lookup:
@@ -136,7 +182,8 @@ def registry_lookup(open_client: Callable[[], EngineClient], stack: str) -> Look
             {"Architecture": known.get("architecture", ""), "OS": known.get("os", "")}
             for known in result.get("Platforms") or ()
         )
-        return Distribution(digest, tuple(p for p in platforms if p["Architecture"]))
+        known = tuple(one for one in platforms if one["Architecture"])
+        return Distribution(digest, known, is_pushed=bool(result.get("IsPushed")))
 
     return lookup
 
@@ -280,9 +327,9 @@ def _tag_warning(image: str, reason: StackError) -> str:
     )
 
 
-def _unbuilt_error(image: str, reason: StackError) -> str:
-    why = f", and its registry gave no digest ({reason})" if has_registry(image) else ""
-    return f"image {image} is not in the cluster yet{why}: a deployment or a plan needs --build"
+def _is_run(image: str, observed: ObservedStack) -> bool:
+    running = (image_of(service["Spec"]) for service in observed.services.values())
+    return full_image(image) in map(full_image, running)
 
 
 def _digest_of(spec: Json, image: str) -> str:

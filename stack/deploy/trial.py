@@ -15,6 +15,7 @@ from stack.deploy.file_versions import base_of
 from stack.deploy.plan import Step, make_plan, services_to_remove_first
 from stack.deploy.stack_reader import read_stack
 from stack.engine.client import EngineClient
+from stack.engine_api.rollout_rules import RolloutFailure
 from stack.errors import EngineError, StackError
 from stack.translate.stack_spec import StackSpec
 
@@ -25,14 +26,21 @@ _NOT_ASKED = (
 
 
 class Verdict(msgspec.Struct, frozen=True):
-    """What the managers would refuse, each with its place, and what they would warn of."""
+    """What the managers would refuse, each with its place, and what they would warn of.
+
+    `lacks` has the paths and devices that nodes lack, each with its failure if that is certain.
+    """
 
     refusals: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
+    lacks: tuple[tuple[str, RolloutFailure], ...] = ()
+    is_tried: bool = False
 
 
-def try_stack(client: EngineClient, wanted: StackSpec, *, prune: bool) -> tuple[str, ...]:
-    """Have the managers try the deployment of a stack; return their warnings.
+def try_stack(
+    client: EngineClient, wanted: StackSpec, *, prune: bool = True
+) -> tuple[list[Step], Verdict]:
+    """Have the managers try the deployment of a stack; return its steps and their verdict.
 
     Raises:
         StackError: they would refuse it, or an external object is missing.
@@ -41,7 +49,7 @@ def try_stack(client: EngineClient, wanted: StackSpec, *, prune: bool) -> tuple[
     verdict = try_steps(client, wanted, steps, prune=prune)
     if verdict.refusals:
         raise StackError("\n".join(verdict.refusals))
-    return verdict.warnings
+    return steps, verdict
 
 
 def foreseen(
@@ -53,7 +61,8 @@ def foreseen(
     except EngineError:  # a comparison needs fewer rights than a deployment
         return []
     refusals = (f"{text} (stack deploy fails)" for text in verdict.refusals)
-    return [*refusals, *(text for text in verdict.warnings if text != _NOT_ASKED)]
+    lacks = (f"{text} (stack deploy fails)" if why else text for text, why in verdict.lacks)
+    return [*refusals, *verdict.warnings, *lacks] if verdict.is_tried else []
 
 
 def try_steps(
@@ -79,4 +88,9 @@ def try_steps(
         )
         for one in answer["Refusals"]
     )
-    return Verdict(tuple(refusals), tuple(answer["Warnings"]))
+    lacks = (
+        (refusal_of(wanted, "service", one["Name"], one["Member"], one["Message"]), one["Failure"])
+        for one in answer.get("Lacks", ())
+        if one["Path"] not in wanted.created_paths
+    )
+    return Verdict(tuple(refusals), tuple(answer["Warnings"]), tuple(lacks), is_tried=True)

@@ -240,7 +240,9 @@ class EngineClient(Connection):
         path = f"/stacks/{quote(stack, safe='')}"
         try:
             can_try = self.request("GET", path, {"try": "true"}).get("CanTry")
-            return self.request("POST", f"{path}/try", body=request) if can_try else None
+            return (
+                self.request("POST", f"{path}/try", {"nodes": "true"}, request) if can_try else None
+            )
         except NotFound:  # also from an older leader behind this manager
             return None
 

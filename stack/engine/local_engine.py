@@ -49,11 +49,14 @@ class LocalEngine(Connection):
 
     def has(self, image: str) -> bool:
         """Whether the engine has an image."""
+        return bool(self.image_id(image))
+
+    def image_id(self, image: str) -> str:
+        """Return the ID of an image, "" if the engine does not have it."""
         try:
-            self.request("GET", f"/images/{quote(image, safe='/:@')}/json")
+            return str(self.request("GET", f"/images/{quote(image, safe='/:@')}/json").get("Id"))
         except NotFound:
-            return False
-        return True
+            return ""
 
     def platform(self, image: str) -> tuple[str, str]:
         """Return the architecture and the operating system that an image is made for."""

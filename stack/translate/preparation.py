@@ -139,13 +139,13 @@ _PULL_POLICIES = ("", "always", "never", "missing", "if_not_present")
 def _notes(compose: Compose) -> Iterator[str]:
     """Sentences ``services.web.key: what is not applied``, in the order of the file."""
     for service in compose.services:
-        for key, text in _of_service(service):
+        for key, text in _of_service(service, is_built=service.image in compose.built_images):
             yield f"services.{service.name}.{key}: {text}"
 
 
-def _of_service(service: Service) -> Iterator[tuple[str, str]]:
+def _of_service(service: Service, *, is_built: bool) -> Iterator[tuple[str, str]]:
     policy = service.pull_policy
-    if policy not in _PULL_POLICIES:
+    if policy not in _PULL_POLICIES and not (policy == "build" and is_built):
         yield "pull_policy", f"{policy} is not applied: a node pulls the image when it has none"
     if service.container_name and not is_one(service):
         yield "container_name", "not applied: the service may have several tasks"

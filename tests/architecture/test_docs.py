@@ -136,7 +136,8 @@ def check_rules_block() -> str:
     """Return the rules of ``stack check`` as text."""
     parts = []
     for rule in RULES:
-        lines = [f"{rule.id} ({rule.severity.value}): {rule.title}"]
+        also = ", also in stack deploy" * rule.in_deploy
+        lines = [f"{rule.id} ({rule.severity.value}{also}): {rule.title}"]
         for text in (rule.why, f"Instead: {rule.instead}."):
             lines += textwrap.wrap(
                 text, 100, initial_indent="    ", subsequent_indent="    ", break_on_hyphens=False

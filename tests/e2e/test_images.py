@@ -107,6 +107,48 @@ def test_a_project_with_builds_runs_on_all_nodes(cluster: Cluster, tmp_path: Pat
         assert cluster.enter(container, "cat", "/srv/page").stdout == "two"
 
 
+UNBUILT = """
+services:
+  web:
+    build: {dockerfile_inline: "FROM stackyard/base:1"}
+    pull_policy: never
+    stop_grace_period: 1s
+    volumes: ["${SOURCE}:/in:ro"]
+    deploy: {placement: {constraints: ["${WHERE:-node.hostname != nobody}"]}}
+  left:  # as `docker compose up` on the manager has left it
+    build: ./no-longer-there
+    stop_grace_period: 1s
+    deploy: {placement: {constraints: [node.hostname == h2]}}
+"""
+
+
+def test_missing_images_are_built_once_nodes_have_the_paths(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    (tmp_path / "compose.yaml").write_text(UNBUILT)
+    import_base(cluster, 1, tmp_path)
+    cluster.lab.enter(1, "docker", "tag", BASE, "fresh-left")
+    cluster.lab.enter(3, "mkdir", "-p", "/run/of-h3")
+
+    def stack(*words: str, code: int, source: str = "/run/of-h3", where: str = "") -> str:
+        client = ("env", f"SOURCE={source}", f"WHERE={where}", "stack", "deploy", "--stable", "0")
+        project = ("-c", str(tmp_path / "compose.yaml"), "fresh")
+        done = cluster.lab.enter(1, *client, *words, *project, check=False)
+        assert done.returncode == code, done.stderr
+        return done.stderr
+
+    said = stack(source="/run/of-none", code=1)
+    assert ":7: services.web.volumes[0]: /run/of-none does not exist on h1, h2, h3" in said
+    assert "building" not in said
+    assert "constraints: [node.hostname == h3]" in stack("--dry-run", code=10)
+    said = stack(where="node.hostname == h3", code=0)
+    assert "building fresh-web" in said
+    assert "warning" not in said
+    assert [one.host for one in cluster.wait_running("fresh_web", 1)] == [3]
+    assert [one.host for one in cluster.wait_running("fresh_left", 1)] == [2]
+    assert "building" not in stack(where="node.hostname == h3", code=0)
+
+
 LAYERED = """
 services:
   app:

@@ -17,7 +17,7 @@ TEXT = """\
 services:
   web:
     image: nginx:1.27
-    container_name: web
+    hostname: web
     volumes: [{type: bind, source: ./conf, target: /conf, bind: {create_host_path: false}}]
 """
 FOUND = check(Source((SourceFile("my file.yml", TEXT.encode()),), "/srv/shop", {}, "/home/u"))
@@ -25,9 +25,9 @@ FOUND = check(Source((SourceFile("my file.yml", TEXT.encode()),), "/srv/shop", {
 
 def test_the_text_report_names_place_rule_problem_and_fix() -> None:
     lines = text_report(FOUND).splitlines()
-    assert lines[0] == "my file.yml:4: warning [container-name]"
-    assert lines[1].startswith("    services.web.container_name: containers are named after")
-    assert lines[2].startswith("    instead: remove it")
+    assert lines[0] == "my file.yml:4: warning [hostname-service]"
+    assert lines[1].startswith("    services.web.hostname: on nodes with a task")
+    assert lines[2].startswith("    instead: remove hostname")
     assert lines[3] == "my file.yml:5: error [bind-relative]"
     assert lines[-1] == "1 error, 1 warning, 0 notes"
 
@@ -159,7 +159,7 @@ def test_the_command_fails_on_errors_only(
     assert "[bind-relative]" in capsys.readouterr().out
     assert run(["check", str(project), "--ignore", "bind-relative"]) == 0
     assert run(["check", str(project), "--ignore", "bind-relative", "--strict"]) == 1
-    ignored = ["--ignore", "bind-relative", "--ignore", "container-name"]
+    ignored = ["--ignore", "bind-relative", "--ignore", "hostname-service"]
     assert run(["check", "-c", str(project), *ignored, "--strict"]) == 0
 
 

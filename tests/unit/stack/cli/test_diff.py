@@ -223,21 +223,6 @@ def test_a_changed_hook_is_shown_without_its_variables(shop: Cli) -> None:
     assert "canary" not in found
 
 
-def test_an_image_that_is_not_built_yet_stops_only_deployments_and_plans(cli: Cli) -> None:
-    Path("docker-compose.yml").write_text("services: {web: {image: mine, build: .}}")
-    cli.engine.digests["mine:latest"] = ""
-    said = "image mine:latest is not in the cluster yet: a deployment or a plan needs --build"
-    for command in (("diff",), ("deploy", "--dry-run")):
-        assert "+ service shop_web: create" in cli(*command, code=10)
-        assert f"warning: {said}" in cli.err
-    for command in (("diff", "-o", "plan.json"), DEPLOY):
-        cli(*command, code=1)
-        assert f"error: {said}" in cli.err
-    change(", build: .", "")
-    cli("diff", code=1)
-    assert cli.engine.requests == []
-
-
 def test_a_changed_secret_is_one_line_with_its_names(shop: Cli, monkeypatch) -> None:
     shop(*DEPLOY)
     monkeypatch.setenv("SECRET", "another")

@@ -1,0 +1,93 @@
+"""Says what fails or works differently, before ``stack deploy`` builds or creates anything.
+
+The rules of ``stack check`` that call for an action are applied to the changed services. The
+managers try the deployment (`stack.deploy.trial`), and ask the nodes for paths and devices.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
+
+from stack.console.command_context import print_warnings
+from stack.deploy.events import AnyEvent, WarningEvent
+from stack.deploy.plan import Step
+from stack.deploy.trial import Verdict, try_stack, try_steps
+from stack.engine.client import EngineClient
+from stack.errors import EngineError, StackError, Unschedulable
+from stack.translate.stack_spec import StackSpec
+
+
+class Preflight:
+    """Judges the steps of one deployment, as often as needed; each warning is shown once."""
+
+    def __init__(
+        self,
+        show: Callable[[AnyEvent], None],
+        *,
+        prune: bool,
+        is_detached: bool,
+        is_dry: bool,
+        ignored: Collection[str],
+    ) -> None:
+        """With `is_detached` nothing is refused for what nodes lack, as a node may come."""
+        self._show, self._prune, self._is_detached = show, prune, is_detached
+        self._ignored, self._is_dry = ignored, is_dry
+        if ignored:
+            from stack.check.rules import check_ignored  # an unchanged stack needs no rules
+
+            check_ignored(ignored, "deploy")
+        self._shown: set[str] = set()
+
+    def show(self, event: AnyEvent) -> None:
+        """Show an event, unless it is a warning that was shown before."""
+        if isinstance(event, WarningEvent):
+            if event.message in self._shown:
+                return
+            self._shown.add(event.message)
+            if self._is_dry:  # its standard output is for the changes
+                print_warnings([event.message])
+                return
+        self._show(event)
+
+    def before_build(self, client: EngineClient, wanted: StackSpec) -> None:
+        """Judge a stack whose images are unknown, also for all that the managers would refuse."""
+        self._judge(client, wanted, *try_stack(client, wanted, prune=self._prune))
+
+    def before_changes(
+        self, client: EngineClient, wanted: StackSpec, steps: Sequence[Step]
+    ) -> None:
+        """Judge the steps of a deployment, which itself learns what the managers refuse."""
+        verdict = Verdict()
+        if any(map(_needs_nodes, steps)):
+            with suppress(EngineError):
+                verdict = try_steps(client, wanted, steps, prune=self._prune)
+        self._judge(client, wanted, steps, Verdict() if verdict.refusals else verdict)
+
+    def _judge(
+        self, client: EngineClient, wanted: StackSpec, steps: Sequence[Step], verdict: Verdict
+    ) -> None:
+        from stack.check.deploy_warnings import deploy_warnings  # an unchanged stack needs no rules
+
+        changed = {step.name for step in steps if _is_changed_service(step)}
+        found = deploy_warnings(wanted, changed, self._ignored, lambda: len(client.nodes()))
+        refused = {} if self._is_detached else {t: why for t, why in verdict.lacks if why}
+        lacks = (text for text, _ in verdict.lacks if text not in refused)
+        of_managers = verdict.warnings if verdict.is_tried or self._is_dry else ()
+        for text in (*found, *of_managers, *lacks):
+            self.show(WarningEvent(message=text))
+        if refused:  # with the exit code that the deployment would have ended with
+            kind = StackError if "failed" in refused.values() else Unschedulable
+            error = kind("\n".join(refused))
+            error.add_note("nothing was changed; with --detach the stack is deployed all the same")
+            raise error
+
+
+def _is_changed_service(step: Step) -> bool:
+    return step.kind == "service" and step.action in {"create", "update"}
+
+
+def _needs_nodes(step: Step) -> bool:
+    """Whether a step may concern storage or devices; others are spared the trial."""
+    text = str(step.request) if _is_changed_service(step) else ""
+    return any(word in text for word in ("Mounts", '"device', "GenericResources"))

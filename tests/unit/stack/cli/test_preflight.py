@@ -1,0 +1,197 @@
+"""`stack deploy` refuses what nodes lack and warns of what works differently, before any change.
+
+The command talks to a real API server, whose cluster is in memory.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from cluster.model.hooks import FEATURE as HOOKS
+from cluster.model.ids import NodeId
+from cluster.model.node import Node
+from cluster.model.node_paths import FEATURE, PathsOrder, PathsReport
+from cluster.model.resources import DiscreteResource, GenericResource
+from cluster.store.formats import FORMAT_FEATURES
+from stack.cli.main import run
+from tests.compat.memory_node import MANAGER_ID, MemoryNode
+from tests.support.builders import make_node
+from tests.support.manual_clock import ManualClock
+from tests.unit.cluster.api.api_client import HeaderClient, cluster_client
+from tests.unit.stack.engine_server import EngineServer, serving
+
+GPU = GenericResource(discrete_resource_spec=DiscreteResource(kind="gpu", value=1))
+HAS = {"h1": {"/all", "/one", "/two"}, "h2": {"/all", "/two"}, "h3": {"/all"}}
+ON_H3 = "deploy: {placement: {constraints: [node.hostname == h3]}}"
+SOCKET = "volumes: ['/var/run/docker.sock:/s']"
+
+
+@dataclass
+class Shop:
+    node: MemoryNode
+    api: HeaderClient
+    host: str
+    capsys: pytest.CaptureFixture[str]
+
+    async def add(self, name: str, **settings: Any) -> None:
+        async def respond(order: PathsOrder) -> PathsReport:
+            has = {*HAS.get(name, ()), "/var/run/docker.sock"}
+            return PathsReport(
+                states=tuple("present" if p in has else "missing" for p in order.paths)
+            )
+
+        node: Node = make_node(name, **{"features": [FEATURE, HOOKS, *FORMAT_FEATURES], **settings})
+        assert self.node.memory is not None
+        await self.node.memory.update(lambda tx: tx.create(node))
+        self.node.path_lookups[NodeId(name)] = respond
+
+    async def deploy(self, web: str, *options: str, code: int, more: str = "") -> str:
+        """Deploy a service with these keys, from line 4 on; returns both streams."""
+        keys = "".join(f"    {line}\n" for line in web.splitlines())
+        Path("compose.yml").write_text(f"services:\n  web:\n    image: i\n{keys}{more}")
+        command = ["-H", self.host, "deploy", "--resolve-image", "never", "--timeout", "1"]
+        found = await asyncio.to_thread(run, [*command, *options, "shop"])
+        out, err = self.capsys.readouterr()
+        assert found == code, err + out
+        return err
+
+    @property
+    def is_empty(self) -> bool:
+        assert self.node.memory is not None
+        state = self.node.memory.view()
+        return not state.services and len(state.networks) == 1
+
+
+@pytest.fixture
+async def shop(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> AsyncIterator[Shop]:
+    monkeypatch.chdir(tmp_path)
+    node = MemoryNode()
+    with serving(EngineServer(), tmp_path):
+        async with cluster_client(HeaderClient, node, ManualClock(), tmp_path) as api:
+            assert node.memory is not None
+            features = (HOOKS, *FORMAT_FEATURES)
+            drained = make_node(MANAGER_ID, availability="drain", role="manager", features=features)
+            manager = node.memory.view().node(MANAGER_ID)
+            assert manager is not None
+            manager = replace(manager, spec=drained.spec, description=drained.description)
+            await node.memory.update(lambda tx: tx.update(manager))
+            shop = Shop(node, api, f"unix://{tmp_path}/stackd.sock", capsys)
+            for name in HAS:
+                await shop.add(name, generic=(GPU,) if name == "h1" else ())
+            yield shop
+
+
+@pytest.mark.parametrize(
+    ("web", "code", "said"),
+    [
+        ("volumes:\n- /all:/a\n- /none:/b", 1, "6: services.web.volumes[1]: /none does not exist on h1, h2, h3"),
+        (f"volumes: ['/one:/a']\n{ON_H3}", 1, "4: services.web.volumes[0]: /one does not exist on h3,"),
+        ("devices: [/dev/dri]", 1, "4: services.web.devices[0]: /dev/dri does not exist"),
+        ("pre_start: [{command: a, volumes: ['/none:/a']}]", 1, "4: services.web.pre_start[0]: /none does"),
+        (f"gpus: all\n{ON_H3}", 4, "4: services.web.gpus: no node for this service has gpu=1"),
+        ("deploy: {resources: {reservations: {devices: [{capabilities: [gpu], count: 2}]}}}", 4, "4: services.web.deploy.resources.reservations.devices: no node for this service has gpu=2"),
+        ("deploy: {resources: {reservations: {generic_resources: [{discrete_resource_spec: {kind: ssd, value: 1}}]}}}", 4, "4: services.web.deploy.resources.reservations.generic_resources: no node"),
+    ],
+)  # fmt: skip
+async def test_what_no_node_has_is_refused_at_its_line_unless_detached(
+    shop: Shop, web: str, code: int, said: str
+) -> None:
+    for options in ((), ("--dry-run",)):
+        assert f"error: compose.yml:{said}" in await shop.deploy(web, *options, code=code)
+    assert shop.is_empty
+    assert f"warning: compose.yml:{said}" in await shop.deploy(web, "-d", "--strict", code=0)
+
+
+async def test_the_directory_of_a_new_volume_must_exist(shop: Shop) -> None:
+    more = "volumes:\n  vol: {driver_opts: {type: none, o: bind, device: /none}}"
+    said = await shop.deploy("volumes: ['vol:/a']", code=1, more=more)
+    assert "compose.yml:6: volumes.vol.driver_opts.device: /none does not exist" in said
+
+
+@pytest.mark.parametrize(("path", "constraint"), [("/one", "== h1"), ("/two", "!= h3")])
+async def test_a_path_of_some_nodes_gets_the_constraint_that_ends_the_warning(
+    shop: Shop, path: str, constraint: str
+) -> None:
+    web, constraints = f"volumes: ['{path}:/a']", f"[node.hostname {constraint}]"
+    said = await shop.deploy(web, "--dry-run", "--strict", code=10)
+    assert f"add deploy.placement.constraints: {constraints}" in said
+    web += f"\ndeploy: {{placement: {{constraints: {constraints}}}}}"
+    assert not await shop.deploy(web, "--dry-run", code=10)
+
+
+@pytest.mark.parametrize(
+    "web",
+    [
+        "volumes: ['/all:/a']\ngpus: all",
+        "volumes: ['/none:/a']\ngpus: [{count: 9}]\nscale: 0",
+        "devices: [/dev/none]\nprivileged: true",
+        "container_name: the-web\nports: ['127.0.0.1:80:80']",
+    ],
+)
+async def test_what_works_gets_no_word(shop: Shop, web: str) -> None:
+    assert not await shop.deploy(web, "--dry-run", "--strict", code=10)
+
+
+@pytest.mark.parametrize("node", [{"state": "down"}, {"features": FORMAT_FEATURES}])
+async def test_a_node_that_cannot_be_asked_may_have_the_path(shop: Shop, node: Any) -> None:
+    await shop.add("h4", **node)
+    said = await shop.deploy("volumes: ['/none:/a']", "--dry-run", code=10)
+    assert "h4 could not be asked" in said
+
+
+async def test_a_path_that_is_not_needed_yet_is_only_a_warning(shop: Shop) -> None:
+    web, maker = "volumes: ['/all/new:/a']", "  init: {image: i, volumes: ['/all:/a']}"
+    assert "/all/new does not" in await shop.deploy(web, "--dry-run", code=10, more=maker)
+    scheduled = f"{web}\nx-stack: {{schedule: '@daily'}}"
+    assert "/all/new does not" in await shop.deploy(scheduled, "--dry-run", code=10)
+
+
+async def test_a_service_whose_tasks_stay_is_never_refused(shop: Shop) -> None:
+    web = "volumes: ['/none:/a']"
+    await shop.deploy(web, "-d", code=0)
+    assert not await shop.deploy(web, "--dry-run", code=10, more="  db: {image: i}")
+    await shop.deploy(f"{web}\ndeploy: {{labels: {{a: b}}}}", "--dry-run", code=10)
+    await shop.deploy(f"{web}\nuser: new", "--dry-run", code=1)
+
+
+async def test_a_token_without_host_binds_learns_nothing_of_paths(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    body = {"Name": "ci", "Stacks": ["shop"], "Allow": ["devices"]}
+    _, made = await shop.api("POST", "/stackyard/tokens/create", body)
+    monkeypatch.setenv("STACK_TOKEN", made["Token"])
+    assert not await shop.deploy("devices: [/none]", "--dry-run", code=10)
+
+
+async def test_rules_of_check_warn_once_of_changed_services_unless_silenced(shop: Shop) -> None:
+    other = f"  other: {{image: i, {SOCKET}}}"
+    [line] = (await shop.deploy(SOCKET, "-d", "--strict", code=0, more=other)).splitlines()
+    assert line.startswith("warning: compose.yml:4: services.web.volumes[0]: /var/run/docker.sock")
+    assert line.endswith("(engine-socket, and 1 more that `stack check` lists)")
+    assert not await shop.deploy(SOCKET, "-d", code=0, more=other)
+    assert not await shop.deploy(f"{SOCKET}\n{ON_H3}", "-d", code=0, more=other)
+    assert not await shop.deploy(SOCKET, "-d", "--ignore", "engine-socket", code=0, more=other)
+    assert "unknown rule" in await shop.deploy(SOCKET, "--ignore", "socket", code=2)
+
+
+async def test_more_tasks_than_the_nodes_can_run_get_a_warning(shop: Shop) -> None:
+    web = "deploy: {replicas: 5, placement: {max_replicas_per_node: 1}}"
+    assert "5 tasks do not fit on a cluster of 4" in await shop.deploy(web, "-d", code=0)
+
+
+async def test_warnings_about_data_come_once_and_before_the_change(shop: Shop) -> None:
+    Path("compose.yml").write_text("services: {web: {image: i, volumes: [/data]}}")
+    command = ["-H", shop.host, "deploy", "-d", "--resolve-image", "never", "--output", "json"]
+    assert await asyncio.to_thread(run, [*command, "shop"]) == 0
+    first, *rest = shop.capsys.readouterr().out.splitlines()
+    assert "has a volume without a name" in first
+    assert '"warning"' not in "".join(rest)
