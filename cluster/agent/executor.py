@@ -96,6 +96,9 @@ class TaskController(Protocol):
         """Return the last lines of the health check that failed last, "" if there are none."""
         ...
 
+    async def take_back(self) -> None:
+        """Undo what was written to volumes for a task that has ended before it was running."""
+
     async def shutdown(self) -> None:
         """Stop the container: send its stop signal, and kill it after the task's grace period.
 

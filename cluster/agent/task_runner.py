@@ -34,7 +34,6 @@ from cluster.model.task import ContainerStatus, Task, TaskStatus
 from cluster.model.task_state import TaskState
 from cluster.task_group import TaskGroup, wait_at_most
 from stack.engine_api.rollout_rules import NOT_HEALTHY_YET
-from stack.engine_api.task_warnings import warnings_in, with_warnings
 
 RETRY_PAUSE_S = 1.0  # before a failed step is repeated
 
@@ -198,6 +197,8 @@ class TaskRunner:
                 self._report_delay(error)
                 await self._pause(step.value, error)
         if result is not None:
+            if self._status.state < TaskState.RUNNING and result.state > TaskState.COMPLETE:
+                await self._controller.take_back()
             self._report(result, output)
 
     async def _await_health(self) -> None:
@@ -310,15 +311,16 @@ class TaskRunner:
         hooks_done = self._status.hooks_done
         if observed is not None and observed.phase in {"running", "ended"}:
             hooks_done = max(hooks_done, len(self._task.steps))  # a status may have been lost
-        warnings = self._controller.warnings or warnings_in(self._status.message)
+        warnings = self._controller.warnings if report.state >= TaskState.RUNNING else ()
         self._status = TaskStatus(
             state=report.state,
             timestamp=self._clock.now(),
-            message=with_warnings(report.message or self._status.message, warnings),
+            message=self._status.message if report.message is None else report.message,
             error=f"{report.error}: {output}" if output else report.error,
             container=self._container_status(),
             ports=tuple(observed.ports) if observed is not None and has_ports else (),
             hooks_done=hooks_done,
+            warnings=tuple(warnings) or self._status.warnings,
         )
         if report.error:
             log.info("task failed", task=self._task.id, error=report.error)

@@ -21,6 +21,8 @@ LARGEST_DESCRIPTION_BYTES: Final = 256 * 1024
 _LONGEST_TEXT: Final = 10_000  # characters
 _LONGEST_NAME: Final = 255
 _MOST_ALIASES: Final = 100
+_LONGEST_WARNING: Final = 1500
+_MOST_WARNINGS: Final = 20
 
 
 def check_description(request: SessionRequest) -> None:
@@ -52,6 +54,7 @@ def truncated_status(status: TaskStatus, task: Task) -> TaskStatus:
         status,
         message=status.message[:_LONGEST_TEXT],
         error=status.error[:_LONGEST_TEXT],
+        warnings=tuple(one[:_LONGEST_WARNING] for one in status.warnings[:_MOST_WARNINGS]),
         container=container,
         ports=tuple(replace(port, name="") for port in status.ports[: len(published)]),
     )

@@ -126,7 +126,7 @@ class ContainerController:
         self._on_change = on_change
         self._has_login = has_login
         self._changed = asyncio.Event()
-        self._warnings: list[str] = []
+        self.unapplied: dict[str, str] = {}  # see `VolumeFills.make_ready`
         self._steps: dict[int, ContainerController] = {}
         self._monitor.listen(task.id, self._on_container_change)
 
@@ -144,13 +144,17 @@ class ContainerController:
 
     @property
     def warnings(self) -> list[str]:
-        return self._warnings or [one for step in self._steps.values() for one in step.warnings]
+        every = (*self._steps.values(), self)
+        advice = {text: way for one in every for text, way in one.unapplied.items()}
+        return [f"{text}: {way}" for text, way in advice.items()]
 
     async def examine(self) -> None:
         await self._monitor.wait_synced()
         self._node.hooks.follow(self._task, self.container)
         if self.container is None or self.container.phase in _WITHOUT_FILES:
             self._discard_files()
+        elif self._runs():
+            self._node.fills.follow(self._task, self._node.source)
 
     async def prepare(self) -> None:
         if not self._exists():
@@ -324,7 +328,7 @@ class ContainerController:
             await self._node.networks.wait_task_networks(self._task)  # and for the list of nodes
             order = ContainerGuards(container_id=container_id, guards=guards)
             await self._node.networks.guard_ports(order)
-        self._warnings = await self._node.fills.make_ready(
+        self.unapplied = await self._node.fills.make_ready(
             self._task, TemplateContext(self._task, node), container_id, self._node.source
         )
         await self._node.hooks.arm(self._task, container_id)
@@ -338,6 +342,14 @@ class ContainerController:
                 await self._monitor.refresh(self._task.id, container_id)
             raise
         await self._monitor.refresh(self._task.id, container_id)
+
+    async def take_back(self) -> None:
+        try:
+            for task in (self._task, *(step.task for step in self._steps.values())):
+                await self._node.fills.take_back(task)
+        except ClusterError as error:
+            log.warning("cannot take files back", task=self._task.id, error=str(error))
+        self._node.fills.discard(self._task)
 
     async def shutdown(self) -> None:
         # The engine's own stop call would hold a thread of the docker SDK for the whole grace
@@ -411,8 +423,7 @@ class ContainerController:
 
     def _discard_files(self) -> None:
         self._files.discard(self._task.id)
-        if extensions_of(self._task.spec).container.volume_fills:
-            self._node.fills.discard(self._task.id)
+        self._node.fills.discard(self._task)
 
     def _exists(self) -> bool:
         return self.container is not None and self.container.phase != "removed"

@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Iterable, Mapping
 from typing import Any, Final
 
 from cluster.engine.engine import Engine
-from cluster.errors import NotFound
+from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
 from cluster.executor.create_payload import CLUSTER_LABEL
 from cluster.executor.volume_files import Owner
 from cluster.model.container import owner_number
@@ -64,13 +64,15 @@ class ContainerUsers:
     @contextlib.asynccontextmanager
     async def _reader(self, image: str) -> AsyncIterator[None]:
         payload = {"Image": image, "Entrypoint": ["none"], "Labels": self._labels}
-        with contextlib.suppress(NotFound):
-            await self._engine.remove(_READER)
         try:
+            with contextlib.suppress(NotFound):
+                await self._engine.remove(_READER)
             await self._engine.create(_READER, payload, (await self._engine.running()).newest)
             yield
+        except FailedPrecondition as error:  # the engine is still at work for a cancelled task
+            raise Unavailable(str(error)) from error
         finally:
-            with contextlib.suppress(NotFound):
+            with contextlib.suppress(ClusterError):
                 await self._engine.remove(_READER)
 
     async def _content(self, path: str) -> bytes:

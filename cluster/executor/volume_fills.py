@@ -33,7 +33,7 @@ from cluster.executor.task_files import TaskFiles
 from cluster.executor.template_context import TemplateContext
 from cluster.executor.volume_files import Owner, Unapplied, locked_volume
 from cluster.model.container import Mount, VolumeOptions
-from cluster.model.hooks import extensions_of, part_id
+from cluster.model.hooks import extensions_of, is_step, owner_of, part_id
 from cluster.model.ids import TaskId
 from cluster.model.task import Task
 from cluster.model.volume import DUMP_FILE, PENDING_DUMP, is_own
@@ -82,6 +82,7 @@ class VolumeFills:
         self._files = files
         self._cluster_id = cluster_id
         self._users = ContainerUsers(engine, cluster_id)
+        self._started: dict[TaskId, tuple[Task, TaskSource]] = {}
 
     def mount_parts(
         self, task: Task, templates: TemplateContext, host: Json, *, has_subpaths: bool
@@ -99,9 +100,18 @@ class VolumeFills:
             if mount.source and _WHOLE not in host.setdefault("MaskedPaths", _MASKED.split()):
                 host["MaskedPaths"].append(_WHOLE)
 
-    def discard(self, task_id: TaskId) -> None:
-        """Unmount the parts of volumes; a running container keeps them."""
-        self._files.discard(part_id(task_id, "volumes"))
+    def follow(self, task: Task, source: TaskSource) -> None:
+        """Note that a task's container runs, or is about to; restore tests have only clones."""
+        if _fills_of(task) and any(
+            mount.source for mount in mounts_of(task.spec) if mount.type == "volume"
+        ):
+            self._started[task.id] = task, source
+
+    def discard(self, task: Task) -> None:
+        """Forget a task, and unmount its parts of volumes; a running container keeps them."""
+        if _fills_of(task):
+            self._started.pop(task.id, None)
+            self._files.discard(part_id(task.id, "volumes"))
 
     def _make_places(self, task: Task) -> list[Json]:
         files = [MountedFile(target="", content=b"", uid=0, gid=0, mode=0)]
@@ -111,15 +121,15 @@ class VolumeFills:
 
     async def make_ready(
         self, task: Task, templates: TemplateContext, container_id: str, source: TaskSource
-    ) -> list[str]:
-        """Fill the volumes of a created container, and return warnings of what was not applied.
+    ) -> dict[str, str]:
+        """Fill the volumes of a created container, and return what was not applied, with advice.
 
         Raises:
             Unavailable: retry.
             ClusterError: a volume cannot be made ready; the message says why.
         """
         if not (mounts := list(_filled_mounts(task, templates))):
-            return []
+            return {}
         container, rules = await self._engine.inspect(container_id), self._files.rules
         is_mapped = extensions_of(task.spec).container.userns_mode != "host"
         root = Owner(rules.root_uid, rules.root_gid) if is_mapped else Owner()
@@ -133,28 +143,60 @@ class VolumeFills:
             place = Path(places[number]["Source"]) if whole else None
             use = _Use(_subpath(mount), target, not mount.read_only, users[target], place)
             uses.setdefault((whole or made[normal_path(target)], fill), []).append(use)
-        stamp = Stamp(self._cluster_id, task.spec_version, task.meta.version, task.meta.created_at)
-        warnings: list[str] = []
+        self.follow(task, source)
+        unapplied: dict[str, str] = {}
         for (name, fill), of_volume in uses.items():
-            volume = await self._engine.volume(name)
-            if not is_own(volume["Driver"], volume.get("Options")):
-                raise FailedPrecondition(
-                    f"volume {name} has a driver or device of its own on this node, so it cannot "
-                    f"stand for {fill.path} of the project: remove that volume"
-                )
-            entries = archive_of(task, source, fill.archive) if fill.archive else ()
-            files, top = files_of(entries, fill.path), Path(volume["Mountpoint"])
-            roots = {0, rules.root_uid}
-            work = asyncio.wrap_future(_threads.submit(_fill, top, files, stamp, of_volume, roots))
-            try:
-                left = await asyncio.shield(work)
-            except OSError as error:
-                raise _failure(fill, error) from error
-            finally:  # a transfer takes the volume when the task has ended
-                await asyncio.wait({work})
-            is_file = any(one.path == "" for one in files.values())
-            warnings += _warnings(task, fill, of_volume, left, is_file=is_file)
-        return warnings
+            unapplied.update(await self._fill(task, source, name, fill, of_volume))
+        return unapplied
+
+    async def take_back(self, task: Task) -> None:
+        """Undo what a task has delivered that never came to run, if older ones use the volume.
+
+        A rollback keeps those tasks, so none would start and bring their files back.
+        """
+        for fill in _fills_of(task):
+            others = [
+                (other, source, one)
+                for other, source in self._started.values()
+                for one in _fills_of(other)
+                if one.volume == fill.volume and owner_of(other.id) != owner_of(task.id)
+            ]
+            for other, source, one in sorted(others, key=lambda o: o[0].spec_version)[-1:]:
+                if other.spec_version < task.spec_version:
+                    await self._fill(other, source, one.volume, one, (), task.spec_version)
+
+    async def _fill(
+        self,
+        task: Task,
+        source: TaskSource,
+        name: str,
+        fill: VolumeFill,
+        uses: Sequence[_Use],
+        failed_version: int | None = None,
+    ) -> Iterator[tuple[str, str]]:
+        volume = await self._engine.volume(name)
+        if not is_own(volume["Driver"], volume.get("Options")):
+            raise FailedPrecondition(
+                f"volume {name} has a driver or device of its own on this node, so it cannot "
+                f"stand for {fill.path} of the project: remove that volume"
+            )
+        files = files_of(archive_of(task, source, fill.archive) if fill.archive else (), fill.path)
+        stamp = Stamp(self._cluster_id, task.spec_version, task.meta.version, task.meta.created_at)
+        top, roots = Path(volume["Mountpoint"]), {0, self._files.rules.root_uid}
+        work = asyncio.wrap_future(
+            _threads.submit(_make_ready, top, files, stamp, uses, roots, failed_version)
+        )
+        try:
+            left = await asyncio.shield(work)
+        except OSError as error:
+            raise _failure(fill, error) from error
+        finally:  # a transfer takes the volume when the task has ended
+            await asyncio.wait({work})
+        return _warnings(task, fill, uses, left, is_file=any(not f.path for f in files.values()))
+
+
+def _fills_of(task: Task) -> tuple[VolumeFill, ...]:
+    return extensions_of(task.spec).container.volume_fills
 
 
 def whole_target(target: str) -> str:
@@ -166,7 +208,7 @@ def _filled_mounts(
     task: Task, templates: TemplateContext
 ) -> Iterator[tuple[int, VolumeFill, Mount, str]]:
     """Yield the mounts of filled volumes, each with its number, its fill and its target."""
-    fills = {one.volume: one for one in extensions_of(task.spec).container.volume_fills}
+    fills = {one.volume: one for one in _fills_of(task)}
     for number, mount in enumerate(mounts_of(task.spec) if fills else ()):
         labels = (mount.volume_options or VolumeOptions()).labels or {}
         name = mount.source or labels.get(CLONE_LABEL, "")
@@ -181,11 +223,18 @@ def _subpath(mount: Mount) -> str:
     return path
 
 
-def _fill(
-    top: Path, files: Mapping[str, Entry], stamp: Stamp, uses: Sequence[_Use], roots: set[int]
+def _make_ready(
+    top: Path,
+    files: Mapping[str, Entry],
+    stamp: Stamp,
+    uses: Sequence[_Use],
+    roots: set[int],
+    failed_version: int | None,
 ) -> Unapplied:
     """Make one volume ready; one that waits for its dump gets only what is needed to mount it."""
     with locked_volume(top) as volume:
+        if volume.record.stamp.spec_version == failed_version:
+            volume.record.stamp = stamp
         volume.record.mounted.update(one.subpath for one in uses if one.subpath)
         if (top.with_name(PENDING_DUMP) / DUMP_FILE).exists():
             left = Unapplied([], [])
@@ -221,8 +270,10 @@ def _failure(fill: VolumeFill, error: OSError) -> FailedPrecondition:
 
 def _warnings(
     task: Task, fill: VolumeFill, uses: Sequence[_Use], left: Unapplied, *, is_file: bool
-) -> Iterator[str]:
+) -> Iterator[tuple[str, str]]:
     """Say what was not applied among the files that a container sees, and what a user can do."""
+    policy = task.spec.restart_policy
+    ends = task.is_of_job or is_step(task.id) or (policy is not None and policy.condition == "none")
     for paths in left:
         seen = {
             fill.path if is_file else posixpath.join(fill.path, path): (
@@ -247,8 +298,11 @@ def _warnings(
         else:
             text = f"{names}: no longer in the project, but kept in volume {fill.volume} as data"
             advice = f"to remove it, run `{run} rm {file}`"
-        if task.is_of_job or not writes:
-            advice = "edit the volume with `stack volume save` and `stack volume load`"
+        if ends or not writes:  # no container to run that in
+            advice = (
+                f"to change that, edit the files of `stack volume save {fill.volume}`, and bring "
+                f"them back with `stack volume load --plain {fill.volume}`"
+            )
         else:
             advice += f" and `stack service update --force {task.service_name}`"
-        yield f"{text}: {advice}"
+        yield text, advice

@@ -23,7 +23,6 @@ from stack.engine_api.rollout_rules import (
     TaskFacts,
     ended_places,
 )
-from stack.engine_api.task_warnings import warnings_in, with_warnings
 from stack.engine_api.timestamps import unix_time
 
 _LONGEST_PAUSE_S = 60.0
@@ -183,8 +182,8 @@ def progress_of(
 def task_warnings(tasks: Iterable[Task]) -> tuple[str, ...]:
     """Return what the nodes warn of for the newest task of each slot, each text once."""
     newest = {(t.get("ServiceID"), t.get("Slot") or t.get("NodeID")): t for t in _by_age(tasks)}
-    messages = (task.get("Status", {}).get("Message", "") for task in newest.values())
-    return tuple(dict.fromkeys(one for message in messages for one in warnings_in(message)))
+    said = (task.get("Status", {}).get("Warnings", ()) for task in newest.values())
+    return tuple(dict.fromkeys(one for warnings in said for one in warnings))
 
 
 def _facts(
@@ -206,7 +205,7 @@ def _facts(
                 place=_place(service, task),
                 state=_state(task),
                 error=_reason(task),
-                message=with_warnings(task.get("Status", {}).get("Message", ""), ()),
+                message=task.get("Status", {}).get("Message", ""),
                 is_wanted=_is_wanted(task),
                 is_present=task["ID"] in present,
                 is_new=task["ID"] not in seen,
@@ -339,8 +338,7 @@ def _is_waiting(task: Task) -> bool:
 
 def _reason(task: Task) -> str:
     status = task.get("Status", {})
-    message = with_warnings(status.get("Message", ""), ()) if status.get("State") else ""
-    return status.get("Err") or message
+    return status.get("Err") or (status.get("Message", "") if status.get("State") else "")
 
 
 def _by_age(tasks: Iterable[Task]) -> list[Task]:

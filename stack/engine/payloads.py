@@ -60,6 +60,7 @@ class TaskStatus(TypedDict, total=False):
     State: str
     Message: str
     Err: str
+    Warnings: list[str]
     Timestamp: str
     PortStatus: Json
     ContainerStatus: Json

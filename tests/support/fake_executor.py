@@ -173,6 +173,9 @@ class FakeController:
     async def restore(self, on_begin: Callable[[], None]) -> tuple[int, str]:
         return 0, ""
 
+    async def take_back(self) -> None:
+        pass
+
     async def check_output(self) -> str:
         return "" if self._executor.is_away else self._executor.check_output
 

@@ -99,6 +99,9 @@ class IdleController:
     async def restore(self, on_begin: Callable[[], None]) -> tuple[int, str]:
         return 0, ""
 
+    async def take_back(self) -> None:
+        pass
+
     async def check_output(self) -> str:
         return ""
 

@@ -106,6 +106,8 @@ def _status(status: TaskStatus) -> dict[str, Any]:
         shown["Message"] = status.message
     if status.error:
         shown["Err"] = status.error
+    if status.warnings:
+        shown["Warnings"] = list(status.warnings)
     if status.container is not None:
         shown["ContainerStatus"] = {
             "ContainerID": status.container.container_id,
