@@ -7,15 +7,18 @@ Only what is certain to fail is refused; the rest is a warning.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from functools import cache
 from typing import Final, NamedTuple
 
-from cluster.locality.places import VolumePlaces, suits
+from cluster.locality.places import VolumePlaces
 from cluster.locality.task_places import TaskPlaces
+from cluster.model.constraint import node_fits
 from cluster.model.generic_resources import GenericPool, amounts_of
 from cluster.model.hooks import extensions_of, runs_of
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.node_paths import MOST_CHARACTERS, MOST_PATHS, PathsReport
+from cluster.model.placement import Placement
 from cluster.model.service import Service, ServiceSpec
 from cluster.model.stack import stack_of
 from cluster.model.task import Task
@@ -61,6 +64,7 @@ class NodeNeeds:
         self, before: ClusterState, state: ClusterState, names: Iterable[str], now: Timestamp
     ) -> None:
         self._state, self._now, self._places = state, now, TaskPlaces(state, now)
+        self._fitting = cache(lambda rules: [one for one in state.nodes if node_fits(rules, one)])
         services = filter(None, map(state.service_by_name, names))
         self._needs = [self._need(before, one) for one in services if _has_tasks(one.spec)]
         self.nodes = {node.id: node for one in self._needs if one.paths for node in one.nodes}
@@ -89,8 +93,8 @@ class NodeNeeds:
         for number, run in enumerate(runs_of(spec)):
             for path, member in _paths_of(run.spec, self._places.volumes):
                 paths.setdefault(path, f"{PLACE}.pre_start[{number - 1}]" if number else member)
-        is_needy = paths or _device_member(spec)
-        nodes = [one for one in self._state.nodes if is_needy and suits(spec.task_template, one)]
+        placement = spec.task_template.placement or Placement()
+        nodes = self._fitting(placement.constraints) if paths or _device_member(spec) else []
         reason = ""
         if nodes and not spec.is_global and is_single(spec):
             place = self._places.place_of(self._task(service))

@@ -33,8 +33,6 @@ _OF_THE_API: Final = (
 )
 """Places within the managers' messages, which the key stands for."""
 
-_OF_OLDER_NAMES: Final = ("63 characters or fewer", "valid as a DNS name", "invalid name, only 64")
-
 
 class Refusal(msgspec.Struct, frozen=True):
     """Something that the managers refuse; Docker Swarm may accept what `is_of_stackd`."""
@@ -127,8 +125,6 @@ def refusal_of(wanted: StackSpec, kind: str, name: str, member: str, text: str) 
             "a volume has x-stack: {shared: true}, which the managers' release does not know: "
             "upgrade them with `stack cluster upgrade`, or remove the key"
         )
-    if member == "Name" and any(words in text for words in _OF_OLDER_NAMES):
-        text += "; for dots and long names upgrade the managers with `stack cluster upgrade`"
     for words in _OF_THE_API:
         text = text.replace(words, "")
     named = (one for one in _requests(wanted)[kind] if one["Name"] == name)

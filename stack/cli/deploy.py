@@ -116,24 +116,15 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
         images = msgspec.structs.replace(images, may_build=not (builds or no_build or plan))
         prune = plan.prune if plan else stack_options.prune
         preflight = Preflight(
-            output.show,
-            prune=prune,
-            is_detached=waiting.is_detached,
-            is_dry=dry_run,
-            ignored=ignored,
+            output.show, prune, is_detached=waiting.is_detached, is_dry=dry_run, ignored=ignored
         )
         judge = None
         if builds:
             from stack.cli.build import built_stack  # other deployments do not need it
 
+            client, check = api_client(ctx), preflight.before_build
             wanted = built_stack(
-                api_client(ctx),
-                project,
-                stack,
-                images,
-                is_dry=dry_run,
-                plan=plan,
-                judge=preflight.before_build,
+                client, project, stack, images, is_dry=dry_run, plan=plan, judge=check
             )
         elif dry_run or project.strict:
             loaded = load_project(project, stack)

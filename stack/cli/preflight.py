@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 
+import msgspec
+
 from stack.console.command_context import print_warnings
 from stack.deploy.events import AnyEvent, WarningEvent
 from stack.deploy.plan import Step
@@ -18,41 +20,36 @@ from stack.errors import EngineError, StackError, Unschedulable
 from stack.translate.stack_spec import StackSpec
 
 
-class Preflight:
+class Preflight(msgspec.Struct):
     """Judges the steps of one deployment, as often as needed; each warning is shown once."""
 
-    def __init__(
-        self,
-        show: Callable[[AnyEvent], None],
-        *,
-        prune: bool,
-        is_detached: bool,
-        is_dry: bool,
-        ignored: Collection[str],
-    ) -> None:
-        """With `is_detached` nothing is refused for what nodes lack, as a node may come."""
-        self._show, self._prune, self._is_detached = show, prune, is_detached
-        self._ignored, self._is_dry = ignored, is_dry
-        if ignored:
+    output: Callable[[AnyEvent], None]
+    prune: bool
+    is_detached: bool  # then nothing is refused for what nodes lack, as a node may come
+    is_dry: bool
+    ignored: Collection[str]  # IDs of rules
+    shown: set[str] = set()
+
+    def __post_init__(self) -> None:
+        if self.ignored:
             from stack.check.rules import check_ignored  # an unchanged stack needs no rules
 
-            check_ignored(ignored, "deploy")
-        self._shown: set[str] = set()
+            check_ignored(self.ignored, "deploy")
 
     def show(self, event: AnyEvent) -> None:
         """Show an event, unless it is a warning that was shown before."""
         if isinstance(event, WarningEvent):
-            if event.message in self._shown:
+            if event.message in self.shown:
                 return
-            self._shown.add(event.message)
-            if self._is_dry:  # its standard output is for the changes
+            self.shown.add(event.message)
+            if self.is_dry:  # its standard output is for the changes
                 print_warnings([event.message])
                 return
-        self._show(event)
+        self.output(event)
 
     def before_build(self, client: EngineClient, wanted: StackSpec) -> None:
         """Judge a stack whose images are unknown, also for all that the managers would refuse."""
-        self._judge(client, wanted, *try_stack(client, wanted, prune=self._prune))
+        self._judge(client, wanted, *try_stack(client, wanted, prune=self.prune))
 
     def before_changes(
         self, client: EngineClient, wanted: StackSpec, steps: Sequence[Step]
@@ -61,7 +58,7 @@ class Preflight:
         verdict = Verdict()
         if any(map(_needs_nodes, steps)):
             with suppress(EngineError):
-                verdict = try_steps(client, wanted, steps, prune=self._prune)
+                verdict = try_steps(client, wanted, steps, prune=self.prune)
         self._judge(client, wanted, steps, Verdict() if verdict.refusals else verdict)
 
     def _judge(
@@ -70,16 +67,16 @@ class Preflight:
         from stack.check.deploy_warnings import deploy_warnings  # an unchanged stack needs no rules
 
         changed = {step.name for step in steps if _is_changed_service(step)}
-        found = deploy_warnings(wanted, changed, self._ignored, lambda: len(client.nodes()))
-        refused = {} if self._is_detached else {t: why for t, why in verdict.lacks if why}
+        found = deploy_warnings(wanted, changed, self.ignored, lambda: len(client.nodes()))
+        refused = {} if self.is_detached else {t: why for t, why in verdict.lacks if why}
         lacks = (text for text, _ in verdict.lacks if text not in refused)
-        of_managers = verdict.warnings if verdict.is_tried or self._is_dry else ()
+        of_managers = verdict.warnings if verdict.is_tried or self.is_dry else ()
         for text in (*found, *of_managers, *lacks):
             self.show(WarningEvent(message=text))
         if refused:  # with the exit code that the deployment would have ended with
             kind = StackError if "failed" in refused.values() else Unschedulable
             error = kind("\n".join(refused))
-            error.add_note("nothing was changed; with --detach the stack is deployed all the same")
+            error.add_note("nothing was deployed; --detach deploys the stack all the same")
             raise error
 
 

@@ -123,7 +123,7 @@ def resolve_images(
         result = results[query] if query else None
         build = built.get(full_image(image_of(spec))) if built else None
         is_of_registry = isinstance(result, Distribution) and not result.is_pushed
-        if is_of_registry and build is not None and build.policy in {"never", "build"}:
+        if is_of_registry and build is not None and build.policy == "never":
             result = StackError("it is only built, not pulled")
         if isinstance(result, Distribution):
             spec = with_digest(spec, result)  # noqa: PLW2901 - the same service

@@ -131,8 +131,9 @@ def test_missing_images_are_built_once_nodes_have_the_paths(
     cluster.lab.enter(3, "mkdir", "-p", "/run/of-h3")
 
     def stack(*words: str, code: int, source: str = "/run/of-h3", where: str = "") -> str:
-        client = ("env", f"SOURCE={source}", f"WHERE={where}", "stack", "deploy", "--stable", "0")
-        project = ("-c", str(tmp_path / "compose.yaml"), "fresh")
+        manager = f"unix://{cluster.lab.host(1).stackd_socket}"
+        client = ("env", f"SOURCE={source}", f"WHERE={where}", "stack", "-H", manager, "deploy")
+        project = ("--stable", "0", "-c", str(tmp_path / "compose.yaml"), "fresh")
         done = cluster.lab.enter(1, *client, *words, *project, check=False)
         assert done.returncode == code, done.stderr
         return done.stderr

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping
 
 from aiohttp import web
@@ -162,7 +163,8 @@ async def try_revision(api: RequestContext, request: ApiRequest) -> web.StreamRe
         order = PathsOrder(paths=needs.paths)
         reports = await api.node.manager().find_paths(needs.nodes.values(), order, token)
         keys = ("Name", "Member", "Message", "Failure", "Path")
-        answer["Lacks"] = [dict(zip(keys, one, strict=True)) for one in needs.lacks(reports)]
+        lacks = await asyncio.to_thread(list, needs.lacks(reports))  # long with many nodes
+        answer["Lacks"] = [dict(zip(keys, one, strict=True)) for one in lacks]
     return json_response(answer)
 
 

@@ -72,6 +72,25 @@ def test_only_a_policy_builds_again_what_runs(
     assert done.count("build web") == times
 
 
+def test_a_policy_that_cannot_be_followed_here_leaves_the_image_to_its_registry(
+    cli: Cli, done: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("shutil.which", lambda _: None)
+    write("image: public, build: ., pull_policy: build")
+    cli(*DEPLOY)
+    assert "has pull_policy: build, and this machine cannot build it" in cli.err
+    assert done == []
+
+
+def test_a_build_that_hides_the_image_of_a_registry_says_so(cli: Cli, done: list[str]) -> None:
+    cli.engine.digests["example.com/mine:1"] = ""
+    write("image: 'example.com/mine:1', build: .")
+    cli(*DEPLOY)
+    assert "its registry gave no digest (connection refused): it is built" in cli.err
+    assert "warning: deployments now take the pushed example.com/mine:1" in cli.err
+    assert done == ["build web", "push example.com/mine:1"]
+
+
 def test_a_base_is_built_first_and_not_pushed(cli: Cli, done: list[str]) -> None:
     web = "image: mine, build: {additional_contexts: {base: 'service:base'}}"
     write(web, "  base: {image: public, build: .}")

@@ -19,10 +19,11 @@ from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.node_paths import FEATURE, PathsOrder, PathsReport
 from cluster.model.resources import DiscreteResource, GenericResource
+from cluster.model.task_state import TaskState
 from cluster.store.formats import FORMAT_FEATURES
 from stack.cli.main import run
 from tests.compat.memory_node import MANAGER_ID, MemoryNode
-from tests.support.builders import make_node
+from tests.support.builders import make_node, make_task
 from tests.support.manual_clock import ManualClock
 from tests.unit.cluster.api.api_client import HeaderClient, cluster_client
 from tests.unit.stack.engine_server import EngineServer, serving
@@ -161,6 +162,23 @@ async def test_a_service_whose_tasks_stay_is_never_refused(shop: Shop) -> None:
     assert not await shop.deploy(web, "--dry-run", code=10, more="  db: {image: i}")
     await shop.deploy(f"{web}\ndeploy: {{labels: {{a: b}}}}", "--dry-run", code=10)
     await shop.deploy(f"{web}\nuser: new", "--dry-run", code=1)
+
+
+async def test_only_the_node_with_the_data_of_a_service_counts(shop: Shop) -> None:
+    more = "volumes: {rows: }"
+    await shop.deploy("volumes: ['rows:/rows']", "-d", code=0, more=more)
+    assert shop.node.memory is not None
+    (service,) = shop.node.memory.view().services
+    task = make_task("t1", service, node="h3", state=TaskState.RUNNING)
+    await shop.node.memory.update(lambda tx: tx.create(task))
+    said = await shop.deploy("volumes: ['rows:/rows', '/one:/a']", code=1, more=more)
+    assert "/one does not exist on h3, and no other node may run this service (its data" in said
+
+
+async def test_a_mount_keeps_its_line_behind_files_that_travel(shop: Shop) -> None:
+    Path("a.conf").write_text("a")
+    said = await shop.deploy("volumes:\n- ./a.conf:/a:ro\n- /none:/b", code=1)
+    assert "compose.yml:6: services.web.volumes[1]: /none does not exist" in said
 
 
 async def test_a_token_without_host_binds_learns_nothing_of_paths(
