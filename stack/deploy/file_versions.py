@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import base64
 import functools
+import hashlib
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
 import msgspec
@@ -23,8 +24,6 @@ from stack.translate.stack_spec import StackSpec
 
 Files = Mapping[str, Named]
 """Secrets or configs of a cluster by name."""
-
-_ALL_LABEL = "com.stackyard.archive-digests"
 
 
 def digest_of(request: Json) -> str:
@@ -53,8 +52,8 @@ def with_versions(wanted: StackSpec, secrets: Files, configs: Files) -> StackSpe
 
     `secrets` and `configs` are those of the cluster that belong to the stack or have a name of it.
     """
-    new_secrets = _secret_versions(wanted, secrets)
-    new_configs = [_version(one, configs, digest_of(one)) for one in wanted.configs]
+    new_secrets = [_version(request, secrets) for request in wanted.secrets]
+    new_configs = [_version(request, configs) for request in wanted.configs]
     names = {
         "Secret": _renamed(wanted.secrets, new_secrets),
         "Config": _renamed(wanted.configs, new_configs),
@@ -90,28 +89,17 @@ def has_known_content(item: Named) -> bool:
     return CONTENT_LABEL in (item["Spec"].get("Labels") or {})
 
 
-def _secret_versions(wanted: StackSpec, secrets: Files) -> list[Json]:
-    """Return the versions of a stack's secrets; unchanged archives cost one digest together.
-
-    A new archive is labelled with that digest of all, followed by the digest of each.
-    """
-    archives = [one for one in wanted.secrets if "Data" in one and archived_paths(one["Labels"])]
-    content = " ".join(f"{one['Name']} {one['Data']}" for one in archives).encode()
-    of_all = _digest(content, wanted.name, "") if len(archives) > 1 else ""
-    labels = (item["Spec"].get("Labels") or {} for item in secrets.values())
-    lists = (one.get(_ALL_LABEL, "").split() for one in labels)
-    digests = next((one[1:] for one in lists if one[:1] == [of_all]), [])
-    known = dict(zip((one["Name"] for one in archives), digests, strict=False))
-    made = [_version(r, secrets, known.get(r["Name"]) or digest_of(r)) for r in wanted.secrets]
-    versions = [new for old, new in zip(wanted.secrets, made, strict=True) if old in archives]
-    for new in [one for one in versions if of_all and one["Name"] not in secrets][:1]:
-        new["Labels"][_ALL_LABEL] = " ".join(
-            [of_all, *(one["Labels"][CONTENT_LABEL] for one in versions)]
-        )
-    return made
+def _known_digest(request: Json, files: Files) -> str:
+    """Return the digest of an unchanged archive, which its checksum finds much faster; else ""."""
+    for item in files.values() if "Data" in request else ():
+        checksum = is_version_of(item, request["Name"]) and item.get("Checksum")
+        if checksum and checksum == hashlib.sha256(base64.b64decode(request["Data"])).hexdigest():
+            return str(item["Spec"]["Labels"].get(CONTENT_LABEL, ""))
+    return ""
 
 
-def _version(request: Json, files: Files, digest: str) -> Json:
+def _version(request: Json, files: Files) -> Json:
+    digest = _known_digest(request, files) or digest_of(request)
     if not digest:
         return request
     base = request["Name"]
@@ -129,7 +117,7 @@ def _version(request: Json, files: Files, digest: str) -> Json:
         labels[VERSION_LABEL] = base
     if same:
         known = files[name]["Spec"].get("Labels") or {}
-        labels |= {key: known[key] for key in (PATH_DIGESTS_LABEL, _ALL_LABEL) if key in known}
+        labels |= {key: known[key] for key in (PATH_DIGESTS_LABEL,) if key in known}
     elif paths := archived_paths(labels):
         labels[PATH_DIGESTS_LABEL] = _path_digests(request["Data"], labels[NAMESPACE_LABEL], paths)
     return {**request, "Name": name, "Labels": labels}

@@ -21,6 +21,7 @@ from stack.deploy.plan import ObservedStack, Step
 from stack.deploy.progress import is_given_up
 from stack.engine.client import EngineClient
 from stack.engine.payloads import FileKind, Json, Named, Service, Task
+from stack.engine_api.archive_labels import archived_paths
 from stack.engine_api.backup_policy import BACKUPS_LABEL, KEEP_LABEL
 from stack.engine_api.volume_archive import BEING_FILLED, FIRST_FILL_LABEL
 from stack.engine_api.well_known import CONTENT_LABEL, taken_by_local_network
@@ -222,7 +223,12 @@ def _files(
     kind: FileKind, client: EngineClient, wanted: StackSpec, unusable: list[_Unusable]
 ) -> dict[str, Named]:
     """Read secrets or configs: the stack's, others with a name that it wants, and external ones."""
-    listed = client.files(kind, {"label": stack_label(wanted.name)})
+    label = stack_label(wanted.name)
+    if kind == "secret" and any(archived_paths(one["Labels"]) for one in wanted.secrets):
+        query = {"filters": {"label": {label: True}}, "checksums": 1}
+        listed: list[Named] = client.request("GET", "/secrets", query)
+    else:
+        listed = client.files(kind, {"label": label})
     found = {item["Spec"]["Name"]: item for item in listed}
     for name in wanted.external_secrets if kind == "secret" else wanted.external_configs:
         with _noting(unusable, kind, name):

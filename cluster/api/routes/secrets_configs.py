@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Mapping
 from typing import Any, Final
 
@@ -14,13 +15,15 @@ from cluster.api.error_response import empty_response, json_response
 from cluster.api.filters import Filters
 from cluster.api.payloads.decoding import parse_body
 from cluster.api.payloads.secrets_configs import check_templating, file_spec_of
-from cluster.api.query import object_version
+from cluster.api.query import lenient_flag, object_version
 from cluster.api.request import ApiRequest
 from cluster.api.routing import Routes
 from cluster.commands.files import File, FileKind, FileSpec, files_of_kind, with_digest
 from cluster.commands.lookup import find_file
 from cluster.commands.secrets_configs import create_file, remove_file, update_file
 from cluster.model.secrets_configs import ConfigSpec, Secret, SecretSpec
+from cluster.model.stack import stack_of
+from stack.engine_api.archive_labels import archived_paths
 
 ROUTES = Routes()
 _SPECS: Final[Mapping[FileKind, type[FileSpec]]] = {"secret": SecretSpec, "config": ConfigSpec}
@@ -30,11 +33,22 @@ _FILTERS = ("id", "name", "names", "label")
 @ROUTES.add("GET", "/secrets", tokens="stack", dashboard="look")
 @ROUTES.add("GET", "/configs", tokens="stack", dashboard="look")
 async def list_files(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """List the secrets or configs that match the filters."""
+    """List the secrets or configs that match the filters.
+
+    With ``checksums`` the archives of project files that are in use have their SHA-256, for callers
+    who could read them through a service anyway. It is no label, as it is quick to compute.
+    """
     state = api.state
     filters = Filters.parse(request.query.get("filters"), _FILTERS)
-    files = files_of_kind(state, _kind(request))
-    return json_response([file_json(one) for one in files if _fits(one, filters)])
+    wants_checksums = lenient_flag(request.query, "checksums") and api.caller.sees_values
+    token, shown = api.caller.token, []
+    for one in (one for one in files_of_kind(state, _kind(request)) if _fits(one, filters)):
+        shown.append(file_json(one))
+        if wants_checksums and archived_paths(one.spec.labels):
+            is_own = token is None or token.covers(stack_of(one.spec.labels))
+            if is_own and state.services.count("secret", one.id):
+                shown[-1]["Checksum"] = hashlib.sha256(one.spec.data).hexdigest()
+    return json_response(shown)
 
 
 @ROUTES.add("GET", "/secrets/{id}", tokens="stack", dashboard="look")

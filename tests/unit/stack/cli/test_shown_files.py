@@ -154,7 +154,7 @@ def test_import_writes_the_mounts_back(stack: Stack) -> None:
 
 
 @pytest.mark.parametrize("is_directory", [True, False])
-def test_a_hundred_unchanged_files_are_not_sent_and_cost_one_slow_digest(
+def test_a_hundred_unchanged_files_are_not_sent_and_cost_no_slow_digest(
     stack: Stack, monkeypatch: pytest.MonkeyPatch, is_directory: bool
 ) -> None:
     monkeypatch.setattr(hashlib, "scrypt", scrypt := Mock(side_effect=_quick_scrypt))
@@ -175,7 +175,7 @@ def test_a_hundred_unchanged_files_are_not_sent_and_cost_one_slow_digest(
     file_versions._digest.cache_clear()
     scrypt.reset_mock()
     stack(*DEPLOY)
-    assert (methods, scrypt.call_count) == ({"GET"}, 1)
+    assert (methods, scrypt.call_count) == ({"GET"}, 0)
 
 
 def _quick_scrypt(content: bytes, *, salt: bytes, **_: int) -> bytes:
