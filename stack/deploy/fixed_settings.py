@@ -11,6 +11,7 @@ from typing import Final
 
 from stack.engine.payloads import Json, Network, Service
 from stack.engine_api.backup_policy import without_policy
+from stack.engine_api.volume_archive import FIRST_FILL_LABEL
 from stack.engine_api.volume_options import VolumeSettings, changed_values, difference, way_out
 from stack.engine_api.well_known import NAMESPACE_LABEL, VOLUME_LABEL
 
@@ -137,9 +138,8 @@ def other_volumes(services: Iterable[Json], volumes: Iterable[Json]) -> Iterator
 
 
 def _volume_differences(volume: Json, mounts: list[VolumeSettings]) -> Iterator[str]:
-    has = VolumeSettings(
-        volume["Driver"], _options(volume), without_policy(_labels(volume))
-    ).redacted()
+    labels = {key: text for key, text in _labels(volume).items() if key != FIRST_FILL_LABEL}
+    has = VolumeSettings(volume["Driver"], _options(volume), without_policy(labels)).redacted()
     if "{{" in repr(mounts):  # each node fills templates in
         return
     if text := difference(has, mounts[0]):

@@ -63,7 +63,7 @@ def test_a_database_and_a_large_file_arrive_after_a_killed_deployment(cluster: C
         ]
 
         cluster.stack("rm", "shop")
-        assert "Copying" not in machine.deploy(project)
+        assert not re.search("Copying|warning", machine.deploy(project))
         [task] = cluster.wait_running("shop_app", 1)
         end = cluster.docker("exec", task.id, "tail", "-c5", "/app.db", host=task.host)
         assert end.stdout == "more\n"

@@ -27,7 +27,7 @@ async def test_a_read_only_token_gets_no_checksum_and_no_other_secret_has_one(
     assert (await manager("POST", "/stacks/shop/deploy", body))[0] == 200
 
     async def checksums(query: str, name: str, *, is_read_only: bool = False) -> list[str]:
-        wanted = {"Name": name, "Stacks": ["shop"], "ReadOnly": is_read_only}
+        wanted = {"Name": name, **({"ReadOnly": True} if is_read_only else {"Stacks": ["shop"]})}
         token = (await manager("POST", "/stackyard/tokens/create", wanted))[1]["Token"]
         headers = {"Authorization": f"Bearer {token}"}
         async with manager.session.get(f"http://d/secrets{query}", headers=headers) as answer:
