@@ -113,18 +113,17 @@ def delivered(entry: Entry, *, is_first: bool) -> Delivered:
 
 
 def action_for(
-    last: Delivered | None, wanted: Delivered | None, found: bytes, *, has_files: bool
+    last: Delivered | None, wanted: Delivered | None, found: bytes, *, may_remove: bool
 ) -> Action:
     """Return what becomes of a path that the project has changed; the volume has `found` there.
 
-    A file of the first fill is never removed: it may be data that another checkout lacks. Nor is
-    any, unless the project `has_files` for the volume.
+    A file of the first fill is never removed: it may be data that another checkout lacks.
     """
     is_untouched = found == (last.digest if last else MISSING)
     if wanted is None:
         if last is None or found == MISSING:
             return "forget"
-        return "remove" if is_untouched and has_files and not last.is_first else "stay"
+        return "remove" if is_untouched and may_remove and not last.is_first else "stay"
     if is_untouched:
         return "write"
     return "accept" if wanted.digest in (found, last and last.digest) else "conflict"

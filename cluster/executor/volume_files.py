@@ -85,7 +85,8 @@ class VolumeFiles:
         changed = {path: one for path, one in wanted.items() if one != record.files.get(path)}
         for path in (*sorted(record.files.keys() - wanted.keys(), reverse=True), *changed):
             last, found = record.files.get(path), self._found(path)
-            action = rules.action_for(last, wanted.get(path), found, has_files=bool(entries))
+            may_remove = bool(entries) and path not in record.mounted
+            action = rules.action_for(last, wanted.get(path), found, may_remove=may_remove)
             if action in {"write", "remove"}:
                 if record.pending is not changed:
                     record.pending = changed

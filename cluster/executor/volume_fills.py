@@ -26,7 +26,7 @@ from msgspec.structs import replace
 from cluster.engine.engine import Engine
 from cluster.errors import FailedPrecondition, InvalidArgument
 from cluster.executor.container_users import ContainerUsers
-from cluster.executor.fill_rules import Stamp, files_of, is_inside
+from cluster.executor.fill_rules import Stamp, delivered, files_of, is_inside
 from cluster.executor.mounted_files import MountedFile, TaskSource
 from cluster.executor.project_files import archive_of
 from cluster.executor.task_files import TaskFiles
@@ -238,7 +238,9 @@ def _make_ready(
         volume.record.mounted.update(one.subpath for one in uses if one.subpath)
         if (top.with_name(PENDING_DUMP) / DUMP_FILE).exists():
             left = Unapplied([], [])
-            files = {p: replace(one, content=b"") for p, one in files.items() if one.kind == "file"}
+            mounted = {path: files[path] for path in volume.record.mounted & files.keys()}
+            volume.record.files |= {p: delivered(one, is_first=True) for p, one in mounted.items()}
+            files = {path: replace(one, content=b"") for path, one in mounted.items()}
         else:
             left = volume.deliver(files, stamp)
         for use in uses:
@@ -294,15 +296,15 @@ def _warnings(
                 f"{names}: the project's version was not applied, as a container has changed or "
                 f"deleted the one in volume {fill.volume}"
             )
-            advice = f"to overwrite it, run `{run} tee {file} <{shlex.quote(path)} >/dev/null`"
+            advice = f"to overwrite that, run `{run} tee {file} <{shlex.quote(path)} >/dev/null`"
         else:
             text = f"{names}: no longer in the project, but kept in volume {fill.volume} as data"
-            advice = f"to remove it, run `{run} rm {file}`"
+            advice = f"if it is not needed, run `{run} rm {file}`"
         if ends or not writes:  # no container to run that in
             advice = (
                 f"to change that, edit the files of `stack volume save {fill.volume}`, and bring "
                 f"them back with `stack volume load --plain {fill.volume}`"
             )
         else:
-            advice += f" and `stack service update --force {task.service_name}`"
+            advice += f" and `stack service update --force {task.service_name}` in the project"
         yield text, advice

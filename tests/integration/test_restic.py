@@ -14,6 +14,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition, NotFound, Unauthenticated
+from cluster.executor.volume_files import ATTRIBUTE
 from cluster.features.backups.node.restic import Restic
 from cluster.features.volumes.node.files import digest
 from cluster.model.offsite import Destination, OffsiteSnapshot
@@ -45,6 +46,7 @@ def data(tmp_path: Path) -> Path:
     (directory / "link").symlink_to("/etc/hostname")
     os.chown(directory, 70, 70)
     directory.chmod(0o750)
+    os.setxattr(directory, ATTRIBUTE, b"\0the record of a fill")
     return directory
 
 

@@ -175,6 +175,15 @@ def test_a_mounted_file_keeps_its_inode_and_others_are_replaced_in_one_step(top:
         assert (mounted.read(), other.read()) == ("new", "old")
 
 
+def test_a_directory_that_is_mounted_stays_when_it_leaves_the_project(top: Path) -> None:
+    deliver(top, {"a": "1"})
+    deliver(top, {"a": "1", "d/f": "1"}, 2)
+    with locked_volume(top) as volume:
+        volume.record.mounted.add("d")
+    assert deliver(top, {"a": "1"}, 3) == NOTHING
+    assert not list((top / "d").iterdir())
+
+
 def test_a_record_that_is_too_large_for_an_attribute_is_a_hidden_file(top: Path) -> None:
     many = {str(number): str(number) for number in range(400)}
     deliver(top, {"a": "1"})
