@@ -30,4 +30,4 @@ def deploy_warnings(
         found = [one for one in findings if one.rule == rule and f"{one.path}.".startswith(places)]
         for one in found[:1]:
             more = f", and {len(found) - 1} more that `stack check` lists" * (len(found) > 1)
-            yield f"{one.mark}: {one.path}: {one.message}: {one.instead} ({rule}{more})"
+            yield f"{one.mark}: {one.path}: {one.message}. Instead: {one.instead} ({rule}{more})"

@@ -60,7 +60,7 @@ def why_not_built(client: EngineClient, image: str) -> str:
     try:
         client.pushed_blob(f"sha256:{'0' * 64}", image)
     except NotFound:
-        return f"and this server takes no images, as stackd does: {elsewhere}"
+        return f"and this server takes no images, unlike stackd: {elsewhere}"
     except EngineError as error:
         return f"and it cannot be pushed ({error}): {elsewhere}"
     try:
