@@ -11,20 +11,21 @@ from stack.check.project import Place
 from stack.check.rule import Finding, Severity
 from stack.check.storage_rules import BIND_RELATIVE
 from stack.compose.loader import Loaded
-from stack.project_files.decision import Decision
+from stack.project_files.decision import decide
 from stack.project_files.disk import ProjectDisk
 from stack.project_files.facts import Facts
+from stack.project_files.layout import Layout, Note
 from stack.project_files.mounting import mounted
-from stack.project_files.uses import Note
 
 
 def first_deployed(loaded: Loaded) -> tuple[Loaded, list[Note]]:
     """Return the project with what its paths become, and all that is to be said of them."""
     disk = ProjectDisk(loaded.directory, loaded.root.mark.file)
-    decision = Decision(loaded.compose, loaded.directory, disk, Facts(), lambda *_: "")
-    compose = mounted(decision)
-    refused = {one.key for one in decision.notes if one.level == "error"}
-    notes = (one for one in decision.notes if one.level == "error" or one.key not in refused)
+    layout = Layout(loaded.compose, loaded.directory, disk, Facts())
+    decide(layout, lambda *_: "")
+    compose = mounted(layout)
+    refused = {one.key for one in layout.notes if one.level == "error"}
+    notes = (one for one in layout.notes if one.level == "error" or one.key not in refused)
     return replace(loaded, compose=compose), list(dict.fromkeys(notes))
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable
 
+from stack.check.newer_names import refuse_newer_names
 from stack.check.refusals import Refusal, refusals, translated
 from stack.compose.loader import Loaded
 from stack.console.project import report
@@ -36,6 +37,7 @@ def stack_of(loaded: Loaded, connect: Callable[[], EngineClient], *, strict: boo
     Raises:
         ComposeError: what no request can say, or a mounted path that cannot be deployed.
     """
+    refuse_newer_names(loaded, connect)
     if not loaded.compose.mounts_own_paths:
         return translated(loaded)
     from stack.cli.project_paths import stack_with_paths  # other projects do not need it

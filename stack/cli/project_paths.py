@@ -17,16 +17,16 @@ from stack.compose.loader import Loaded
 from stack.console.project import report
 from stack.console.terminal import one_line, say
 from stack.engine.client import EngineClient
+from stack.engine_api.host_paths import may_hold_data
 from stack.errors import ComposeError, EngineError
-from stack.project_files.decision import Decision
+from stack.project_files.decision import decide
 from stack.project_files.disk import ProjectDisk
 from stack.project_files.facts import Facts, Node, facts_of
+from stack.project_files.layout import Layout
 from stack.project_files.mounting import mounted
 from stack.project_files.uses import uses_in
 from stack.translate.object_names import stack_label
 from stack.translate.stack_spec import StackSpec
-
-_NO_PATH = "bind source path does not exist"
 
 
 def stack_with_paths(loaded: Loaded, client: EngineClient, *, strict: bool) -> StackSpec:
@@ -40,18 +40,23 @@ def stack_with_paths(loaded: Loaded, client: EngineClient, *, strict: bool) -> S
         _warn_of_bind_mounts(loaded)
         return translated(loaded)
     disk = ProjectDisk(loaded.directory, loaded.root.mark.file)
-    facts = _facts(client, compose.name)
-    decision = Decision(compose, loaded.directory, disk, facts, _OwnNode(client).find)
-    compose = mounted(decision)
-    notes = [one for one in dict.fromkeys(decision.notes) if one.is_news]
+    layout = Layout(compose, loaded.directory, disk, _facts(client, compose.name))
+    decide(layout, _OwnNode(client).find)
+    compose = mounted(layout)
+    notes = [one for one in dict.fromkeys(layout.notes) if one.is_news]
+    keys = [one.path.key for one in layout.uses]
+    notes.sort(key=lambda one: keys.index(one.key))
     if errors := [str(one) for one in notes if one.level == "error"]:
         raise ComposeError("\n".join(errors))
     report((str(one) for one in notes if one.level == "warning"), strict=strict)
     for note in (one for one in notes if one.level == "note"):
         say(f"note: {one_line(str(note))}", err=True)
-    wanted = translated(replace(loaded, compose=compose))
-    created = frozenset(decision.missing_directories())
-    return replace(wanted, created_paths=created, first_fills=tuple(decision.first_fills))
+    return replace(
+        translated(replace(loaded, compose=compose)),
+        created_paths=frozenset(layout.created),
+        first_fills=tuple(layout.first_fills),
+        seen_storage=layout.facts.mounted,
+    )
 
 
 def create_paths(wanted: StackSpec) -> None:
@@ -81,15 +86,10 @@ def _facts(client: EngineClient, stack: str) -> Facts:
     label = {"label": stack_label(stack)}
     services, volumes = client.services(label), client.volumes()
     facts = facts_of(stack, services, volumes)
-    if all(one.held_on or one.source in facts.homes for one in facts.binds):
-        return facts
-    rejected: dict[str, bool] = {}  # as after a deployment from a laptop by an earlier release
-    for task in client.tasks(label):
-        status, service_id = task["Status"], task.get("ServiceID", "")
-        if status["State"] not in {"new", "pending", "assigned", "accepted", "preparing"}:
-            is_rejected = _NO_PATH in status.get("Err", "")
-            rejected[service_id] = rejected.get(service_id, True) and is_rejected
-    return facts_of(stack, services, volumes, [one for one in rejected if rejected[one]])
+    unheld = {one.source for one in facts.binds if not one.held_on} - facts.homes.keys()
+    if any(map(may_hold_data, unheld)):  # an earlier release may have deployed them from a laptop
+        return facts_of(stack, services, volumes, client.tasks(label))
+    return facts
 
 
 class _OwnNode:

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator
 from stack.compose.types import FormerReading
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Service
-from stack.errors import EngineError, UsageError
+from stack.errors import EngineError, StackError, UsageError
 from stack.translate.object_names import scoped, stack_label
 from stack.translate.stack_spec import StackSpec
 
@@ -43,6 +43,19 @@ def refuse_second_stack(
             "and its volumes, "
             f"`stack deploy {wanted.name}` starts another one with empty volumes"
         )
+
+
+def refuse_other_storage(wanted: StackSpec, services: Iterable[Service]) -> None:
+    """Check that no other deployment has placed data since the project's paths were decided.
+
+    Raises:
+        StackError: a service has a volume or path that `wanted` knows nothing of.
+    """
+    if wanted.seen_storage is not None:
+        known = wanted.seen_storage.union(*(_sources(one).values() for one in wanted.services))
+        if new := {one for each in services for one in _sources(each["Spec"]).values()} - known:
+            text = f"another deployment has mounted {max(new)} meanwhile, and nothing was changed"
+            raise StackError(f"{text}: deploy again, to go on with its data")
 
 
 def _renamed(names: Iterable[str], wanted: StackSpec, former: FormerReading) -> set[str]:

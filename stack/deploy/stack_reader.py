@@ -16,7 +16,7 @@ from stack.deploy.file_versions import (
     with_versions,
 )
 from stack.deploy.fixed_settings import other_modes, other_networks, other_volumes, volume_mounts
-from stack.deploy.former_stack import other_mounts, refuse_second_stack
+from stack.deploy.former_stack import other_mounts, refuse_other_storage, refuse_second_stack
 from stack.deploy.plan import ObservedStack, Step
 from stack.deploy.progress import is_given_up
 from stack.engine.client import EngineClient
@@ -58,6 +58,7 @@ def read_stack(
     """
     label = stack_label(wanted.name)
     services = client.services({"label": label}, status=True)
+    refuse_other_storage(wanted, services)
     volumes = _volumes(client, wanted)
     _check_backups(client, wanted)
     moved: tuple[str, ...] = ()

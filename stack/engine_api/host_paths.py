@@ -21,6 +21,9 @@ HELD_PATHS_LABEL: Final = "com.stackyard.held-paths"
 All tasks run there, also replicas and readers, until the cluster records another node for the path.
 """
 
+PATH_LABEL: Final = "com.stackyard.project-path"
+"""On a volume: the path of a project that it stands for, relative to the project's directory."""
+
 _OF_THE_HOST: Final = (
     *("/dev", "/proc", "/sys", "/run", "/var/run"),
     *("/etc/localtime", "/etc/timezone", "/etc/machine-id", "/lib/modules"),

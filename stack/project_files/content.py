@@ -19,6 +19,7 @@ class Limits(msgspec.Struct, frozen=True):
 
     size_bytes: int
     entries: int
+    file_bytes: int = 0  # if given, larger files are passed over
 
     def __str__(self) -> str:
         return f"{self.size_bytes >> 20} MiB or {self.entries} files"
@@ -26,6 +27,7 @@ class Limits(msgspec.Struct, frozen=True):
 
 READ_ONLY: Final = Limits(MOST_BYTES, MOST_ENTRIES)
 WRITABLE: Final = Limits(MOST_BYTES // 2, 2000)
+SMALL_FILES: Final = Limits(1 << 20, 2000, 256 << 10)
 
 
 class Content(msgspec.Struct, frozen=True, kw_only=True):

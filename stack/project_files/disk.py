@@ -52,6 +52,8 @@ class ProjectDisk:
             return Content(problem=f"is a link to {real}, which is outside the project")
         if (kind := self.kind(path)) in {"missing", "special"}:
             return Content(problem="is a socket, device or pipe" if kind == "special" else "")
+        if os.path.islink(real):
+            return Content(problem="is a link that leads to itself")
         left = {os.path.relpath(one, path) for one in without}
         return _Walk(top, real, project, left, limits, has_private=self._has_private).content()
 
@@ -118,6 +120,8 @@ class _Walk:
             self._leave_out(path, "is a socket, device or pipe")
 
     def _add_file(self, path: str, place: str, found: os.stat_result) -> None:
+        if 0 < self._limits.file_bytes < found.st_size:
+            return
         self._bytes_left -= found.st_size
         if self._bytes_left < 0:
             raise _TooMuch

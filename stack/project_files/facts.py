@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 import msgspec
 
-from stack.engine.payloads import Json, Service
-from stack.engine_api.host_paths import held_paths_in, normal_path
+from stack.engine.payloads import Json, Service, Task
+from stack.engine_api.host_paths import PATH_LABEL, held_paths_in, normal_path
 from stack.engine_api.project_files import TARGETS
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL, SHARED, VOLUME_LABEL
-from stack.project_files.names import EMPTY, PATH_LABEL
+from stack.project_files.names import EMPTY
+
+_NO_PATH = "bind source path does not exist"
+_STARTING = ("new", "allocated", "pending", "assigned", "accepted", "preparing")
 
 
 class Node(NamedTuple):
@@ -29,7 +32,7 @@ class Bind(NamedTuple):
     source: str
     is_written: bool
     held_on: str
-    has_replicas: bool
+    replicas: int
 
 
 class Fill(NamedTuple):
@@ -52,29 +55,35 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     binds: tuple[Bind, ...] = ()
     fills: tuple[Fill, ...] = ()
     sent: Mapping[str, bool] = {}  # the read-only paths that travel, and whether they have files
-    mounted: frozenset[str] = frozenset()  # the names of the volumes that services mount
-    targets: Mapping[tuple[str, str], str] = {}  # those for paths, by service and target
+    mounted: frozenset[str] = frozenset()  # the volumes and paths that services mount
+    in_volumes: frozenset[str] = frozenset()  # the paths that they have in volumes
     volumes: Mapping[str, str] = {}  # all by name, with the path that a label says, if any
     shared: frozenset[str] = frozenset()  # those that were made with that role
     homes: Mapping[str, Node] = {}  # of volumes by name, and of the stack's paths on hosts
 
 
 def facts_of(
-    stack: str, services: Iterable[Service], listing: Json, never_ran: Collection[str] = ()
+    stack: str, services: Iterable[Service], listing: Json, tasks: Iterable[Task] = ()
 ) -> Facts:
-    """Read a stack's services and the list of volumes. The services `never_ran` have no data."""
+    """Read a stack's services and the list of volumes.
+
+    A service whose `tasks` were all rejected for lack of a path has no data in its bind mounts.
+    """
+    ended = [one for one in tasks if one["Status"]["State"] not in _STARTING]
+    ran = {one["ServiceID"] for one in ended if _NO_PATH not in one["Status"].get("Err", "")}
+    never_ran = {one["ServiceID"] for one in ended} - ran
     binds: list[Bind] = []
     fills: list[Fill] = []
     sent: dict[str, bool] = {}
     mounted: set[str] = set()
-    targets: dict[tuple[str, str], str] = {}
+    in_volumes: set[str] = set()
     for service in services:
         spec = service["Spec"]
         name = spec["Name"].removeprefix(f"{stack}_")
         references = spec["TaskTemplate"].get("ContainerSpec", {}).get("Secrets") or ()
         secrets = {(one.get("File") or {}).get("Name"): one["SecretName"] for one in references}
         for mounts, settings in _containers(spec):
-            mounted |= {one.get("Source", "") for one in mounts if one.get("Type") == "volume"}
+            mounted |= {one.get("Source", "") for one in mounts}
             binds += _binds(name, spec, mounts) if service["ID"] not in never_ran else ()
             for one in settings.get("project_files", ()):
                 sent[one["path"]] = not one["archive"].startswith(TARGETS + EMPTY)
@@ -83,9 +92,10 @@ def facts_of(
                 volume, target = one["volume"], one.get("archive", "")
                 archive = target.removeprefix(TARGETS), secrets.get(target, "")
                 fills.append(Fill(name, volume, one["path"], volume in written, *archive))
-                targets |= {
-                    (name, m["Target"]): volume for m in mounts if m.get("Source") == volume
-                }
+                options = (
+                    m.get("VolumeOptions") or {} for m in mounts if m.get("Source") == volume
+                )
+                in_volumes |= {f"{one['path']}/{each.get('Subpath', '')}" for each in options}
     volumes = {one["Name"]: "" for one in listing["Volumes"]}
     labels = [(one["Name"], one.get("Labels") or {}) for one in listing["Volumes"]]
     volumes |= {n: of.get(PATH_LABEL, "") for n, of in labels if of.get(NAMESPACE_LABEL) == stack}
@@ -96,7 +106,7 @@ def facts_of(
         fills=tuple(fills),
         sent=sent,
         mounted=frozenset(mounted),
-        targets=targets,
+        in_volumes=frozenset(in_volumes),
         volumes=volumes | {one.volume: one.path for one in fills},
         shared=frozenset(name for name, of in labels if of.get(VOLUME_LABEL) == SHARED),
         homes={one["Name"]: Node(one["NodeID"], one["Node"]) for one in data},
@@ -115,11 +125,9 @@ def _containers(spec: Json) -> Iterator[tuple[list[Json], Json]]:
 
 def _binds(name: str, spec: Json, mounts: Iterable[Json]) -> Iterator[Bind]:
     held = held_paths_in(spec.get("Labels"))
-    has_replicas = (spec["Mode"].get("Replicated") or {}).get("Replicas", 1) > 1
+    replicas = (spec["Mode"].get("Replicated") or {}).get("Replicas", 1)
     for mount in mounts:
         source = normal_path(mount.get("Source", ""))
         if mount.get("Type") == "bind":
             is_written = not mount.get("ReadOnly")
-            yield Bind(
-                name, mount["Target"], source, is_written, held.get(source, ""), has_replicas
-            )
+            yield Bind(name, mount["Target"], source, is_written, held.get(source, ""), replicas)

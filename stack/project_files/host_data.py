@@ -8,7 +8,7 @@ that is the project's former directory.
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from stack.engine_api.host_paths import is_within, may_hold_data, overlap
@@ -20,7 +20,7 @@ class HostData(NamedTuple):
     """The sources with the data of paths here, and the sources that may be part of others."""
 
     sources: dict[str, list[str]]  # by local path; with several it is in doubt
-    similar: dict[str, str]
+    similar: list[tuple[Use, str]]
 
 
 def host_data(
@@ -32,7 +32,7 @@ def host_data(
     running = [one for one in facts.binds if one.is_written or one.held_on or one.source in written]
     known = [one.source for one in running] + [one for one in facts.homes if one.startswith("/")]
     known = [one for one in known if one in paths or (one not in absolute and may_hold_data(one))]
-    at = {(one.service.name, one.mount.target): one.local for one in uses}
+    at = {one.place: one.local for one in uses}
     before = {one.source: at[key] for one in running if (key := one[:2]) in at}
     found = {
         source: local
@@ -64,23 +64,14 @@ def host_data(
         for source in known
         if found.get(source) not in sources
     }
-    replaced = {local: source for source, local in before.items() if source in rest}
-    similar = {
-        local: source
-        for local, path in paths.items()
+    similar = [
+        (use, source)
+        for use in uses
         for source, end in rest.items()
-        if local not in replaced and _may_overlap(end, path, is_known=source in found)
-    }
+        if source not in found or source not in before  # else the managers warn of it
+        if _may_overlap(end, paths[use.local], is_known=source in found)
+    ]
     return HostData(sources, similar)
-
-
-def replaced_sources(uses: Iterable[Use], facts: Facts) -> Iterable[tuple[Use, str]]:
-    """Yield each mount at whose target the running service has data, with that path or volume."""
-    data = {one[:2]: one.source for one in facts.binds if one.is_written or one.held_on}
-    data |= facts.targets
-    return (
-        (one, data[key]) for one in uses if (key := (one.service.name, one.mount.target)) in data
-    )
 
 
 def _end(path: str) -> str:

@@ -6,11 +6,10 @@ import hashlib
 import re
 from typing import Final
 
-PATH_LABEL: Final = "com.stackyard.project-path"
-"""On a volume: the path that it stands for, relative to the project's directory."""
-
 EMPTY: Final = "empty-"
 """Begins the key of an archive that has no files."""
+PARTIAL: Final = "part-"
+"""Begins the key of an archive that has only the small files of a large path."""
 
 _LONGEST_SECRET: Final = 64
 _LONGEST_PATH: Final = 100

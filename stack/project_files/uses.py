@@ -1,18 +1,15 @@
-"""Finds the mounts of a project's own paths, and defines what can become of such a path."""
+"""Finds the mounts of a project's own paths, and tells where their services can run."""
 
 from __future__ import annotations
 
 import posixpath
 from collections.abc import Iterator
-from typing import Literal, NamedTuple
+from typing import NamedTuple
 
-import msgspec
 from msgspec.structs import replace
 
-from stack.compose.tree import Mark
-from stack.compose.types import Compose, Mount, ProjectPath, Service, Volume
+from stack.compose.types import Compose, Mount, ProjectPath, Service
 from stack.engine_api.backup_policy import BackupPolicy
-from stack.engine_api.project_files import Entry
 
 
 class Use(NamedTuple):
@@ -38,40 +35,24 @@ class Use(NamedTuple):
         return bool(self.path.role) or self.path.policy != BackupPolicy()
 
     @property
+    def is_data(self) -> bool:
+        """Whether this mount alone makes the path data for all services."""
+        return self.is_written or self.wants_volume
+
+    @property
+    def is_propagated(self) -> bool:
+        """Whether file systems that are mounted below it pass between host and container."""
+        return self.mount.propagation not in {"", "private", "rprivate"}
+
+    @property
+    def place(self) -> tuple[str, str]:
+        """The service's name and the target."""
+        return self.service.name, self.mount.target
+
+    @property
     def is_on_hosts(self) -> bool:
         """Whether the file says that the path is one of the nodes'."""
         return bool(self.path.is_on_hosts) or self.mount.is_same_on_all_nodes or "{{" in self.local
-
-
-class Note(NamedTuple):
-    """Something to say at a mount. Only what `is_news` is said by a deployment."""
-
-    level: Literal["error", "warning", "note"]
-    mark: Mark
-    key: str
-    text: str
-    instead: str = ""
-    is_news: bool = True
-
-    def __str__(self) -> str:
-        return f"{self.mark}: {self.key}: {self.text}" + f": {self.instead}" * bool(self.instead)
-
-
-class OnHost(msgspec.Struct, frozen=True):
-    """A path that is a bind mount of `source`; with a `node_id` its services are held there."""
-
-    source: str
-    node_id: str = ""
-
-
-class InVolume(msgspec.Struct, frozen=True):
-    """A path that is a volume, filled with `entries`, or with those of an existing `secret`."""
-
-    volume: Volume
-    is_file: bool
-    entries: tuple[Entry, ...] = ()
-    secret: str = ""
-    is_large: bool = False  # its first fill does not go into an archive
 
 
 def uses_in(compose: Compose) -> Iterator[Use]:

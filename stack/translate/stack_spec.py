@@ -36,6 +36,7 @@ class StackSpec(msgspec.Struct, frozen=True):
     disabled: tuple[str, ...] = ()  # full names of the services whose profiles are not enabled
     first_fills: tuple[FirstFill, ...] = ()
     created_paths: frozenset[str] = frozenset()  # sources of bind mounts to create on this node
+    seen_storage: frozenset[str] | None = None  # what was mounted when its paths were decided
     former: FormerReading | None = None
     tree: Tree | None = None  # the merged files, where errors are to name lines
 

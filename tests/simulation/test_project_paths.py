@@ -6,6 +6,8 @@ Only the answer to "does ``stack`` run on a node?" is given by the tests.
 from __future__ import annotations
 
 import json
+import os
+import random
 import shutil
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
@@ -19,6 +21,7 @@ from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from stack.engine import own_node
 from stack.engine.client import EngineClient
+from stack.engine_api.host_paths import is_within
 from stack.engine_api.project_files import unpack
 from tests.simulation.data_cluster import DataCluster
 
@@ -50,14 +53,14 @@ class Shop:
         """Go on in a copy of the project."""
         self.here, self.machine = shutil.copytree(self.here, self.root / name), machine
 
-    def stack(self, *arguments: str, code: int = 0) -> str:
+    def stack(self, *arguments: str, code: int | None = 0) -> str:
         found, printed = self.cluster.type(arguments)
-        assert found == code, printed
+        assert code in {None, found}, printed
         self.cluster.run_for(3)
         assert not self.cluster.errors
         return printed
 
-    def deploy(self, *options: str, code: int = 0, **services: Any) -> str:
+    def deploy(self, *options: str, code: int | None = 0, **services: Any) -> str:
         if services:
             self.describe(**services)
         usual = ("--resolve-image", "never", "--stable", "0", "--prune", "--timeout", "30s")
@@ -202,7 +205,9 @@ def test_a_volume_stays_whatever_machine_deploys(shop: Shop) -> None:
 
 def test_a_checkout_that_lacks_a_filled_path_changes_nothing(shop: Shop) -> None:
     shop.write({"app.db": "rows", "conf/a": "a"})
-    assert "with :ro app could run on any node" in shop.deploy(app=["./app.db:/db", "./conf:/c"])
+    assert "add :ro, and it follows app to any node" in shop.deploy(
+        app=["./app.db:/db", "./conf:/c"]
+    )
     shop.write({"conf/a": "edited"})
     shop.deploy()
     shop.move("pipeline")
@@ -347,7 +352,8 @@ def test_what_an_earlier_release_has_deployed_is_unchanged(shop: Shop) -> None:
     assert is_quiet(shop.deploy("--dry-run"))
 
 
-def test_data_that_may_belong_to_a_path_is_asked_about(shop: Shop) -> None:
+@pytest.mark.parametrize("is_forgotten", [False, True])
+def test_data_that_may_belong_to_a_path_is_asked_about(shop: Shop, *, is_forgotten: bool) -> None:
     shop.machine = "h3"
     shop.deploy(db=["./data/db:/db"])
     shop.remove()
@@ -355,8 +361,21 @@ def test_data_that_may_belong_to_a_path_is_asked_about(shop: Shop) -> None:
     assert "first/data/db on h3, which may belong to ./data" in shop.deploy(
         db=["./data:/d"], code=2
     )
-    shop.deploy(db=[keyed("./data:/d", host_path=False)])
+    if is_forgotten:
+        shop.stack("volume", "rm", str(shop.root / "first/data/db"))
+    else:
+        shop.deploy(db=[keyed("./data:/d", host_path=False)])
     shop.deploy(db=["./data:/d"])
+
+
+def test_a_database_is_not_copied_into_a_volume_while_it_runs(shop: Shop) -> None:
+    shop.machine = "h3"
+    shop.write({"data/PG_VERSION": "16"})
+    shop.deploy(db=["./data:/data"])
+    said = shop.deploy(db=[keyed("./data:/data", host_path=False)], code=2)
+    assert "`stack service scale shop_db=0`" in said
+    shop.stack("service", "scale", "shop_db=0")
+    shop.deploy("--dry-run", code=10)
 
 
 def test_leaving_a_bind_mount_is_said_each_time_it_happens(shop: Shop) -> None:
@@ -382,7 +401,7 @@ def test_leaving_a_bind_mount_is_said_each_time_it_happens(shop: Shop) -> None:
 def test_another_path_at_the_same_target_is_said(shop: Shop, machine: str) -> None:
     shop.machine = machine
     shop.deploy(db=["./db/data:/data"])
-    assert "./data no longer shows" in shop.deploy(db=["./data:/data"])
+    assert "the data stays in" in shop.deploy(db=["./data:/data"])
     assert is_quiet(shop.deploy())
 
 
@@ -406,3 +425,78 @@ def test_what_is_too_large_to_travel_stays_on_the_node_or_is_refused(shop: Shop)
     shop.move("laptop")
     shop.deploy("--dry-run")
     assert shop.nodes("web") == {"h2"}
+
+
+def test_a_deployment_that_comes_in_between_is_noticed(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def other_first(*_: object) -> None:
+        monkeypatch.setattr(own_node, "own_node", found)
+        shop.machine = "h3"
+        shop.deploy()
+
+    found = own_node.own_node
+    monkeypatch.setattr(own_node, "own_node", other_first)
+    assert "another deployment has mounted" in shop.deploy(db=["./data:/data"], code=1)
+    assert shop.mounts("db") == {"/data": "/first/data"}
+
+
+# any order
+
+SEEDS = range(int(os.environ.get("PATH_SEEDS", "0"))) or (0, 14, 24, 27, 90, 95, 96, 110)
+"""Orders that have gone wrong; ``PATH_SEEDS=200`` tries others."""
+
+PATHS = ("d", "d/db", "d/db/x", "e")
+
+
+def places(shop: Shop, project: Mapping[str, list[str]]) -> Iterator[tuple[str, str, bool]]:
+    """Yield each path that a mount shows, where its files are, and whether they are written."""
+    for service, mounts in project.items():
+        sources = shop.mounts(service) | dict.fromkeys(shop.sent(service), "sent")
+        node = f" on {min(shop.nodes(service))}"
+        for source, target, *is_read in (one.removeprefix("./").split(":") for one in mounts):
+            for path in (one for one in PATHS if is_within(one, source)):
+                inside = target + path.removeprefix(source)
+                deepest = max((one for one in sources if is_within(inside, one)), key=len)
+                place = sources[deepest] + inside.removeprefix(deepest) + node
+                yield path, "sent" if sources[deepest] == "sent" else place, not is_read
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_no_order_of_deployments_hides_data_in_silence(shop: Shop, seed: int) -> None:
+    rng = random.Random(seed)
+    shop.write({f"{path}/file": "f" for path in PATHS if rng.random() < 0.3})
+    data: dict[str, str] = {}
+    steps = ""
+    for number in range(8):
+        if rng.random() < 0.5:
+            shop.here.mkdir(exist_ok=True)
+            shop.move(f"checkout{number}", machine=rng.choice(("", "h1", "h3")))
+        if data and rng.random() < 0.3:
+            shop.stack("rm", "shop")
+            steps += "stack rm\n"
+        project = {
+            name: [
+                f"./{path}:/{rng.choice('mn')}{index}{rng.choice(('', '', ':ro'))}"
+                for index, path in enumerate(rng.sample(PATHS, rng.randint(1, 2)))
+            ]
+            for name in rng.sample(("app", "db", "pg"), rng.randint(1, 2))
+        }
+        said = shop.deploy(code=None, **project)
+        steps += f"{shop.here.name} on {shop.machine}: {project}\n{said}"
+        if "no suitable node" in said.partition("error: ")[2]:
+            return  # its data is on two nodes, which it says
+        if "error: " in said:
+            assert "compose.yml:1: " in said.partition("error: ")[2], steps
+            continue
+        assert all(map(shop.tasks, project)), steps
+        seen: dict[str, str] = {}
+        for path, place, is_written in places(shop, project):
+            assert seen.setdefault(path, place) == place, steps
+            assert place != "sent" or not is_written, steps
+            assert data.get(path, place) == place or "no longer shows" in said, steps
+            if is_written:
+                data[path] = place
+            elif data.get(path) != place:
+                data.pop(path, None)
+        assert "no changes" in shop.deploy("--dry-run", code=None), steps

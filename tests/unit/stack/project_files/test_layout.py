@@ -1,0 +1,160 @@
+"""What mounted paths become without a cluster, in the spellings that compose files have."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from itertools import product
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from stack.check.check import check
+from stack.check.project_paths import first_deployed
+from stack.check.refusals import refusals, translated
+from stack.compose.loader import load
+from stack.compose.source import Source, SourceFile
+from stack.engine_api.backup_policy import BACKUPS_LABEL
+from stack.errors import ComposeError
+from stack.project_files.facts import facts_of
+from stack.project_files.names import volume_key
+from stack.translate.stack_spec import StackSpec
+
+
+def source(directory: Path, *texts: str, files: Mapping[str, str] = {}) -> Source:
+    for name, text in files.items():
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (directory / name).write_text(text)
+    given = tuple(SourceFile("<stdin>", text.encode()) for text in texts)
+    return Source(given, str(directory), {"PWD": str(directory)}, str(directory))
+
+
+def web(*mounts: str, more: str = "") -> str:
+    return f"services:\n  web:\n    image: i:1\n    volumes: [{', '.join(mounts)}]\n{more}"
+
+
+def keyed(path: str, keys: str, target: str = "/d") -> str:
+    return f"{{type: bind, source: {path}, target: {target}, x-stack: {{{keys}}}}}"
+
+
+def deployed(given: Source, stack: str = "shop") -> StackSpec:
+    wanted = translated(first_deployed(load(given, stack))[0])
+    assert not refusals(wanted)
+    return wanted
+
+
+def mounts(given: Source) -> list[dict[str, Any]]:
+    containers = (one["TaskTemplate"]["ContainerSpec"] for one in deployed(given).services)
+    return [mount for one in containers for mount in one.get("Mounts", ())]
+
+
+def said(given: Source) -> list[str]:
+    return [f"{one.severity.value} {one.mark.line}: {one.message}" for one in check(given, "shop")]
+
+
+@pytest.mark.parametrize(
+    ("mount", "expected"),
+    [
+        ("./data/:/d", "shop_dir-data"),
+        ("'./data:/d:Z'", "shop_dir-data"),
+        ("'${PWD}/data:/d'", "shop_dir-data"),
+        ("{type: bind, source: $PWD/a/../data, target: /d}", "shop_dir-data"),
+        ("{type: bind, source: data, target: /d}", "shop_dir-data"),
+        ("'~/data:/d'", "{}/data"),
+        ("'{}/data:/d'", "{}/data"),
+        ("'./d-{{.Task.Slot}}:/d'", "{}/d-{{.Task.Slot}}"),
+        (keyed("./data", "host_path: true"), "{}/data"),
+        (keyed("./data", "same_on_all_nodes: true"), "{}/data"),
+    ],
+)
+def test_which_spellings_are_paths_of_the_project(tmp_path: Path, mount: str, expected: str) -> None:
+    given = source(tmp_path, web(mount.replace("{}", str(tmp_path))))
+    assert [one["Source"] for one in mounts(given)] == [expected.replace("{}", str(tmp_path))]
+    assert not deployed(given).notes
+
+
+def test_paths_of_other_files_are_named_from_the_project(tmp_path: Path) -> None:
+    other = "services: {db: {image: i, volumes: ['./data:/d']}}"
+    main = "include: [inc/c.yml]\n" + web(more="    extends: {file: base/c.yml, service: db}")
+    later = "services: {web: {volumes: ['./late:/l']}}"
+    given = source(tmp_path, main, later, files={"inc/c.yml": other, "base/c.yml": other})
+    names = {one["Source"] for one in mounts(given)}
+    assert names == {"shop_dir-base--data", "shop_dir-inc--data", "shop_dir-late"}
+
+
+def test_a_writer_whose_profile_is_off_does_not_count(tmp_path: Path) -> None:
+    dev = "  dev: {image: i, profiles: [dev], volumes: ['.:/src']}"
+    assert not mounts(source(tmp_path, web("'./a:/a:ro'", more=dev), files={"a": "a"}))
+
+
+def test_different_paths_have_different_valid_names(tmp_path: Path) -> None:
+    parts = ("a", "b", "-", "/", ".", " ", "é")
+    paths = {"".join(one) for length in (1, 2, 3, 4) for one in product(parts, repeat=length)}
+    assert len({volume_key(one, is_file=False) for one in paths}) == len(paths)
+    name = "é " + "x" * 200
+    given = source(tmp_path, web(f"'./{name}:/a'", "'./-:/b:ro'"), files={name: "", "-": ""})
+    assert len(deployed(given, "s" * 50).secrets) == 2
+
+
+def test_the_keys_of_a_volume_count_for_all_mounts_of_the_path(tmp_path: Path) -> None:
+    found = mounts(source(tmp_path, web(keyed("./data/db", "backups: 1"), "./data:/all")))
+    assert [BACKUPS_LABEL in one["VolumeOptions"]["Labels"] for one in found] == [True, True]
+    with pytest.raises(ComposeError, match="backups: is only for a relative path"):
+        mounts(source(tmp_path, web(keyed("/srv/db", "backups: 1"))))
+
+
+MIB = "x" * (1 << 20)
+
+
+@pytest.mark.parametrize(
+    ("text", "files", "words"),
+    [
+        (web(".:/app"), {".git/HEAD": "", "big": MIB * 5}, "is a source tree with more than 4 MiB"),
+        (web("'./a:/a:ro'", "'./b:/b:ro'"), {"a": MIB * 5, "b": MIB * 4}, "8 MiB together"),
+        (web("'./mnt:/m:rshared'"), {}, "propagation rshared"),
+        (web("./d:/d", more="volumes: {dir-d: }"), {}, "which the file declares"),
+        (web(keyed("./d", "backups: 1"), keyed("./d", "scratch: true", "/e")), {}, "other keys"),
+        (web(keyed("./d", "host_path: true"), keyed("./d/e", "host_path: false", "/e")), {}, "says"),
+    ],
+    ids=["source", "sum", "propagation", "name", "keys", "hosts"],
+)
+def test_check_refuses_at_the_line(tmp_path: Path, text: str, files: dict[str, str], words: str) -> None:
+    found = said(source(tmp_path, text, files=files))
+    assert any(one.startswith("error 4: ") and words in one for one in found), found
+
+
+def test_check_says_briefly_what_paths_become(tmp_path: Path) -> None:
+    files = {f"f{number}": "x" for number in range(100)}
+    text = web(*(f"'./{name}:/{name}:ro'" for name in files), "./data:/data")
+    assert sorted(said(source(tmp_path, text, files=files))) == [
+        "note 4: ./data is kept in the volume shop_dir-data",
+        "note 4: web gets ./f0, ./f1, ./f2 and 97 more on any node, read-only",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("files", "archives", "words"),
+    [
+        ({"d/model": MIB * 5, "d/settings": "s"}, 1, "do not arrive in files above 256 KiB"),
+        ({"d/model": MIB * 5, "d/z/PG_VERSION": "16"}, 0, "it is a database"),
+    ],
+    ids=["model", "database"],
+)
+def test_small_files_of_a_large_path_still_arrive_but_not_of_a_database(
+    tmp_path: Path, files: dict[str, str], archives: int, words: str
+) -> None:
+    given = source(tmp_path, web("./d:/d"), files=files)
+    assert len(deployed(given).secrets) == archives
+    assert words in said(given)[0]
+
+
+@pytest.mark.parametrize(("other", "has_data"), [("pending", False), ("running", True)])
+def test_a_bind_mount_that_no_node_had_is_no_data(other: str, *, has_data: bool) -> None:
+    mount = {"Type": "bind", "Source": "/home/u/shop/data", "Target": "/d"}
+    template = {"ContainerSpec": {"Mounts": [mount]}}
+    service = {"ID": "s", "Spec": {"Name": "shop_db", "Mode": {}, "TaskTemplate": template}}
+    rejected = {"State": "rejected", "Err": "invalid mount: bind source path does not exist: /home"}
+    tasks = [{"ServiceID": "s", "Status": one} for one in (rejected, {"State": other})]
+    services, tasks = json.loads(json.dumps([[service], tasks]))
+    assert bool(facts_of("shop", services, {"Volumes": []}, tasks).binds) == has_data
