@@ -136,8 +136,11 @@ def line_of(event: ObjectEvent | FillEvent | ScaleEvent | ServiceEvent) -> str:
             what = f"{shown_path(event.path)} ({format_size(event.size_bytes)})"
             return f"Copying {what} into volume {event.volume} on {event.node}: {event.percent}%"
         case ObjectEvent(paths=tuple(paths)):
-            verb = "Removing the cluster's copy of" if event.action == "remove" else "Sending"
-            return f"{verb} {name_some(map(shown_path, paths), 3)}"
+            shown = name_some(map(shown_path, paths), 3)
+            removal = (
+                f"Removing the cluster's copy of {shown} ({event.name})"  # one of its versions
+            )
+            return removal if event.action == "remove" else f"Sending {shown}"
         case ObjectEvent(action="keep"):
             return f"{event.kind.capitalize()} {event.name} is unchanged (id: {event.id})"
         case ObjectEvent():

@@ -98,7 +98,7 @@ def test_diff_names_the_edited_path_at_the_services_that_mount_it(stack: Stack) 
         assert stack("history", "shop")[1].split()[-1] == shown
     stack("rollback", "--detach", "shop")
     assert stack("history", "shop")[1].split()[-1] == "./data"
-    assert "Removing the cluster's copy of ./conf.d" in stack("rm", "shop")
+    assert "Removing the cluster's copy of ./conf.d (" in "".join(stack("rm", "shop"))
 
 
 def test_diff_shows_a_changed_mount_and_not_the_files_beside_it(stack: Stack) -> None:
@@ -197,3 +197,17 @@ def test_a_large_path_is_announced_and_one_beyond_the_limit_refused_at_its_line(
         assert "compose.yml:1: services.app.volumes[2]: ./app.db has more than a dep" in stack.err
         assert "-c ./app.db | stack volume load shop_file-app.db --plain --node NODE" in stack.err
     assert stack("secret", "ls", "-q") == stack("service", "ls", "-q") == []
+
+
+def test_a_deploy_token_is_told_how_a_large_path_gets_into_the_cluster(
+    stack: Stack, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write({"web": MOUNTS["web"]})
+    stack(*DEPLOY)
+    (token,) = stack("token", "create", "ci", "--stack", "shop", "--expires", "1d")
+    monkeypatch.setenv("STACK_TOKEN", token)
+    write(MOUNTS)
+    Path("data/PG_VERSION").touch()
+    stack(*DEPLOY, code=2)
+    assert "volumes[1]: ./data cannot be copied into volume shop_dir-data, as a deploy" in stack.err
+    assert len(stack("service", "ls", "-q")) == 1
