@@ -19,7 +19,7 @@ from cluster.model.volume import DUMP_FILE, PENDING_DUMP
 from stack.engine_api.extensions import ContainerExtensions, VolumeFill
 from stack.engine_api.project_files import TARGETS, Entry, pack
 from tests.integration.conftest import RealEngine
-from tests.integration.nodes import MARKS, Node, a_node, a_task, ended
+from tests.integration.nodes import MARKS, Node, S, a_node, a_task, ended, until
 
 pytestmark = MARKS
 
@@ -106,3 +106,23 @@ async def test_users_in_a_user_namespace_own_their_files(
             node.assign()
         engine.clear()
         engine.api("DELETE", "/volumes/filled")
+
+
+async def test_a_task_waits_for_the_compose_container_that_writes_to_its_path(
+    engine: RealEngine, tmp_path: Path
+) -> None:
+    (data := tmp_path / "shop/data").mkdir(parents=True)
+    for service in ("web", "backup"):
+        labels = {
+            "com.docker.compose.service": service,
+            "com.docker.compose.project.working_dir": str(data.parent),
+        }
+        body = {"Image": engine.image, "Labels": labels, "HostConfig": {"Binds": [f"{data}:/d"]}}
+        engine.api("POST", f"/containers/create?name=shop-{service}-1", body)
+        engine.api("POST", f"/containers/shop-{service}-1/start")
+    async with a_node(engine, tmp_path) as node:
+        node.assign(a_task(engine, mounts=(Mount(type="bind", source=str(data), target="/d"),)))
+        why = f"container shop-web-1 still writes to {data}: run `docker stop shop-web-1`"
+        await until(lambda: (status := node.status()) is not None and why in status.error)
+        engine.api("POST", "/containers/shop-web-1/kill")
+        await node.reaches(S.RUNNING)
