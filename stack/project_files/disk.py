@@ -6,6 +6,7 @@ what it leads to. Reading stops at the limits, so a huge directory takes no long
 
 from __future__ import annotations
 
+import functools
 import os
 import stat
 from collections.abc import Collection
@@ -16,6 +17,7 @@ from stack.compose.variables import is_utf8
 from stack.engine_api.host_paths import is_within
 from stack.engine_api.project_files import Entry
 from stack.project_files.content import Content, Kind, Limits
+from stack.project_files.names import relative_path
 
 _OF_DATABASES: Final = frozenset({"PG_VERSION", "ibdata1", "WiredTiger", "aria_log_control"})
 _DEEPEST: Final = 100
@@ -27,6 +29,7 @@ class ProjectDisk:
 
     def __init__(self, directory: str, compose_file: str) -> None:
         self._directory = directory
+        self._real = functools.cache(os.path.realpath)  # many files have the same directory
         beside = compose_file if os.path.isfile(compose_file) else directory
         # under a strict umask all files are private, which then says nothing about one of them
         self._has_private = os.path.exists(beside) and bool(os.stat(beside).st_mode & _OTHERS_READ)
@@ -43,12 +46,14 @@ class ProjectDisk:
 
     def read(self, path: str, without: Collection[str], limits: Limits) -> Content:
         """Read a path, except the paths `without` below it."""
-        top = os.path.relpath(path, self._directory)
+        top = relative_path(path, self._directory)
         above = takewhile(lambda name: name == "..", top.split("/"))  # then the project is larger
-        project = os.path.realpath(os.path.normpath(os.path.join(self._directory, *above)))
+        project = self._real(os.path.normpath(os.path.join(self._directory, *above)))
         if "\0" in path:
             return Content(problem="has a null character in its name")
-        if not is_within(real := os.path.realpath(path), project):
+        parent, name = os.path.split(path)
+        real = self._real(path) if os.path.islink(path) else os.path.join(self._real(parent), name)
+        if not is_within(real, project):
             return Content(problem=f"is a link to {real}, which is outside the project")
         if (kind := self.kind(path)) in {"missing", "special"}:
             return Content(problem="is a socket, device or pipe" if kind == "special" else "")

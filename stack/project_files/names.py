@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import posixpath
 import re
 from typing import Final
 
@@ -15,6 +16,12 @@ _LONGEST_SECRET: Final = 64
 _LONGEST_PATH: Final = 100
 _DIGITS: Final = 8
 _PLAIN: Final = re.compile(r"\w+(?:[.-]\w+)*", re.ASCII)
+
+
+def relative_path(path: str, directory: str) -> str:
+    """Return a normal path as seen from a directory; quickly if it lies below that."""
+    below = path.removeprefix(f"{directory}/")
+    return below if below and below != path else posixpath.relpath(path, directory)
 
 
 def volume_key(path: str, *, is_file: bool) -> str:
