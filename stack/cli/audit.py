@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from stack.console.command_context import parse_since, pass_client
+from stack.console.command_context import if_unsupported, parse_since, pass_client
 from stack.console.output.tables import Listing, list_options
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
@@ -47,12 +47,8 @@ def audit(client: EngineClient, *, stack: str, since: str, limit: int, listing: 
     Rejected requests of deploy tokens are included, at most one per minute. The table has the first
     changes of each record, --json up to 50. The newest 3000 records are kept.
     """
-    try:
+    with if_unsupported(NotFound(404, "the server does not support audit logs: connect to stackd")):
         found = client.audit(stack=stack, since=parse_since(since, client), limit=limit)
-    except NotFound as error:
-        if "page not found" not in str(error):
-            raise
-        raise NotFound(404, "the server does not support audit logs: connect to stackd") from None
     rows = found if listing.form == "json" else [_row(one) for one in found]
     for row in rows if listing.form == "table" else ():
         if row["Who"].startswith("user "):  # as in the history and on the dashboard

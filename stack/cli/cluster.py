@@ -277,12 +277,11 @@ def _join_command(client: EngineClient, role: str) -> str:
 def _manager_address(info: Json) -> str:
     swarm = info.get("Swarm") or {}
     managers = {one["NodeID"]: one["Addr"] for one in swarm.get("RemoteManagers") or []}
-    address = managers.get(swarm.get("NodeID", "")) or next(iter(managers.values()), "")
-    if not address and swarm.get("NodeAddr"):
-        address = _with_port(swarm["NodeAddr"])
-    if not address:
+    if address := managers.get(swarm.get("NodeID", "")) or next(iter(managers.values()), ""):
+        return str(address)
+    if not swarm.get("NodeAddr"):
         raise StackError("the node reports no address of a manager")
-    return str(address)
+    return _with_port(swarm["NodeAddr"])
 
 
 def _with_port(address: str) -> str:

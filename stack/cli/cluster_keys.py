@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
 
 import click
 
@@ -18,18 +17,19 @@ from stack.engine.payloads import node_name
 from stack.errors import StackError, UsageError
 
 _ROTATION_TIMEOUT_S = 120.0
+_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 
 
 @click.command("ca")
 @click.option("--rotate", is_flag=True, help="Replace the root CA and all node certificates.")
 @click.option(
     "--ca-cert",
-    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    type=_FILE,
     help="With --rotate: use this root certificate (PEM) instead of a generated one.",
 )
 @click.option(
     "--ca-key",
-    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    type=_FILE,
     help="Private key of --ca-cert (PEM, ECDSA, without passphrase).",
 )
 @click.option(
@@ -79,7 +79,7 @@ def _change(
     client: EngineClient, *, rotate: bool, cert: Path | None, key: Path | None, expiry: str | None
 ) -> None:
     found = client.cluster()
-    spec: dict[str, Any] = found["Spec"]
+    spec = found["Spec"]
     config = spec["CAConfig"] = {**(spec.get("CAConfig") or {})}
     if expiry:
         try:
@@ -115,7 +115,7 @@ def _timeout() -> StackError:
 @click.command("unlock")
 @click.option(
     "--key-file",
-    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    type=_FILE,
     help="File with the unlock key. Default: $STACK_UNLOCK_KEY, else a prompt.",
 )
 @pass_client
@@ -163,7 +163,7 @@ def lock(client: EngineClient, *, switch: str) -> None:
     With autolock, managers need an unlock key after a restart.
     """
     found = client.cluster()
-    spec: dict[str, Any] = found["Spec"]
+    spec = found["Spec"]
     spec["EncryptionConfig"] = {"AutoLockManagers": switch == "on"}
     client.update_cluster(found["Version"]["Index"], spec)
     if switch == "on":

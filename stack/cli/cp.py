@@ -127,6 +127,7 @@ def _local_target(target: Path, text: str, stat: PathStat, source: str) -> tuple
 
 def _extract(files: tarfile.TarFile, into: Path, name: str | None, *, keep_owner: bool) -> None:
     """Extract an archive whose members all begin with its root's name; nothing leaves `into`."""
+    files.extraction_filter = lambda member, _: member  # where Python has filters
     for member in files:
         root, _, rest = member.name.partition("/")
         first = root if name is None else name
@@ -139,16 +140,13 @@ def _extract(files: tarfile.TarFile, into: Path, name: str | None, *, keep_owner
         member.uname = member.gname = ""  # the container's names mean others here
         if not keep_owner:
             member.uid, member.gid = os.geteuid(), os.getegid()
-        _extract_member(files, member, into)
-
-
-def _extract_member(files: tarfile.TarFile, member: tarfile.TarInfo, into: Path) -> None:
-    for name in (member.name, member.linkname if member.islnk() else ""):
-        if not Path(os.path.realpath(into / name)).is_relative_to(os.path.realpath(into)):
-            raise StackError(f"the container's archive is refused: {name!r} leads out of {into}")
-    member.mode &= 0o755
-    files.extraction_filter = lambda member, _: member  # where Python has filters
-    files.extract(member, into, set_attrs=True)
+        for path in (member.name, member.linkname if member.islnk() else ""):
+            if not Path(os.path.realpath(into / path)).is_relative_to(os.path.realpath(into)):
+                raise StackError(
+                    f"the container's archive is refused: {path!r} leads out of {into}"
+                )
+        member.mode &= 0o755
+        files.extract(member, into, set_attrs=True)
 
 
 # -- to a container --------------------------------------------------------------------------

@@ -9,7 +9,7 @@ from itertools import zip_longest
 import click
 
 from stack.cli.stack_argument import stack_argument
-from stack.console.command_context import pass_client
+from stack.console.command_context import if_unsupported, pass_client
 from stack.console.output.deploy_output import Output, output_option
 from stack.console.output.tables import Listing, age, format_options
 from stack.console.terminal import say
@@ -30,6 +30,7 @@ from stack.engine_api.wording import name_some
 from stack.errors import NotFound, StackError
 from stack.translate.object_names import stack_label
 
+_NO_REVISIONS = "the server does not support stack revisions: connect to stackd"
 _COLUMNS = {
     "Revision": "REVISION",
     "Age": "AGE",
@@ -52,13 +53,11 @@ def history(client: EngineClient, stack: str, *, revision: int | None, listing: 
     before did not have, with the start of their digests. FILES are the mounted paths of the project
     that are new or edited. Contents of files, secrets and configs are not shown.
     """
-    try:
+    with if_unsupported(NotFound(404, _NO_REVISIONS)):
         if revision is not None:
             say(json.dumps(client.stack_revision(stack, revision), indent=2))
             return
         found = client.stack_history(stack)
-    except NotFound as error:
-        raise _no_stacks(error) from None
     if listing.form == "json":
         say(json.dumps(found, indent=2))
         return
@@ -129,10 +128,8 @@ def rollback(
     ):
         seen = list_ended(client, stack)
         request = {"Revision": revision, "Author": author(), "Lease": lease.token}
-        try:
+        with if_unsupported(NotFound(404, _NO_REVISIONS)):
             response = client.roll_back_stack(stack, request)
-        except NotFound as error:
-            raise _no_stacks(error) from None
         for warning in response["Warnings"]:
             output.show(WarningEvent(message=warning))
         if not waiting.is_detached:
@@ -163,12 +160,6 @@ def _converge(
     except StackError as error:
         add_way_back(error, client, stack, ())
         raise
-
-
-def _no_stacks(error: NotFound) -> NotFound:
-    if "page not found" not in str(error):
-        return error
-    return NotFound(404, "the server does not support stack revisions: connect to stackd")
 
 
 @click.command()

@@ -164,19 +164,14 @@ def _print(client: EngineClient, log: Iterable[list[LogLine]], shown: _Format) -
 
 
 def _find(client: EngineClient, name: str) -> _Source:
-    found: Json
-    try:
-        service = client.service(name)
-        place, found = f"services/{service['ID']}", service["Spec"].get("TaskTemplate") or {}
-    except NotFound:
-        try:
-            task = client.task(name)
-        except NotFound:
-            error = NotFound(404, f"service or task {name} not found")
-            add_full_names(error, client, name)
-            raise error from None
-        place, found = f"tasks/{task['ID']}", task.get("Spec") or {}
-    return _Source(place, _has_terminal(found))
+    with suppress(NotFound):
+        return _sources([client.service(name)])[0]
+    with suppress(NotFound):
+        task = client.task(name)
+        return _Source(f"tasks/{task['ID']}", _has_terminal(task.get("Spec") or {}))
+    error = NotFound(404, f"service or task {name} not found")
+    add_full_names(error, client, name)
+    raise error
 
 
 def _has_terminal(template: Json) -> bool:

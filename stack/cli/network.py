@@ -128,7 +128,7 @@ def inspect(
     published port. They restart from zero when a node recreates its links or rules. Nodes that do
     not respond within ten seconds are listed under Missing and in a warning.
     """
-    found = []
+    found: list[Json] = []
     for name in names:
         one = client.network(name, scope="swarm", verbose=True)
         if one is None:
@@ -138,9 +138,12 @@ def inspect(
         findings = [f for f in client.diagnose() if f["Check"] in _CHECKS]
         for shown in found:
             shown["Findings"] = findings
-    if counters:
-        for shown in found:
-            shown["Counters"] = _counters(client, shown)
+    for shown in found if counters else ():
+        shown["Counters"] = client.network_counters(shown["Id"])
+        print_warnings(
+            f"network {shown['Name']}: no counters from node {one['Node']}: {one['Reason']}"
+            for one in shown["Counters"]["Missing"]
+        )
     show_objects(found, form, may_lack=("Counters", "Findings", "Services", "Peers", "Encryption"))
 
 
@@ -152,12 +155,3 @@ def rm(client: EngineClient, names: tuple[str, ...]) -> None:
     for name in names:
         client.remove_network(name)
         say(name)
-
-
-def _counters(client: EngineClient, shown: Json) -> Json:
-    counted = client.network_counters(shown["Id"])
-    print_warnings(
-        f"network {shown['Name']}: no counters from node {one['Node']}: {one['Reason']}"
-        for one in counted["Missing"]
-    )
-    return counted

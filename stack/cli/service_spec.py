@@ -295,8 +295,7 @@ def update(  # noqa: PLR0913 - one for each option
         spec = _resolved(client, changed_spec(_by_name(client, spec), changes))
         return images.of_one(client, spec, is_new=image is not None)
 
-    change = None if is_rollback else new_spec
-    _apply(client, service, change, waiting)
+    _apply(client, service, None if is_rollback else new_spec, waiting)
 
 
 @click.command("rollback")
@@ -315,12 +314,19 @@ def _apply(
     waiting: _Waiting,
 ) -> None:
     """Update a service, or roll it back if there is no `new_spec`, and wait."""
+
+    def send(service: Service) -> list[str]:
+        service_id, version = service["ID"], service["Version"]["Index"]
+        if new_spec is None:
+            return client.update_service(service_id, version, service["Spec"], rollback="previous")
+        return client.update_service(service_id, version, *new_spec(service))
+
     found = find_service(client, name)
     seen = list_ended(client, "", [found["ID"]])
     try:
-        warnings = _send(client, found, new_spec)
+        warnings = send(found)
     except OutOfSequence:  # the service has changed in between
-        warnings = _send(client, client.service(name), new_spec)
+        warnings = send(client.service(name))
     print_warnings(warnings)
     say(name)
     if new_spec is None and not waiting.detach:
@@ -342,18 +348,6 @@ def _has_run(client: EngineClient, before: Service, error: NotConverged) -> bool
         return False
     now = client.services({"id": [before["ID"]]})
     return any(one.get("PreviousSpec") == before["Spec"] for one in now)
-
-
-def _send(
-    client: EngineClient,
-    found: Service,
-    new_spec: Callable[[Service], tuple[Json, str]] | None,
-) -> list[str]:
-    version = found["Version"]["Index"]
-    if new_spec is None:
-        return client.update_service(found["ID"], version, found["Spec"], rollback="previous")
-    spec, login = new_spec(found)
-    return client.update_service(found["ID"], version, spec, login)
 
 
 def _show_failures(event: AnyEvent) -> None:

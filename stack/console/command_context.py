@@ -5,7 +5,8 @@ from __future__ import annotations
 import functools
 import os
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -108,6 +109,17 @@ def _add_managers(error: StackError, ctx: click.Context) -> None:
         error.add_note(
             f"The managers are {', '.join(hosts)}: run the command there{example * has_stack}"
         )
+
+
+@contextmanager
+def if_unsupported(instead: StackError) -> Iterator[None]:
+    """Raise another error if the server does not have the route of a request."""
+    try:
+        yield
+    except NotFound as error:
+        if "page not found" not in str(error):
+            raise
+        raise instead from None
 
 
 def now_s() -> float:

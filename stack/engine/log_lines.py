@@ -33,8 +33,7 @@ def log_lines(
 
     Lines come in frames, but not those of a terminal. They have timestamps if these were requested.
     """
-    contents = _frames(chunks) if framed else _plain(chunks)
-    for arrived in contents:
+    for arrived in _frames(chunks) if framed else _plain(chunks):
         lines = []
         timestamp = ""
         for stream, content in arrived:

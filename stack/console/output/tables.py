@@ -31,10 +31,6 @@ def list_form(value: str) -> str:
     return value
 
 
-def _complete_form(_ctx: object, _param: object, incomplete: str) -> list[str]:
-    return [word for word in WORDS if word.startswith(incomplete)]
-
-
 _LONGEST_CELL = 1000
 """All cells of a column are as long as its longest."""
 
@@ -85,7 +81,7 @@ _FORMAT_OPTIONS = (
         "--format",
         "form",
         type=list_form,
-        shell_complete=_complete_form,
+        shell_complete=lambda _ctx, _param, typed: [one for one in WORDS if one.startswith(typed)],
         metavar="FORM",
         default="table",
         help="table; json: an array of objects; markdown; or a template as for Docker's client: "

@@ -49,8 +49,9 @@ def terminal_table(
     """
     widths, gap, shown_headings = _widths(headings, rows), _GAP, headings
     if columns is not None and sum(widths) + gap * (len(widths) - 1) > columns:
-        headings, rows = _without_empty_columns(headings, rows)
-        rows = [[_short_age(cell) for cell in row] for row in rows]
+        kept = [at for at in range(len(headings)) if not rows or any(row[at] for row in rows)]
+        headings = [headings[at] for at in kept]
+        rows = [[_short_age(row[at]) for at in kept] for row in rows]
         shown_headings = [_SHORT_HEADINGS.get(heading, heading) for heading in headings]
         gap = _NARROW_GAP
         available = columns - gap * (len(headings) - 1)
@@ -67,15 +68,6 @@ def terminal_table(
 
 def _widths(headings: Sequence[str], lines: Sequence[Sequence[str]]) -> list[int]:
     return [max(map(text_width, column)) for column in zip(headings, *lines, strict=True)]
-
-
-def _without_empty_columns(
-    headings: Sequence[str], lines: Sequence[Sequence[str]]
-) -> tuple[list[str], list[list[str]]]:
-    if not lines:
-        return [*headings], []
-    kept = [number for number, _ in enumerate(headings) if any(line[number] for line in lines)]
-    return [headings[number] for number in kept], [[line[one] for one in kept] for line in lines]
 
 
 def _short_age(text: str) -> str:

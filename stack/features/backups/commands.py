@@ -10,7 +10,7 @@ from urllib.parse import quote
 
 import click
 
-from stack.console.command_context import pass_client, print_warnings
+from stack.console.command_context import if_unsupported, pass_client, print_warnings
 from stack.console.confirmation import confirm, yes_option
 from stack.console.output.tables import Listing, list_options
 from stack.console.terminal import say
@@ -74,15 +74,10 @@ def run(client: EngineClient, names: tuple[str, ...]) -> None:
 
     The volumes need 'x-stack: {backups: N}'. 'stack backup offsite run' makes an off-site backup.
     """
+    too_old = "this cluster cannot start a backup run by hand: upgrade stackd on the managers"
     for name in dict.fromkeys(names):
-        try:
+        with if_unsupported(StackError(too_old)):
             job_id = client.start_volume_job(name, "backup")
-        except NotFound as error:
-            if "page not found" not in str(error):
-                raise
-            raise StackError(
-                "this cluster cannot start a backup run by hand: upgrade stackd on the managers"
-            ) from None
         follow_job(client, name, job_id)
 
 
@@ -171,14 +166,9 @@ def restore(  # noqa: PLR0913 - one for each option
 def _on_backup(client: EngineClient, method: str, name: str, rest: str, node: str = "") -> Json:
     """Send a request about one backup; `rest` begins with its ID."""
     path = f"/stackyard/volumes/{quote(name, safe='')}/backups/{quote(rest)}"
-    try:
+    too_old = "this cluster keeps no older backups: upgrade stackd on the managers"
+    with if_unsupported(StackError(too_old)):
         return dict(client.request(method, path, {"node": node or None}))
-    except NotFound as error:
-        if "page not found" not in str(error):
-            raise
-        raise StackError(
-            "this cluster keeps no older backups: upgrade stackd on the managers"
-        ) from None
 
 
 @backup.command("rm")

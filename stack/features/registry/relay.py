@@ -211,8 +211,7 @@ class _Handler(BaseHTTPRequestHandler):
 
     def _append(self, number: str) -> None:
         with self.server.upload(number).open("ab") as file:
-            for chunk in self._body():
-                file.write(chunk)
+            file.writelines(self._body())
 
     def _accept_upload(self, name: str, number: str, status: int) -> None:
         size = self.server.upload(number).stat().st_size

@@ -10,6 +10,7 @@ import time
 import tty
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import dataclass
 
 import click
 
@@ -61,24 +62,24 @@ def top(
     On a terminal the figures follow the cluster, and keys change the order. 100 % of CPU is one
     core, and memory is without inactive file cache, both as 'docker stats' shows them.
     """
-    view = _View(client, stack, by or ("task" if stack else "service"), sort)
-    usage = view.read()
+    view = _View(stack, by or ("task" if stack else "service"), sort)
+    usage = client.usage(view.stack)
     if once or listing.form != "table" or not is_capable(sys.stdout):
-        _print(usage, view, listing)
+        rows = view.rows(usage)
+        shown = rows if listing.form == "json" else [with_texts(row) for row in rows]
+        listing.show(shown, columns_of(view.by, rows))
+        print_warnings(_missing(usage))
     else:
-        _follow(usage, view)
+        _follow(client, usage, view)
 
 
+@dataclass
 class _View:
     """What is shown, and in which order."""
 
-    def __init__(self, client: EngineClient, stack: str, by: str, sort: str) -> None:
-        self._client = client
-        self.stack, self.by, self.sort = stack, by, sort
-
-    def read(self) -> Json:
-        """Request the newest figures."""
-        return self._client.usage(self.stack)
+    stack: str
+    by: str
+    sort: str
 
     def rows(self, usage: Json) -> list[Json]:
         """Return the rows in order."""
@@ -91,19 +92,11 @@ class _View:
         self.sort = _SORT_KEYS.get(key, self.sort)
 
 
-def _print(usage: Json, view: _View, listing: Listing) -> None:
-    rows = view.rows(usage)
-    columns = columns_of(view.by, rows)
-    shown = rows if listing.form == "json" else [with_texts(row) for row in rows]
-    listing.show(shown, columns)
-    print_warnings(_missing(usage))
-
-
 def _missing(usage: Json) -> list[str]:
     return [f"no usage of node {one['Hostname']}: {one['Reason']}" for one in usage["Missing"]]
 
 
-def _follow(usage: Json, view: _View) -> None:
+def _follow(client: EngineClient, usage: Json, view: _View) -> None:
     """Redraw until the user quits; what cannot be read for a while is shown as it was."""
     problem, read_s = "", time.monotonic()
     with _full_screen(), _single_keys() as has_keys:
@@ -116,7 +109,7 @@ def _follow(usage: Json, view: _View) -> None:
                 view.press(key)
                 continue
             try:
-                usage, problem = view.read(), ""
+                usage, problem = client.usage(view.stack), ""
             except (EngineUnreachable, Unavailable) as error:
                 problem = f"retrying: {error}"
             read_s = time.monotonic()
