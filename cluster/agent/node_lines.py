@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
+from dataclasses import dataclass
 from typing import Final
 
 from cluster.engine.exchange import Answer
@@ -47,21 +48,16 @@ CarryOut = Callable[
 """Carries out a step on a volume, with what the manager sends and a way to send it data."""
 
 
+@dataclass(eq=False, repr=False)
 class NodeLines:
     """The lines of this node; its orders come with messages of the session."""
 
-    def __init__(
-        self,
-        connect: Callable[[str], NodeChannel],
-        open_container: OpenContainer,
-        carry_out: CarryOut,
-        kinds: Mapping[str, type[NodeStep]],
-    ) -> None:
-        """Open lines with `connect`, and carry out their requests; steps are of `kinds`."""
-        self._connect = connect
-        self._open_container = open_container
-        self._carry_out = carry_out
-        self._kinds = kinds
+    connect: Callable[[str], NodeChannel]
+    open_container: OpenContainer
+    carry_out: CarryOut
+    kinds: Mapping[str, type[NodeStep]]  # of the steps that it accepts
+
+    def __post_init__(self) -> None:
         self._orders: asyncio.Queue[LineOrder] = asyncio.Queue()
         self._known: tuple[str, ...] = ()
         self._managers: frozenset[str] = frozenset()
@@ -93,7 +89,7 @@ class NodeLines:
     async def _hold(self, order: LineOrder) -> None:
         """Keep a line open until the manager ends it."""
         try:
-            async with self._connect(order.addr) as link, TaskGroup() as group:
+            async with self.connect(order.addr) as link, TaskGroup() as group:
                 async for request in link.stream(methods.OPEN_LINE, Empty()):
                     group.create_task(self._fetch(request, order.addr, link))
         except* ClusterError as errors:
@@ -108,7 +104,7 @@ class NodeLines:
             async with AsyncExitStack() as stack:
                 link = line
                 if order.is_bulk:
-                    link = await stack.enter_async_context(self._connect(addr))
+                    link = await stack.enter_async_context(self.connect(addr))
                 exchange = await stack.enter_async_context(link.duplex(methods.NODE_REQUEST))
                 await exchange.send(ResponsePart(id=order.id))
                 first = await exchange.receive()
@@ -138,9 +134,9 @@ class NodeLines:
     ) -> None:
         try:
             if request.step:
-                await self._step(decode_step(request.step, self._kinds), sent, exchange)
+                await self._step(decode_step(request.step, self.kinds), sent, exchange)
             elif request.request is not None:
-                async with self._open_container(request.request, sent) as answer:
+                async with self.open_container(request.request, sent) as answer:
                     head = ResponsePart(
                         status=answer.status, reason=answer.reason, headers=answer.headers
                     )
@@ -163,7 +159,7 @@ class NodeLines:
 
         async def carry_out() -> None:
             try:
-                await self._carry_out(step, sent, result.put)
+                await self.carry_out(step, sent, result.put)
             except ClusterError as error:
                 result.end(error)
             result.end()

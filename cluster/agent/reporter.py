@@ -29,24 +29,19 @@ class Reporter:
     """The newest status of each task, and which of them the manager has not accepted."""
 
     def __init__(self) -> None:
-        self._newest: dict[TaskId, TaskStatus] = {}
+        self.newest: dict[TaskId, TaskStatus] = {}  # others only read it
         self._unsent: dict[TaskId, None] = {}  # in the order in which they changed
         self._wake = asyncio.Event()
 
-    @property
-    def newest(self) -> dict[TaskId, TaskStatus]:
-        """The newest status of each task; read only."""
-        return self._newest
-
     def report(self, task_id: TaskId, status: TaskStatus) -> None:
         """Add a new status."""
-        self._newest[task_id] = status
+        self.newest[task_id] = status
         self._unsent[task_id] = None
         self._wake.set()
 
     def forget(self, task_id: TaskId) -> None:
         """Drop a task that left the node."""
-        self._newest.pop(task_id, None)
+        self.newest.pop(task_id, None)
         self._unsent.pop(task_id, None)
 
     async def run(self, send: Send) -> None:
@@ -55,7 +50,7 @@ class Reporter:
         Raises:
             ClusterError: from `send`; the statuses are reported again in the next session.
         """
-        self._unsent = dict.fromkeys(self._newest)
+        self._unsent = dict.fromkeys(self.newest)
         await self._send_all(send)
         while True:
             while not self._unsent:
@@ -63,7 +58,7 @@ class Reporter:
                 await self._wake.wait()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(PASSING_S):
-                    while all(_is_passing(self._newest[task_id]) for task_id in self._unsent):
+                    while all(_is_passing(self.newest[task_id]) for task_id in self._unsent):
                         self._wake.clear()
                         await self._wake.wait()
             await self._send_all(send)
@@ -73,10 +68,10 @@ class Reporter:
             await self._send_some(send)
 
     async def _send_some(self, send: Send) -> None:
-        batch = {task_id: self._newest[task_id] for task_id in list(self._unsent)[:BATCH]}
+        batch = {task_id: self.newest[task_id] for task_id in list(self._unsent)[:BATCH]}
         await send(tuple(TaskStatusUpdate(task_id=t, status=s) for t, s in batch.items()))
         for task_id, status in batch.items():
-            if self._newest.get(task_id) is status:
+            if self.newest.get(task_id) is status:
                 self._unsent.pop(task_id, None)
 
 

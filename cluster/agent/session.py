@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import AsyncIterator, Callable, Sequence
+from dataclasses import KW_ONLY, dataclass
 from typing import NoReturn, Protocol, TypeVar
 
 import msgspec
@@ -109,57 +110,30 @@ class DescribedNode(Protocol):
         ...
 
 
+@dataclass(eq=False, repr=False)
 class Session:
-    """The node's session with the managers."""
+    """The node's session with the managers; `run` opens it."""
 
-    def __init__(  # noqa: PLR0913 - the parts of the agent
-        self,
-        worker: Worker,
-        connect: Connect,
-        node: DescribedNode,
-        clock: Clock,
-        rng: random.Random,
-        *,
-        seeds: Sequence[str],
-        addr: str,
-        manager_addr: str,
-        on_message: Callable[[SessionMessage], None],
-        generation: int = 0,
-        beat_without_rpc: Callable[[str], int | None] = lambda _: None,
-        times: SessionTimes = USUAL_TIMES,
-    ) -> None:
-        """Create a session; `run` opens it.
+    worker: Worker  # receives the assignments and provides the statuses
+    connect: Connect
+    node: DescribedNode
+    clock: Clock
+    rng: random.Random  # varies the pauses, so that many nodes do not connect at once
+    _: KW_ONLY
+    seeds: Sequence[str]  # managers (host:port) to try until others are known
+    addr: str  # this node's IP address for the traffic of networks
+    manager_addr: str  # host:port of this node while it is a manager
+    on_message: Callable[[SessionMessage], None]  # gets every message about node and managers
+    generation: int = 0  # the newest generation of the cluster that this node knows
+    beat_without_rpc: Callable[[str], int | None] = lambda _: None
+    """Sends a heartbeat of a session (its ID) to the manager in this process, and returns the
+    nanoseconds until the next, None if the session is with another one."""
+    times: SessionTimes = USUAL_TIMES
 
-        Args:
-            worker: receives the assignments and provides the statuses.
-            connect: opens a connection to a manager.
-            node: describes itself.
-            clock: measures how long a session lasted.
-            rng: varies the pauses, so that many nodes do not connect at once.
-            seeds: managers (host:port) to try until others are known.
-            addr: this node's IP address for the traffic of networks.
-            manager_addr: host:port of this node while it is a manager.
-            on_message: called with every message about the node and the managers.
-            generation: the newest generation of the cluster that this node knows.
-            beat_without_rpc: sends a heartbeat of a session (its ID) to the manager in this process
-                and returns the nanoseconds until the next, None if the session is with another one.
-            times: its time limits.
-        """
-        self.generation = generation
+    def __post_init__(self) -> None:
         self.note = ""  # shown to users with the node; `wait_unreachable` returns if it changes
         self.is_bound: Callable[[], bool] = lambda: False  # to its generation, as a manager of it
         self._is_outdated = False  # the known managers are of an older generation
-        self._worker = worker
-        self._connect = connect
-        self._node = node
-        self._clock = clock
-        self._rng = rng
-        self._seeds = tuple(seeds)
-        self._addr = addr
-        self._manager_addr = manager_addr
-        self._on_message = on_message
-        self._beat_without_rpc = beat_without_rpc
-        self._times = times
         self._next_addr = ""
         self._addr_now = ""
         self._reported_leader = ""  # the address to which a manager redirected last
@@ -173,7 +147,7 @@ class Session:
         self._outage_s: float | None = None  # since when the engine does not respond
         self._reported_outage = ""  # the reason that the managers know
         self._error: ClusterError | None = None  # why there is no session
-        self._closed_s = clock.monotonic_s()  # since when
+        self._closed_s = self.clock.monotonic_s()  # since when
 
     @property
     def is_open(self) -> bool:
@@ -183,8 +157,8 @@ class Session:
     @property
     def problem(self) -> str:
         """Why there has been no session for a while, as a predicate of the node; "" otherwise."""
-        closed_s = self._clock.monotonic_s() - self._closed_s
-        if self.is_open or self._error is None or closed_s < self._times.shown_after_s:
+        closed_s = self.clock.monotonic_s() - self._closed_s
+        if self.is_open or self._error is None or closed_s < self.times.shown_after_s:
             return ""
         text, reason = (
             f"has had no connection to the managers for {closed_s:.0f} s",
@@ -208,9 +182,9 @@ class Session:
         failures = 0
         while not self._is_leaving:
             addr = self._addr_now = self._choose_addr()
-            began_s = self._clock.monotonic_s()
+            began_s = self.clock.monotonic_s()
             error = await self._run_session(addr)
-            if self._clock.monotonic_s() - began_s >= self._times.stable_after_s:
+            if self.clock.monotonic_s() - began_s >= self.times.stable_after_s:
                 failures = 0
             failures += 1
             self._log_failure(addr, error)
@@ -224,9 +198,9 @@ class Session:
                     continue
             elif not isinstance(error, DescriptionChanged):
                 self._next_addr = self._after(addr)
-            limit_s = self._times.pause_limit_s(error, self._response_timeout_s())
-            grown_s = self._times.min_pause_s * float(1 << min(failures - 1, 16))
-            await asyncio.sleep(min(limit_s, grown_s) * self._rng.uniform(0.5, 1.0))
+            limit_s = self.times.pause_limit_s(error, self._response_timeout_s())
+            grown_s = self.times.min_pause_s * float(1 << min(failures - 1, 16))
+            await asyncio.sleep(min(limit_s, grown_s) * self.rng.uniform(0.5, 1.0))
 
     async def call(
         self, method: Method[Request, Response], request: Request, *, timeout_s: float
@@ -259,7 +233,7 @@ class Session:
         request = GoodbyeRequest(session_id=session_id, is_leaving=is_leaving)
         try:
             async with self._leaving:
-                await link.call(methods.GOODBYE, request, timeout_s=self._times.goodbye_timeout_s)
+                await link.call(methods.GOODBYE, request, timeout_s=self.times.goodbye_timeout_s)
         except ClusterError as error:
             raise Unavailable(f"the manager did not accept the goodbye: {error}") from error
 
@@ -272,7 +246,7 @@ class Session:
         if self._opened is None:
             return
         link, session_id = self._opened
-        timeout_s = self._times.goodbye_timeout_s
+        timeout_s = self.times.goodbye_timeout_s
         try:
             async with self._leaving:
                 try:
@@ -293,15 +267,15 @@ class Session:
             What the next attempt depends on: the outage, or the manager's error.
         """
         reason = str(outage)
-        lasted_s = self._clock.monotonic_s() - (self._outage_s or 0.0)
-        is_restarting = lasted_s < self._times.outage_after_s
+        lasted_s = self.clock.monotonic_s() - (self._outage_s or 0.0)
+        is_restarting = lasted_s < self.times.outage_after_s
         if is_restarting or not addr or reason == self._reported_outage:
             return outage
         try:
-            async with self._connect(addr) as link:
+            async with self.connect(addr) as link:
                 request = OutageRequest(reason=reason)
                 await link.call(
-                    methods.REPORT_OUTAGE, request, timeout_s=self._times.outage_timeout_s
+                    methods.REPORT_OUTAGE, request, timeout_s=self.times.outage_timeout_s
                 )
         except Unimplemented:  # an older manager notices missing heartbeats
             pass
@@ -320,7 +294,7 @@ class Session:
             self._failures.clear()
         count = self._failures.get((addr, str(error)), 0)
         self._failures[addr, str(error)] = count + 1
-        if count % self._times.logged_failures == 0:
+        if count % self.times.logged_failures == 0:
             log.warning("no session", manager=addr, error=str(error), before=count)
 
     def _choose_addr(self) -> str:
@@ -328,8 +302,8 @@ class Session:
         return self._next_addr or (known[0] if known else "")
 
     def _known_addrs(self) -> list[str]:
-        learned = (manager.addr for manager in self._worker.managers)
-        return list(dict.fromkeys((*learned, *self._seeds)))
+        learned = (manager.addr for manager in self.worker.managers)
+        return list(dict.fromkeys((*learned, *self.seeds)))
 
     def _after(self, addr: str) -> str:
         known = self._known_addrs()
@@ -355,8 +329,8 @@ class Session:
         timeouts = 0
         if addr == self._reported_leader or self._known_addrs() == [addr]:
             timeouts = self._timeouts.get(addr, 0)
-        grown_s = self._times.first_response_s * float(1 << min(timeouts, 16))
-        return max(min(self._times.max_first_response_s, grown_s), self._response_timeout_s())
+        grown_s = self.times.first_response_s * float(1 << min(timeouts, 16))
+        return max(min(self.times.max_first_response_s, grown_s), self._response_timeout_s())
 
     async def _run_session(self, addr: str) -> ClusterError:
         """Run one session until it ends, and return the reason."""
@@ -366,7 +340,7 @@ class Session:
         causes: list[ClusterError] = []
         try:
             description = await self._describe()
-            async with self._connect(addr) as link:
+            async with self.connect(addr) as link:
                 if not had_opened:  # distinguish a busy manager from an unreachable one
                     await link.reach()
                 try:
@@ -379,17 +353,17 @@ class Session:
         finally:
             if self._opened is not None:
                 self._opened, self._error = None, None
-                self._closed_s = self._clock.monotonic_s()
+                self._closed_s = self.clock.monotonic_s()
         return causes[0]
 
     async def _open(self, link: NodeChannel, description: NodeDescription) -> None:
         note = self.note
         request = SessionRequest(
             description=description,
-            addr=self._addr,
-            manager_addr=self._manager_addr,
+            addr=self.addr,
+            manager_addr=self.manager_addr,
             note=note,
-            running=await self._worker.running_tasks(self._times.engine_timeout_s),
+            running=await self.worker.running_tasks(self.times.engine_timeout_s),
         )
         messages = link.stream(methods.SESSION, request)
         timeout_s = self._first_response_timeout_s(self._addr_now)
@@ -408,7 +382,7 @@ class Session:
         self._timeouts.clear()
         log.info("session opened", session=first.session_id)
         # Large messages have a connection of their own, so that they do not delay heartbeats.
-        async with self._connect(self._addr_now) as bulk_link, TaskGroup() as group:
+        async with self.connect(self._addr_now) as bulk_link, TaskGroup() as group:
             group.create_task(self._follow(messages))
             group.create_task(self._beat(link, first))
             group.create_task(self._follow_assignments(bulk_link, first.session_id))
@@ -439,7 +413,7 @@ class Session:
         if generation >= self.generation:
             self.generation, self._is_outdated = generation, False
             return
-        named = [manager.addr for manager in self._worker.managers]
+        named = [manager.addr for manager in self.worker.managers]
         if self._is_outdated or self._addr_now not in named:
             raise Unavailable(
                 "this manager belongs to an older generation of the cluster: upgrade stackd there, "
@@ -448,8 +422,8 @@ class Session:
 
     def _handle_message(self, message: SessionMessage) -> None:
         self._check_generation(message)
-        self._worker.update_managers(message.managers)
-        self._on_message(message)
+        self.worker.update_managers(message.managers)
+        self.on_message(message)
 
     async def _follow(self, messages: AsyncIterator[SessionMessage]) -> NoReturn:
         async for message in messages:
@@ -460,10 +434,10 @@ class Session:
         request, turns = HeartbeatRequest(session_id=first.session_id), HeartbeatTurns()
 
         async def beat() -> int:
-            period_ns = self._beat_without_rpc(first.session_id)
+            period_ns = self.beat_without_rpc(first.session_id)
             if period_ns is not None:
                 return period_ns
-            timeout_s = max(self._times.heartbeat_timeout_s, self._response_timeout_s())
+            timeout_s = max(self.times.heartbeat_timeout_s, self._response_timeout_s())
             if first.heartbeat_key and turns.may_skip_call():
                 period_ns = await link.beat(first.heartbeat_key, timeout_s=timeout_s)
                 if period_ns is not None:
@@ -485,15 +459,15 @@ class Session:
             try:
                 async for message in link.stream(methods.ASSIGNMENTS, request):
                     expected = expect_sequence(expected, message)
-                    self._worker.apply(message)
+                    self.worker.apply(message)
             except OutOfSequence:
                 log.warning("missed an assignment, requesting the complete set", expected=expected)
-                await asyncio.sleep(self._times.min_pause_s)
+                await asyncio.sleep(self.times.min_pause_s)
                 continue
             raise SessionEnded
 
     async def _send_logs(self, link: NodeChannel) -> NoReturn:
-        publisher = LogPublisher(self._worker.task, self._worker.log, link)
+        publisher = LogPublisher(self.worker.task, self.worker.log, link)
         async with TaskGroup() as group:
             async for order in link.stream(methods.LOGS, Empty()):
                 publisher.handle(order, group)
@@ -502,13 +476,13 @@ class Session:
     async def _report(self, link: NodeChannel, session_id: str) -> None:
         async def send(updates: tuple[TaskStatusUpdate, ...]) -> None:
             request = UpdateTaskStatusRequest(
-                session_id=session_id, updates=updates, sent_at=self._clock.now()
+                session_id=session_id, updates=updates, sent_at=self.clock.now()
             )
             await link.call(
-                methods.UPDATE_TASK_STATUS, request, timeout_s=self._times.status_timeout_s
+                methods.UPDATE_TASK_STATUS, request, timeout_s=self.times.status_timeout_s
             )
 
-        await self._worker.reporter.run(send)
+        await self.worker.reporter.run(send)
 
     async def _acknowledge_views(self, link: NodeChannel, session_id: str) -> None:
         async def send(revision: int, failed: tuple[NetworkId, ...]) -> None:
@@ -516,35 +490,35 @@ class Session:
                 session_id=session_id, revision=revision, failed=failed
             )
             await link.call(
-                methods.ACKNOWLEDGE_VIEW, request, timeout_s=self._times.status_timeout_s
+                methods.ACKNOWLEDGE_VIEW, request, timeout_s=self.times.status_timeout_s
             )
 
-        await self._worker.acknowledge_views(send)
+        await self.worker.acknowledge_views(send)
 
     async def _watch_description(self, reported: NodeDescription, note: str) -> NoReturn:
         while True:
-            await wait_at_most(self._times.describe_every_s, self._node.wait_unreachable())
+            await wait_at_most(self.times.describe_every_s, self.node.wait_unreachable())
             if (await self._describe_with_retries(), self.note) != (reported, note):
                 raise DescriptionChanged("the node's description changed")
-            await asyncio.sleep(self._times.engine_retry_s)
+            await asyncio.sleep(self.times.engine_retry_s)
 
     async def _describe_with_retries(self) -> NodeDescription:
         """Describe the node, and retry while its engine may be restarting."""
-        deadline_s = self._clock.monotonic_s() + self._times.engine_timeout_s
+        deadline_s = self.clock.monotonic_s() + self.times.engine_timeout_s
         while True:
             try:
                 return await self._describe()
             except EngineOutage:
-                if self._clock.monotonic_s() >= deadline_s:
+                if self.clock.monotonic_s() >= deadline_s:
                     raise
-                await asyncio.sleep(self._times.engine_retry_s)
+                await asyncio.sleep(self.times.engine_retry_s)
 
     async def _describe(self) -> NodeDescription:
         try:
-            description = await self._node.describe()
+            description = await self.node.describe()
         except ClusterError as error:
             if self._outage_s is None:
-                self._outage_s = self._clock.monotonic_s()
+                self._outage_s = self.clock.monotonic_s()
             raise EngineOutage(str(error)) from error
         self._outage_s = None
         return description

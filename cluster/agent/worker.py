@@ -77,24 +77,14 @@ class Worker:
         self._is_dropping = False  # then assignments are ignored
         self._group: TaskGroup | None = None
         saved = local_state.load()
-        self._tasks = {task.id: task for task in saved.tasks}
+        self.tasks = {task.id: task for task in saved.tasks}  # as assigned; others only read
         self._restored = {update.task_id: update.status for update in saved.statuses}
         self._restored_leaving = saved.leaving
-        self._managers = saved.managers
-
-    @property
-    def managers(self) -> Sequence[ManagerAddress]:
-        """The managers of the cluster, as last reported."""
-        return self._managers
-
-    @property
-    def tasks(self) -> dict[TaskId, Task]:
-        """The assigned tasks; read only."""
-        return self._tasks
+        self.managers = saved.managers  # of the cluster, as last reported
 
     def task(self, task_id: TaskId) -> Task | None:
         """Return the assigned task of that ID, or None."""
-        return self._tasks.get(task_id)
+        return self.tasks.get(task_id)
 
     async def running_tasks(self, timeout_s: float) -> frozenset[TaskId]:
         """Return the tasks that are at work; as last known, if the engine takes longer to say."""
@@ -119,7 +109,7 @@ class Worker:
             for task in self._restored_leaving:
                 self._start(task, None)
                 self._dismiss(task.id)
-            for task in self._tasks.values():
+            for task in self.tasks.values():
                 self._start(task, self._restored.get(task.id))
             self._restored, self._restored_leaving = {}, ()
 
@@ -129,8 +119,8 @@ class Worker:
             return
         self._files.apply(message)
         self._networks.apply(message)
-        difference = apply(self._tasks, message)
-        self._tasks = dict(difference.tasks)
+        difference = apply(self.tasks, message)
+        self.tasks = dict(difference.tasks)
         for task_id in difference.removed:
             self._dismiss(task_id)
         for task in difference.updated:
@@ -157,8 +147,8 @@ class Worker:
 
     def update_managers(self, managers: Sequence[ManagerAddress]) -> None:
         """Save the addresses of the managers."""
-        if managers and tuple(managers) != self._managers:
-            self._managers = tuple(managers)
+        if managers and tuple(managers) != self.managers:
+            self.managers = tuple(managers)
             self._changed()
 
     async def drop_all(self, timeout_s: float) -> None:
@@ -171,8 +161,8 @@ class Worker:
         self._networks.shorten_drains()
         for task_id in list(self._runners):
             self._dismiss(task_id)
-        self._tasks = {}
-        self._managers = ()
+        self.tasks = {}
+        self.managers = ()
         self._files.forget()
         self._changed()
         self._update_idle()
@@ -252,16 +242,16 @@ class Worker:
 
     def _current_state(self) -> SavedState:
         return SavedState(
-            tasks=tuple(self._tasks.values()),
+            tasks=tuple(self.tasks.values()),
             statuses=tuple(
                 TaskStatusUpdate(task_id=task_id, status=status)
                 for task_id, status in self.reporter.newest.items()
             ),
-            managers=tuple(self._managers),
+            managers=tuple(self.managers),
             leaving=tuple(
                 replace(runner.task, status=runner.status)
                 for task_id, runner in self._leaving.items()
-                if task_id not in self._tasks and not self._is_dropping
+                if task_id not in self.tasks and not self._is_dropping
             ),
         )
 

@@ -36,6 +36,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, Callable, Iterable, Sequence
+from dataclasses import KW_ONLY, dataclass, field
 from random import Random
 from typing import Any, Final
 
@@ -118,6 +119,7 @@ _PEERS_A_SECOND: Final = 50
 messages. Each is also acknowledged, and costs the manager about as much as five heartbeats."""
 
 
+@dataclass(eq=False, repr=False)
 class Dispatcher:
     """The RPC handlers, and the duty that lets them respond while this manager leads.
 
@@ -125,36 +127,17 @@ class Dispatcher:
     it is not the caller's, or has ended.
     """
 
-    def __init__(
-        self,
-        store: ClusterStore,
-        *,
-        clock: Clock,
-        rng: Random,
-        new_id: NewId,
-        lagging: Callable[[], Sequence[ManagerLag]] = tuple,
-        is_shut_out: Callable[[NodeId], bool] = lambda _: False,
-        responds: restarts.HostResponds = restarts.never_responds,
-    ) -> None:
-        """Work on `store`.
-
-        Args:
-            store: the cluster's.
-            clock: the time.
-            rng: varies the heartbeat period.
-            new_id: names sessions and queries.
-            lagging: returns the managers that lag behind the leader.
-            is_shut_out: whether a node may be silent by this manager's fault; it is not down then.
-            responds: asks the host of a node whose stackd may be restarting.
-        """
-        self._store = store
-        self._clock = clock
-        self._rng = rng
-        self._new_id = new_id
-        self.lagging = lagging
-        self._is_shut_out = is_shut_out
-        self._responds = responds
-        self._term: _Term | None = None
+    store: ClusterStore
+    _: KW_ONLY
+    clock: Clock
+    rng: Random  # varies the heartbeat period
+    new_id: NewId  # names sessions and queries
+    lagging: Callable[[], Sequence[ManagerLag]] = tuple  # the managers that lag behind the leader
+    is_shut_out: Callable[[NodeId], bool] = lambda _: False
+    """Whether a node may be silent by this manager's fault; it is not down then."""
+    responds: restarts.HostResponds = restarts.never_responds
+    """Asks the host of a node whose stackd may be restarting."""
+    _term: _Term | None = field(default=None, init=False)
 
     def serve_on(self, server: RpcServer) -> None:
         """Add the handlers to a server that is not started yet."""
@@ -180,16 +163,16 @@ class Dispatcher:
             BaseExceptionGroup: of `NotLeader` when this manager is no longer leader, of another
                 error on a bug.
         """
-        async with self._store.subscribe() as feed:
+        async with self.store.subscribe() as feed:
             term = _Term(
-                self._store, feed.start, self._clock, self._rng.random, self._new_id, self._responds
+                self.store, feed.start, self.clock, self.rng.random, self.new_id, self.responds
             )
             try:
                 await term.begin()
                 self._term = term
                 async with TaskGroup() as group:
                     group.create_task(term.follow(feed))
-                    group.create_task(term.mark_late_nodes(self._is_shut_out))
+                    group.create_task(term.mark_late_nodes(self.is_shut_out))
                     group.create_task(term.update_peers())
                     group.create_task(term.restarts.run())
                     group.create_task(term.statuses.run())
@@ -216,7 +199,7 @@ class Dispatcher:
                 session.node_changed.clear()
                 session.check()
                 orders = term.queries.orders_of(caller.node_id)
-                message = session_message(self._store.view(), session, orders)
+                message = session_message(self.store.view(), session, orders)
                 if has_changed(sent, message):
                     sent = message
                     yield message
@@ -237,7 +220,7 @@ class Dispatcher:
                 session.tasks_changed.clear()
                 session.check()
                 view, revision = term.views.view_of(caller.node_id), term.views.state.revision
-                message = stream.next_message(self._store.view(), view, session.drained, revision)
+                message = stream.next_message(self.store.view(), view, session.drained, revision)
                 session.drained = stream.drained
                 session.note_sent(revision, stream.view_revision)
                 term.update_drained()
@@ -278,7 +261,7 @@ class Dispatcher:
         """
         term = self._leading()
         term.session_of(caller.node_id, request.session_id)
-        state = self._store.view()
+        state = self.store.view()
         for update in request.updates:
             task = state.task(update.task_id)
             if task is not None and task.node_id != caller.node_id:
@@ -286,7 +269,7 @@ class Dispatcher:
                     f"cannot update a task not assigned this node: task {task.id},"
                     f" node {caller.node_id}"
                 )
-        ahead_ns = request.sent_at - self._clock.now() if request.sent_at else 0
+        ahead_ns = request.sent_at - self.clock.now() if request.sent_at else 0
         await term.statuses.write(in_leaders_time(request.updates, ahead_ns))
         return Empty()
 
@@ -354,7 +337,7 @@ class Dispatcher:
         term = self._leading()
         if not term.has_session(request.node_id):
             raise Unavailable("the node has no connection to the managers at the moment: try again")
-        order = LineOrder(id=self._new_id(), addr=request.addr)
+        order = LineOrder(id=self.new_id(), addr=request.addr)
         await term.queries.run({request.node_id: order}, Empty, timeout_s=LINE_TIMEOUT_S)
         return Empty()
 

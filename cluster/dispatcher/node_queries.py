@@ -94,12 +94,9 @@ class NodeQueries:
         return tuple(q.orders[node_id] for q in self._running if node_id in q.orders)
 
 
-class _Query(Generic[T]):
-    def __init__(
-        self, orders: dict[NodeId, Order], response_type: type[T], sent_at: Timestamp
-    ) -> None:
-        self.orders = orders  # of the nodes that have not responded
-        self.response_type = response_type
-        self.sent_at = sent_at
-        self.responses: dict[NodeId, Response[T]] = {}
-        self.completed = asyncio.Event()
+class _Query(msgspec.Struct, Generic[T], eq=False):
+    orders: dict[NodeId, Order]  # of the nodes that have not responded
+    response_type: type[T]
+    sent_at: Timestamp
+    responses: dict[NodeId, Response[T]] = {}
+    completed: asyncio.Event = msgspec.field(default_factory=asyncio.Event)

@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+from dataclasses import KW_ONLY, dataclass
 from typing import Final, Generic, TypeVar
 
 from cluster.ca.credentials import Issued
@@ -27,42 +28,24 @@ MAX_DESCRIPTION_BYTES: Final = 4 * 1024 * 1024
 """Limit for what a node reports about itself: managers store it and send it to other nodes."""
 
 
+@dataclass(frozen=True, eq=False)
 class Method(Generic[Request, Response]):
     """One method, for callers with one of the `roles`."""
 
-    def __init__(
-        self,
-        name: str,
-        request: type[Request],
-        response: type[Response],
-        *,
-        roles: frozenset[Role] = MANAGERS,
-        is_streaming: bool = False,
-        is_duplex: bool = False,
-        is_stored: bool = False,
-        max_request_bytes: int = MAX_MESSAGE_BYTES,
-    ) -> None:
-        """Describe a method.
+    name: str  # ``Service/Method``
+    request: type[Request]
+    response: type[Response]  # or of each message of a stream
+    _: KW_ONLY
+    roles: frozenset[Role] = MANAGERS
+    is_streaming: bool = False  # the response is a stream
+    is_duplex: bool = False  # the request is a stream as well
+    is_stored: bool = False  # managers write what a node reports into the replicated state
+    max_request_bytes: int = MAX_MESSAGE_BYTES  # encoded
 
-        Args:
-            name: ``Service/Method``.
-            request: type of the one request.
-            response: type of the response, or of each message of a stream.
-            roles: who may call it, by default only managers.
-            is_streaming: whether the response is a stream.
-            is_duplex: whether the request is a stream as well.
-            is_stored: whether managers write what a node reports into the replicated state.
-            max_request_bytes: limit for the encoded request.
-        """
-        self.name = name
-        self.path = f"/stackyard.{name}"
-        self.request = request
-        self.response = response
-        self.roles = roles
-        self.is_streaming = is_streaming
-        self.is_duplex = is_duplex
-        self.is_stored = is_stored
-        self.max_request_bytes = max_request_bytes
+    @property
+    def path(self) -> str:
+        """The name on the wire."""
+        return f"/stackyard.{self.name}"
 
     @property
     def service(self) -> str:

@@ -8,9 +8,9 @@ from cluster.features.usage.leader import UsageQueries
 
 @cache
 def doctor_of(dispatcher) -> Doctor:
-    return Doctor(dispatcher._store, dispatcher, dispatcher._clock, dispatcher._new_id)
+    return Doctor(dispatcher.store, dispatcher, dispatcher.clock, dispatcher.new_id)
 
 
 @cache
 def usage_of(dispatcher) -> UsageQueries:
-    return UsageQueries(dispatcher._store, dispatcher, dispatcher._clock, dispatcher._new_id)
+    return UsageQueries(dispatcher.store, dispatcher, dispatcher.clock, dispatcher.new_id)

@@ -32,7 +32,7 @@ class DiagnosedNode(Peer):
                     self.orders.put_nowait(message.diagnosis)
 
     async def respond(self, order: DiagnosisOrder, **changes: str) -> None:
-        now = self.dispatcher._clock.now()
+        now = self.dispatcher.clock.now()
         names = {"session_id": self.session_id, "order_id": order.id} | changes
         found = NodeDiagnosis(asked_at=now, answered_at=now, error="stack-netd does not run")
         await self.dispatcher.report_diagnosis(
