@@ -66,10 +66,10 @@ class TaskRunner:
             wait_drained: waits until no node opens connections to a task that must stop.
             check_start: raises `Unavailable` while a task's container must not start.
         """
-        self._task = task
-        self._status = task.status
+        self.task = task  # as last assigned
+        self.status = task.status  # the newest observed
         if status is not None and status.state >= task.status.state:
-            self._status = status
+            self.status = status
         self._on_status = on_status
         self._clock = clock
         self._wait_drained = wait_drained
@@ -83,42 +83,32 @@ class TaskRunner:
         self._hooks = TaskHooks(self._controller)
 
     @property
-    def task(self) -> Task:
-        """The task as last assigned."""
-        return self._task
-
-    @property
-    def status(self) -> TaskStatus:
-        """The newest observed status."""
-        return self._status
-
-    @property
     def is_at_work(self) -> bool:
         """Whether its container runs and is to go on, or has done the work of a job."""
         container = self._controller.container
-        if container is None or not self._task.is_wanted or self._status.is_unhealthy:
+        if container is None or not self.task.is_wanted or self.status.is_unhealthy:
             return False
-        if self._task.is_of_job and container.exit_code == 0:
+        if self.task.is_of_job and container.exit_code == 0:
             return container.phase == "ended"
-        return container.phase == "running" and not self._status.state.is_terminal
+        return container.phase == "running" and not self.status.state.is_terminal
 
     @property
     def is_ending(self) -> bool:
         """Whether its container is to end, and still runs or may."""
         container = self._controller.container
-        if self.ended.is_set() or (self._task.is_wanted and not self._status.state.is_terminal):
+        if self.ended.is_set() or (self.task.is_wanted and not self.status.state.is_terminal):
             return False
         if container is None:  # not examined yet, as after a restart of this process
-            return TaskState.STARTING <= self._status.state <= TaskState.RUNNING
+            return TaskState.STARTING <= self.status.state <= TaskState.RUNNING
         return container.phase == "running"
 
     def update(self, task: Task) -> None:
         """Apply a newer assignment, and the manager's status if its state is later."""
-        if task.desired_state < self._task.desired_state:
-            task = msgspec.structs.replace(task, desired_state=self._task.desired_state)
-        self._task = task
-        if task.status.state > self._status.state:
-            self._status = task.status
+        if task.desired_state < self.task.desired_state:
+            task = msgspec.structs.replace(task, desired_state=self.task.desired_state)
+        self.task = task
+        if task.status.state > self.status.state:
+            self.status = task.status
         self._wake.set()
         if self._attempt is not None and is_interrupted(Step.PREPARE, task):
             self._attempt.cancel()
@@ -126,7 +116,7 @@ class TaskRunner:
     def dismiss(self) -> None:
         """Stop and remove the container, then end: the task is no longer assigned to the node."""
         self._is_dismissed = True
-        self.update(msgspec.structs.replace(self._task, desired_state=TaskState.REMOVE))
+        self.update(msgspec.structs.replace(self.task, desired_state=TaskState.REMOVE))
 
     async def run(self) -> None:
         """Run the task until it is dismissed and its container is removed."""
@@ -136,7 +126,7 @@ class TaskRunner:
                 await self._take(self._next())
             self._controller.close()
         except Exception as bug:  # a bug with one task must not end the others
-            log.exception("task runner failed", task=self._task.id)
+            log.exception("task runner failed", task=self.task.id)
             self._report(
                 Report(TaskState.FAILED, None, f"agent: internal error: {type(bug).__name__}")
             )
@@ -152,10 +142,10 @@ class TaskRunner:
             if self._is_dismissed:
                 error = await self._act(Step.REMOVE)
         except Exception:
-            log.exception("container may still run", task=self._task.id)
+            log.exception("container may still run", task=self.task.id)
         else:
             if error is not None:
-                log.warning("container may still run", task=self._task.id, error=str(error))
+                log.warning("container may still run", task=self.task.id, error=str(error))
 
     async def _examine(self) -> None:
         while True:
@@ -166,22 +156,22 @@ class TaskRunner:
 
     def _next(self) -> Step:
         return next_step(
-            self._status.state,
-            self._task.desired_state,
+            self.status.state,
+            self.task.desired_state,
             self._controller.container,
-            has_hooks=has_post_start(self._task, self._status.hooks_done),
-            has_time=time_left_s(self._status, self._controller.container, self._clock.now()) > 0,
+            has_hooks=has_post_start(self.task, self.status.hooks_done),
+            has_time=time_left_s(self.status, self._controller.container, self._clock.now()) > 0,
         )
 
     async def _take(self, step: Step) -> None:
         self._wake.clear()
-        for report in reports_before(step, self._status.state):
+        for report in reports_before(step, self.status.state):
             self._report(report)
         output = ""
         if step is Step.STOP_UNHEALTHY:
             self._report_unhealthy()
             output = await self._controller.check_output()  # later checks fail for the stop
-            output = with_advice(output, self._task, self._status)
+            output = with_advice(output, self.task, self.status)
         if step is Step.AWAIT_HEALTH:
             await self._await_health()
             return
@@ -197,17 +187,17 @@ class TaskRunner:
                 self._report_delay(error)
                 await self._pause(step.value, error)
         if result is not None:
-            if self._status.state < TaskState.RUNNING and result.state > TaskState.COMPLETE:
+            if self.status.state < TaskState.RUNNING and result.state > TaskState.COMPLETE:
                 await self._controller.take_back()
             self._report(result, output)
 
     async def _await_health(self) -> None:
         """Report why a slow start is not healthy yet, and wait for a change or the next look."""
-        if starting_s(self._status, self._clock.now()) >= FIRST_LOOK_S:
+        if starting_s(self.status, self._clock.now()) >= FIRST_LOOK_S:
             output = await self._controller.check_output()
-            if output and (text := NOT_HEALTHY_YET + output) != self._status.error:
-                self._report_hook(self._status.hooks_done, text)
-        pause = pause_s(self._status, self._controller.container, self._clock.now())
+            if output and (text := NOT_HEALTHY_YET + output) != self.status.error:
+                self._report_hook(self.status.hooks_done, text)
+        pause = pause_s(self.status, self._controller.container, self._clock.now())
         await wait_at_most(pause, self._wake.wait())
 
     async def _act(self, step: Step) -> ClusterError | None:
@@ -216,21 +206,21 @@ class TaskRunner:
                 case Step.PREPARE:
                     return await self._attempted(self._prepare())
                 case Step.START:
-                    self._check_start(self._task)
+                    self._check_start(self.task)
                     await self._controller.start()
                 case Step.POST_START:
                     return await self._attempted(
                         self._hooks.run_post_start(
-                            self._task, self._status.hooks_done, self._report_hook
+                            self.task, self.status.hooks_done, self._report_hook
                         )
                     )
                 case Step.STOP | Step.STOP_UNHEALTHY:
-                    if self._status.state is TaskState.RUNNING:
-                        await self._wait_drained(self._task)
+                    if self.status.state is TaskState.RUNNING:
+                        await self._wait_drained(self.task)
                     if self._has_started():
-                        await self._hooks.run_pre_stop(self._task)
+                        await self._hooks.run_pre_stop(self.task)
                     await self._controller.shutdown()
-                case Step.REPORT_SHUTDOWN if self._task.steps:
+                case Step.REPORT_SHUTDOWN if self.task.steps:
                     await self._controller.stop_steps()
                 case Step.REMOVE:
                     await self._controller.remove()
@@ -242,12 +232,12 @@ class TaskRunner:
 
     def _has_started(self) -> bool:
         """Whether the container is in use: `pre_stop` is not for one that failed to start."""
-        status = self._status
-        return not status.state.is_terminal and not has_post_start(self._task, status.hooks_done)
+        status = self.status
+        return not status.state.is_terminal and not has_post_start(self.task, status.hooks_done)
 
     async def _prepare(self) -> None:
         await self._controller.prepare()
-        await self._hooks.run_steps(self._task, self._status.hooks_done, self._report_hook)
+        await self._hooks.run_steps(self.task, self.status.hooks_done, self._report_hook)
 
     async def _attempted(self, work: Coroutine[Any, Any, None]) -> ClusterError | None:
         """Do some work that a newer assignment can cancel, as a pull can take minutes."""
@@ -274,62 +264,62 @@ class TaskRunner:
             return
         if str(error) != self._logged_error:  # a task may wait for hours
             self._logged_error = str(error)
-            log.warning("step failed, retrying", task=self._task.id, step=what, error=str(error))
+            log.warning("step failed, retrying", task=self.task.id, step=what, error=str(error))
         await asyncio.sleep(RETRY_PAUSE_S)
 
     def _report_delay(self, error: ClusterError) -> None:
         """Report why a task does not run yet, once for each reason."""
         text = str(error)
-        if isinstance(error, Interrupted) or self._status.state >= TaskState.RUNNING:
+        if isinstance(error, Interrupted) or self.status.state >= TaskState.RUNNING:
             return
-        if text != self._status.error:
-            self._status = msgspec.structs.replace(self._status, error=text)
-            self._on_status(self._task.id, self._status)
+        if text != self.status.error:
+            self.status = msgspec.structs.replace(self.status, error=text)
+            self._on_status(self.task.id, self.status)
 
     def _report_hook(self, done: int, text: str) -> None:
         """Report how many hooks have succeeded, and what runs now."""
-        self._status = msgspec.structs.replace(
-            self._status, hooks_done=done, error=text, container=self._container_status()
+        self.status = msgspec.structs.replace(
+            self.status, hooks_done=done, error=text, container=self._container_status()
         )
-        self._on_status(self._task.id, self._status)
+        self._on_status(self.task.id, self.status)
 
     def _report_unhealthy(self) -> None:
         """Report a running task as unhealthy, so that it gets no new connections while it stops."""
-        if self._status.state is TaskState.RUNNING and not self._status.is_unhealthy:
-            self._status = msgspec.structs.replace(self._status, is_unhealthy=True)
-            self._on_status(self._task.id, self._status)
+        if self.status.state is TaskState.RUNNING and not self.status.is_unhealthy:
+            self.status = msgspec.structs.replace(self.status, is_unhealthy=True)
+            self._on_status(self.task.id, self.status)
 
     def _report(self, report: Report, output: str = "") -> None:
         """Report a later state; the `output` of a health check stays out of this node's log."""
-        if report.state <= self._status.state:
+        if report.state <= self.status.state:
             return
         observed = self._controller.container
         if report.state is TaskState.COMPLETE and observed is not None:
-            message = completion_message(observed, self._task.service_labels)
+            message = completion_message(observed, self.task.service_labels)
             report = report._replace(message=message)
         has_ports = observed is not None and not report.state.is_terminal
-        hooks_done = self._status.hooks_done
+        hooks_done = self.status.hooks_done
         if observed is not None and observed.phase in {"running", "ended"}:
-            hooks_done = max(hooks_done, len(self._task.steps))  # a status may have been lost
+            hooks_done = max(hooks_done, len(self.task.steps))  # a status may have been lost
         warnings = self._controller.warnings if report.state >= TaskState.RUNNING else ()
-        self._status = TaskStatus(
+        self.status = TaskStatus(
             state=report.state,
             timestamp=self._clock.now(),
-            message=self._status.message if report.message is None else report.message,
+            message=self.status.message if report.message is None else report.message,
             error=f"{report.error}: {output}" if output else report.error,
             container=self._container_status(),
             ports=tuple(observed.ports) if observed is not None and has_ports else (),
             hooks_done=hooks_done,
-            warnings=tuple(warnings) or self._status.warnings,
+            warnings=tuple(warnings) or self.status.warnings,
         )
         if report.error:
-            log.info("task failed", task=self._task.id, error=report.error)
-        self._on_status(self._task.id, self._status)
+            log.info("task failed", task=self.task.id, error=report.error)
+        self._on_status(self.task.id, self.status)
 
     def _container_status(self) -> ContainerStatus | None:
         observed = self._controller.container
         if observed is None:
-            return self._status.container
+            return self.status.container
         return ContainerStatus(
             container_id=observed.container_id,
             pid=observed.pid,

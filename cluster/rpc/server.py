@@ -39,6 +39,7 @@ import secrets
 import socket
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
+from dataclasses import KW_ONLY, dataclass
 from typing import Any, Final, NoReturn, TypeVar
 
 import grpc
@@ -93,44 +94,31 @@ _ADDRESS_MARK: Final = "-from-"
 Context = grpc.aio.ServicerContext[bytes, bytes]
 
 
+@dataclass(eq=False, repr=False)
 class RpcServer:
     """The methods that this manager serves to other nodes; an async context manager."""
 
-    def __init__(
-        self,
-        credentials: NodeCredentials,
-        *,
-        clock: Clock,
-        leader_addr: Callable[[], str],
-        check_member: Callable[[NodeIdentity, str, Method[Any, Any]], None] | None = None,
-        on_clock: Callable[[NodeIdentity, str, Timestamp], None] = lambda *_: None,
-        judge_former: Callable[[NodeId, str, RaftBatch, Superseded], ClusterError] | None = None,
-    ) -> None:
-        """Serve as the node of `credentials`.
+    credentials: NodeCredentials  # a manager's; only members of the same cluster are served
+    _: KW_ONLY
+    clock: Clock  # decides whether a certificate has expired
+    leader_addr: Callable[[], str]  # host:port of the leader, "" if unknown; sent with `NotLeader`
+    check_member: Callable[[NodeIdentity, str, Method[Any, Any]], None] | None = None
+    """Raises a `ClusterError` if the caller may not call the method according to the cluster's
+    state. It gets the caller's identity, its certificate with the chain (PEM), and the method.
+    Without it the certificate alone decides."""
+    on_clock: Callable[[NodeIdentity, str, Timestamp], None] = lambda *_: None
+    """Gets identity, certificate and wall clock of accepted callers that tell it."""
+    judge_former: Callable[[NodeId, str, RaftBatch, Superseded], ClusterError] | None = None
+    """Returns the error for Raft messages that are refused as `Superseded`."""
 
-        Args:
-            credentials: a manager's; only members of the same cluster are served.
-            clock: decides whether a certificate has expired.
-            leader_addr: returns host:port of the leader, "" if unknown; sent with `NotLeader`.
-            check_member: raises a `ClusterError` if the caller may not call the method according to
-                the cluster's state. It gets the caller's identity, its certificate with the chain
-                (PEM), and the method. Without it the certificate alone decides.
-            on_clock: gets identity, certificate and wall clock of accepted callers that tell it.
-            judge_former: returns the error for Raft messages that are refused as `Superseded`.
-        """
-        self._cluster_id = credentials.identity.cluster_id
-        self._check_member = check_member
-        self._on_clock = on_clock
-        self._judge_former = judge_former
-        self._credentials = credentials
-        self._accepted_roots = credentials.root_ca_pem
+    def __post_init__(self) -> None:
+        self._cluster_id = self.credentials.identity.cluster_id
+        self._accepted_roots = self.credentials.root_ca_pem
         # running streams of each node, and whether it called as a manager
         self._streams: dict[NodeId, dict[asyncio.Task[object], bool]] = {}
         self._ended: dict[asyncio.Task[object], ClusterError] = {}  # why a stream was ended
-        self._refusals = RefusalLog(clock)
+        self._refusals = RefusalLog(self.clock)
         self._written = WriteLimit()
-        self._clock = clock
-        self._leader_addr = leader_addr
         self._configuration = self._new_configuration()
         self._unfetched: grpc.ServerCertificateConfiguration | None = None
         self._methods: dict[str, grpc.RpcMethodHandler[bytes, bytes]] = {}
@@ -198,7 +186,7 @@ class RpcServer:
 
     def replace_credentials(self, credentials: NodeCredentials) -> None:
         """Use a renewed certificate for new connections."""
-        self._credentials = credentials
+        self.credentials = credentials
         self._configuration = self._unfetched = self._new_configuration()
 
     def accept_roots(self, roots_pem: str) -> None:
@@ -240,10 +228,10 @@ class RpcServer:
         seen_as = f"unix-abstract:{name}"
         self._unauthenticated[seen_as] = client
         self._without_call.add(seen_as)
-        began_s = self._clock.monotonic_s()
+        began_s = self.clock.monotonic_s()
         try:
             await relay_to_unix(connection, self.socket_path, client, name=f"\0{name}")
-            is_early = self._clock.monotonic_s() - began_s < REFUSED_WITHIN_S
+            is_early = self.clock.monotonic_s() - began_s < REFUSED_WITHIN_S
             if is_early and seen_as in self._without_call:
                 self._refusals.refused(address, HANDSHAKE_FAILED)
         finally:
@@ -282,7 +270,7 @@ class RpcServer:
         caller = self._admit_caller(method, context)
         request = _decoded(method, body)
         if method.is_stored:
-            now_s = self._clock.monotonic_s()
+            now_s = self.clock.monotonic_s()
             pause_s = self._written.add(caller.node_id, method.service, len(body), now_s)
             if pause_s:
                 await asyncio.sleep(pause_s)
@@ -308,14 +296,14 @@ class RpcServer:
         if not certificates:
             raise Unauthenticated("the client sent no certificate")
         caller = _cached_identity_of(certificates[0])
-        check_caller(caller, method, self._cluster_id, self._clock.now())
-        if self._check_member is not None:
+        check_caller(caller, method, self._cluster_id, self.clock.now())
+        if self.check_member is not None:
             # on a server the chain does not include the client's own certificate
             chain = tuple(authenticated.get("x509_pem_cert_chain", ()))
-            self._check_member(caller, b"".join((certificates[0], *chain)).decode(), method)
+            self.check_member(caller, b"".join((certificates[0], *chain)).decode(), method)
         for key, value in context.invocation_metadata() or ():
             if key == CLOCK_KEY and value.isdigit() and len(value) <= _CLOCK_DIGITS:
-                self._on_clock(caller, certificates[0].decode(), Timestamp(int(value)))
+                self.on_clock(caller, certificates[0].decode(), Timestamp(int(value)))
         return caller
 
     @contextmanager
@@ -339,7 +327,7 @@ class RpcServer:
                 del self._streams[node_id]
 
     def _new_configuration(self) -> grpc.ServerCertificateConfiguration:
-        credentials = self._credentials
+        credentials = self.credentials
         return grpc.ssl_server_certificate_configuration(
             [(credentials.key_pem.encode(), credentials.certificate_pem.encode())],
             self._accepted_roots.encode(),
@@ -348,12 +336,12 @@ class RpcServer:
     def _judged(
         self, method: Method[Any, Any], body: bytes, context: Context, error: Superseded
     ) -> ClusterError:
-        if self._judge_former is None or method is not RAFT_MESSAGES:
+        if self.judge_former is None or method is not RAFT_MESSAGES:
             return error
         pem = next(iter(context.auth_context()["x509_pem_cert"]))
         caller = _cached_identity_of(pem).node_id
         try:
-            return self._judge_former(caller, pem.decode(), _decoded(RAFT_MESSAGES, body), error)
+            return self.judge_former(caller, pem.decode(), _decoded(RAFT_MESSAGES, body), error)
         except InvalidArgument as invalid:
             return invalid
 
@@ -366,7 +354,7 @@ class RpcServer:
             metadata = [(KIND_KEY, kind_of(error))]
             if isinstance(error, NotLeader):
                 known = error.leader_addr if isinstance(error, LeaderRedirect) else ""
-                metadata.append((LEADER_KEY, known or self._leader_addr()))
+                metadata.append((LEADER_KEY, known or self.leader_addr()))
             await context.abort(code_of(error), str(error), tuple(metadata))
         except Exception as error:  # it must not end other calls
             if ExceptionGroup("", [error]).subgroup(FatalStorageError) is None:
