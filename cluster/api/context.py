@@ -92,15 +92,10 @@ class RequestContext(msgspec.Struct, frozen=True, kw_only=True):
 
     def for_request(self, caller: Caller, action: str) -> RequestContext:
         """Return the context of one request; the audit log names it by its `action`."""
-        if caller.token is None or caller.token.is_read_only:
-            return msgspec.structs.replace(self, caller=caller, action=action)
-        return msgspec.structs.replace(
-            self,
-            caller=caller,
-            action=action,
-            json_cache=JsonCache(),
-            throttle=PollThrottle(),
-        )
+        context = msgspec.structs.replace(self, caller=caller, action=action)
+        if not context.is_limited:
+            return context
+        return msgspec.structs.replace(context, json_cache=JsonCache(), throttle=PollThrottle())
 
     @property
     def is_limited(self) -> bool:
@@ -150,7 +145,7 @@ class RequestContext(msgspec.Struct, frozen=True, kw_only=True):
 
         Raises as `LocalNode.store` does.
         """
-        return self._guarded()
+        return self._guarded(lease=None)
 
     def leased_store(self, request: ApiRequest) -> GuardedStore:
         """Return the store for a request that changes single objects; raises as `store` does.
@@ -159,7 +154,7 @@ class RequestContext(msgspec.Struct, frozen=True, kw_only=True):
         """
         return self._guarded(request.lease)
 
-    def _guarded(self, lease: str | None = None) -> GuardedStore:
+    def _guarded(self, lease: str | None) -> GuardedStore:
         token = self.caller.token
         limits = None if token is None else TokenLimits(token, self.write_rates, self.sizes)
         return GuardedStore(self.node.store(), self.author, self.action, lease, limits)

@@ -49,17 +49,10 @@ _STATUS: tuple[tuple[type[ClusterError], int], ...] = (
 )
 
 
-def status_of(error: ClusterError) -> int:
-    """Return the HTTP status from which a Docker client sees what kind of error this is."""
-    for kind, status in _STATUS:
-        if isinstance(error, kind):
-            return status
-    return 500
-
-
 def error_response(error: ClusterError) -> web.Response:
-    """Return the response that reports an error to the client."""
-    return message_response(status_of(error), str(error))
+    """Return the response that reports an error; a Docker client sees its kind by the status."""
+    status = next((status for kind, status in _STATUS if isinstance(error, kind)), 500)
+    return message_response(status, str(error))
 
 
 def message_response(status: int, message: str) -> web.Response:

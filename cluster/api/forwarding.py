@@ -53,17 +53,6 @@ _SERVICE_SPEC: Final = re.compile(r"/services/(?:create|[^/]+/update)")
 _UNKNOWN_PAGE: Final = b'"page not found"'  # a path that is not in the leader's table of routes
 
 
-def check_not_forwarded(request: ApiRequest) -> None:
-    """Check that a request was not forwarded before.
-
-    Raises:
-        NotLeader: it was, and the leader has changed since.
-    """
-    sender = request.http.headers.get(FORWARDED)
-    if sender is not None:
-        raise NotLeader("the leader changed during the request: try again")
-
-
 def is_forwarded(request: ApiRequest) -> bool:
     """Whether another manager has forwarded the request."""
     return FORWARDED in request.http.headers

@@ -21,6 +21,7 @@ about a lease names who deploys, which not every token may know.
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import NamedTuple, TypeVar
 
 import msgspec
@@ -49,23 +50,15 @@ class TokenLimits(NamedTuple):
     sizes: Sizes
 
 
+@dataclass(frozen=True)
 class GuardedStore:
     """A store for one request, which cannot follow the changes of others."""
 
-    def __init__(
-        self,
-        store: ClusterStore,
-        author: Author,
-        action: str,
-        lease: str | None = None,
-        limits: TokenLimits | None = None,
-    ) -> None:
-        """Wrap `store`; without a `lease` the request minds none, and "" is that of no client."""
-        self._store = store
-        self._author = author
-        self._action = action
-        self._lease = lease
-        self._limits = limits
+    _store: ClusterStore
+    _author: Author
+    _action: str
+    _lease: str | None  # with None the request minds none, and "" is that of no client
+    _limits: TokenLimits | None
 
     def view(self) -> ClusterState:
         """Return the last committed state; a deploy token sees only its part of it."""

@@ -3,18 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, NamedTuple
+from typing import Any
 
 import msgspec
 
 from cluster.store.change import StoredObject
 
 _SPARE_ENTRIES = 256
-
-
-class _Entry(NamedTuple):
-    item: StoredObject
-    json: bytes
 
 
 class JsonCache:
@@ -24,7 +19,7 @@ class JsonCache:
     """
 
     def __init__(self) -> None:
-        self._entries: dict[tuple[str, str], _Entry] = {}
+        self._entries: dict[tuple[str, str], tuple[StoredObject, bytes]] = {}
 
     def encode(
         self, item: StoredObject, convert: Callable[[], dict[str, Any]], variant: str = ""
@@ -34,11 +29,11 @@ class JsonCache:
         The `variant` distinguishes several forms of one object.
         """
         key = (item.id, variant)
-        entry = self._entries.get(key)
-        if entry is None or entry.item is not item:
-            entry = _Entry(item, msgspec.json.encode(convert()))
-            self._entries[key] = entry
-        return entry.json
+        known, json = self._entries.get(key, (None, b""))
+        if known is not item:
+            json = msgspec.json.encode(convert())
+            self._entries[key] = item, json
+        return json
 
     def trim(self, count: int) -> None:
         """Empty the cache if it holds far more than `count` objects, most of them deleted ones."""

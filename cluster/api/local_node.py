@@ -15,15 +15,15 @@ from collections.abc import (
     Mapping,
     Sequence,
 )
-from contextlib import AbstractContextManager
+from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Protocol, TypeVar
 
-from cluster.api.remote_containers import RemoteContainers
 from cluster.errors import NotLeader, NotManager, Unavailable
 from cluster.metrics.page import MetricsPage
 from cluster.model.attachment import PlainAttachment
-from cluster.model.audit import CLUSTER_ITSELF, Author
+from cluster.model.audit import CLUSTER_ITSELF, AuditedChange, Author
 from cluster.model.cluster import ClusterSpec
+from cluster.model.container_request import ContainerRequest
 from cluster.model.diagnosis import Finding
 from cluster.model.ids import NodeId, TaskId
 from cluster.model.logs import LogLine, LogOptions, LogSelection
@@ -43,10 +43,11 @@ from cluster.store.admission import Admission
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
 
-if TYPE_CHECKING:
+if TYPE_CHECKING:  # payloads know this module, and do no I/O
     from pathlib import Path
 
     from cluster.api.routing import Route
+    from cluster.rpc.running_request import RunningRequest
 
 T = TypeVar("T")
 LocalState = Literal["inactive", "pending", "active", "error", "locked"]
@@ -245,6 +246,30 @@ class NetworkAttachments(Protocol):
         The container may be removed before the next report.
         """
         ...
+
+
+class RemoteContainers(Protocol):
+    """Reaches the containers of all nodes, through `cluster.dispatcher.node_requests`."""
+
+    def open(
+        self, node: Node, request: ContainerRequest
+    ) -> AbstractAsyncContextManager[RunningRequest]:
+        """Send a request to a node; leaving the context ends it there.
+
+        Raises:
+            FailedPrecondition: the node, or the leader, runs an older release.
+            Unavailable: the node cannot be reached.
+        """
+
+    async def record(self, author: Author, action: str, stack: str, change: AuditedChange) -> None:
+        """Have the leader record who enters or changes a container, or has pushed an image.
+
+        Raises:
+            ClusterError: there is no leader, or it runs an older release.
+        """
+
+    async def record_refusal(self, author: Author, action: str, reason: str) -> None:
+        """Have the leader record what a deploy token was refused; raises as `record`."""
 
 
 class LocalManager(Protocol):

@@ -112,8 +112,5 @@ async def list_containers(engine: EngineClient, request: ApiRequest) -> web.Stre
 def _without(headers: CIMultiDictProxy[str], left_out: frozenset[str]) -> CIMultiDict[str]:
     # A field named in Connection is meant for the next hop only.
     named = {name.strip().lower() for name in headers.get("Connection", "").split(",")}
-    kept: CIMultiDict[str] = CIMultiDict()
-    for name, value in headers.items():
-        if name.lower() not in left_out and name.lower() not in named:
-            kept.add(name, value)
-    return kept
+    dropped = left_out | named
+    return CIMultiDict(field for field in headers.items() if field[0].lower() not in dropped)

@@ -1,6 +1,6 @@
 """Relays a client's upgraded connection to the container of another node.
 
-It is to `remote_containers` what `engine_relay` is to the local engine: each direction ends by
+It is to `RemoteContainers` what `engine_relay` is to the local engine: each direction ends by
 itself, and neither side sends faster than the other receives.
 """
 

@@ -51,7 +51,7 @@ from cluster.api.error_response import (
     without_values_in,
 )
 from cluster.api.foreign_pages import check_page
-from cluster.api.forwarding import check_not_forwarded, forward_to_leader
+from cluster.api.forwarding import forward_to_leader, is_forwarded
 from cluster.api.local_node import LeaderRequired
 from cluster.api.passthrough import pass_through
 from cluster.api.request import ApiRequest
@@ -297,10 +297,6 @@ class RequestHandler:
         if match is not None and match.route.tokens == "engine":
             response = await match.route.handler(context, request)
             return response if is_plain else without_values_in(response)
-        if match is not None and match.route.tokens == "here":
-            ending = self._cut_off_with_token(token_of(request.http), request)
-            with self._context.background(ending):
-                return await match.route.handler(context, request)
         is_looking = not caller.sees_values and not _has_effect(self.routes, request)
 
         async def checked(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
@@ -316,8 +312,9 @@ class RequestHandler:
                 await api.record_refusal(str(error))
                 raise
 
-        text = token_of(request.http)
-        with self._context.background(self._cut_off_with_token(text, request)):
+        with self._context.background(self._cut_off_with_token(token_of(request.http), request)):
+            if match is not None and match.route.tokens == "here":
+                return await match.route.handler(context, request)
             response = await self._on_leader_if_needed(checked, request, context)
         return response if is_plain else without_values_in(response)
 
@@ -346,7 +343,8 @@ class RequestHandler:
             try:
                 return await handler(context, request)
             except LeaderRequired:
-                check_not_forwarded(request)
+                if is_forwarded(request):  # never twice
+                    raise NotLeader("the leader changed during the request: try again") from None
             if await node.manager().wait_leader():
                 continue
             try:
@@ -365,7 +363,8 @@ def _match_for_token(
 ) -> Match | None:
     """Return the route of a request with a token, None if the token may not send it."""
     if token.is_read_only:
-        return routes.find_to_look(method, path)
+        match = routes.find(method, path)
+        return match if match is not None and match.route.dashboard == "look" else None
     match = TOKEN_ROUTES.find_for_token(method, path) or routes.find_for_token(method, path)
     if caller.is_dashboard and match is not None and match.route.dashboard == "never":
         return None

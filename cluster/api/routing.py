@@ -164,11 +164,6 @@ class RouteTable:
         match = self.find(method, path)
         return None if match is None or match.route.tokens == "never" else match
 
-    def find_to_look(self, method: str, path: str) -> Match | None:
-        """Return the route as `find` does, None also if a read-only token may not use it."""
-        match = self.find(method, path)
-        return match if match is not None and match.route.dashboard == "look" else None
-
     def has_effect(self, method: str, path: str, query: Mapping[str, str]) -> bool:
         """Whether a request is guarded as a change; an unknown one is."""
         match = self.find(method, path)

@@ -12,6 +12,7 @@ import os
 import socket
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
+from dataclasses import dataclass
 from email.utils import formatdate
 from functools import partial
 from pathlib import Path
@@ -51,17 +52,14 @@ _SOCKET_MODE = 0o660
 _BACKLOG = 128
 
 
+@dataclass(frozen=True)
 class ApiServer:
-    """Serves the API on a unix socket and on TCP addresses."""
+    """Serves the API on a unix socket and on TCP addresses, which `serve` or `serving` opens."""
 
-    def __init__(
-        self, local_node: LocalNode, engine_socket: Path, clock: Clock, new_id: NewId
-    ) -> None:
-        """Take the parts; `serve` or `serving` opens the sockets."""
-        self._local_node = local_node
-        self._engine_socket = engine_socket
-        self._clock = clock
-        self._new_id = new_id
+    node: LocalNode
+    engine_socket: Path
+    clock: Clock
+    new_id: NewId
 
     async def serve(self, socket_path: Path, tcp: Sequence[TcpEndpoint] = ()) -> None:
         """Serve on a unix socket, and on TCP addresses, until cancelled.
@@ -86,18 +84,18 @@ class ApiServer:
         """
         listener = listen(socket_path)
         try:
-            async with EngineClient(self._engine_socket) as engine, TaskGroup() as group:
+            async with EngineClient(self.engine_socket) as engine, TaskGroup() as group:
                 context = RequestContext(
-                    node=self._local_node,
+                    node=self.node,
                     engine=engine,
-                    clock=self._clock,
-                    new_id=self._new_id,
-                    events=ClusterEvents(self._local_node, self._clock),
+                    clock=self.clock,
+                    new_id=self.new_id,
+                    events=ClusterEvents(self.node, self.clock),
                     group=group,
                 )
                 following = group.create_task(context.events.run())
                 try:
-                    async with self._serve(listener, tcp, context, group) as ports:
+                    async with self._serve(listener, tcp, context) as ports:
                         yield ports
                 finally:
                     following.cancel()
@@ -107,24 +105,18 @@ class ApiServer:
 
     @asynccontextmanager
     async def _serve(
-        self,
-        listener: socket.socket,
-        tcp: Sequence[TcpEndpoint],
-        context: RequestContext,
-        group: TaskGroup,
+        self, listener: socket.socket, tcp: Sequence[TcpEndpoint], context: RequestContext
     ) -> AsyncIterator[tuple[int, ...]]:
         handler = RequestHandler(context, Path(listener.getsockname()))
-        handle, routes = handler.handle, handler.routes
-        http, scrapes = (
-            _http_server(handle, self._clock),
-            _http_server(only_metrics(handle), self._clock),
-        )
+        http = _http_server(handler.handle, self.clock)
+        scrapes = _http_server(only_metrics(handler.handle), self.clock)
+        group, routes = context.group, handler.routes
         settings = ConnectionSettings(
             http, context.engine, group, partial(_is_relayed, routes), partial(_is_handled, routes)
         )
         for_scrapes = ConnectionSettings(scrapes, context.engine, group)
         limit, scrape_limit = ConnectionLimit(), ConnectionLimit()
-        refusals = RefusalLog(self._clock)
+        refusals = RefusalLog(self.clock)
         loop = asyncio.get_running_loop()
         servers: list[asyncio.Server] = []
         waiting: list[asyncio.Task[None]] = []

@@ -13,6 +13,7 @@ import asyncio
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import dataclass
 from typing import Final
 from weakref import WeakSet
 
@@ -116,13 +117,13 @@ class TokenMemory:
                 granted.set_result(None)
 
 
+@dataclass
 class RequestMemory:
     """What one request takes."""
 
-    def __init__(self, memory: TokenMemory, token: DeployToken) -> None:
-        self._memory = memory
-        self._token = token
-        self.taken_bytes = 0
+    _memory: TokenMemory
+    _token: DeployToken
+    taken_bytes: int = 0
 
     async def take(self, size: int) -> None:
         """Take memory, up to what a request may have.

@@ -202,7 +202,7 @@ def deploy_stack(
     released = _released_ports(tx.state, wanted)
     for one in wanted.services:
         with attempt("service", one.spec.name):
-            _check_stack(name, f"service {one.spec.name}", stack_of(one.spec.labels))
+            _check_stack(name, "service", one.spec)
             check_second_writers(writers, one.spec.name)
             accepted = _deploy_service(tx, one, new_id, released, outgoing)
             ids.append(accepted.service_id)
@@ -279,7 +279,7 @@ def _surplus(state: ClusterState, name: str, wanted: Deployment) -> _Surplus:
     texts = wanted.atomic.prune_networks
     networks = find_each(find_network, state, texts, "Atomic.PruneNetworks")
     for network in networks:
-        _check_stack(name, f"network {network.spec.name}", stack_of(network.spec.labels))
+        _check_stack(name, "network", network.spec)
     return _Surplus(
         services=tuple(one.id for one in services), networks=tuple(one.id for one in networks)
     )
@@ -292,7 +292,7 @@ def _services_to_remove(
     changed = {find_service(state, o.service_id).id for o in wanted.services if o.service_id}
     services = find_each(find_service, state, texts, place)
     for service in services:
-        _check_stack(name, f"service {service.spec.name}", stack_of(service.spec.labels))
+        _check_stack(name, "service", service.spec)
         if service.id in changed:
             raise InvalidArgument(
                 f"service {service.spec.name}: the request both updates and removes it"
@@ -326,7 +326,7 @@ def _create_objects(
     )
     for network, network_id in pairs:
         with attempt("network", network.name):
-            _check_stack(name, f"network {network.name}", stack_of(network.labels))
+            _check_stack(name, "network", network)
             create_network(tx, network, network_id)
     secrets = tuple(SecretId(new_id()) for _ in wanted.secrets)
     configs = tuple(ConfigId(new_id()) for _ in wanted.configs)
@@ -508,9 +508,9 @@ def was_removed(state: ClusterState, name: str) -> bool:
     )
 
 
-def _check_stack(name: str, what: str, stack: str) -> None:
-    if stack != name:
-        raise InvalidArgument(f"{what}: its label says stack {stack!r}, not {name!r}")
+def _check_stack(name: str, kind: str, spec: ServiceSpec | NetworkSpec) -> None:
+    if (stack := stack_of(spec.labels)) != name:
+        raise InvalidArgument(f"{kind} {spec.name}: its label says stack {stack!r}, not {name!r}")
 
 
 def _restore_networks(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
 
 from cluster.ca.node_lock import NodeLock
 from cluster.log import log
@@ -12,20 +13,14 @@ from cluster.replication.driver import Driver
 from cluster.store.transaction import ClusterStore
 
 
+@dataclass
 class Autolock:
     """Follows the cluster's unlock key; an interrupted change is completed after a restart."""
 
-    def __init__(
-        self,
-        lock: NodeLock,
-        log_on_disk: Driver,
-        save_credentials: Callable[[], Awaitable[None]],
-    ) -> None:
-        """Wrap the keys of a log, and the private key that `save_credentials` writes anew."""
-        self._lock = lock
-        self._log_on_disk = log_on_disk
-        self._save_credentials = save_credentials
-        self.settled = asyncio.Event()
+    _lock: NodeLock
+    _log_on_disk: Driver
+    _save_credentials: Callable[[], Awaitable[None]]  # writes the private key anew
+    settled: asyncio.Event = field(default_factory=asyncio.Event)
 
     async def follow(self, store: ClusterStore) -> None:
         """Do it until cancelled; `store` must hold what the cluster wants now, not long ago.
@@ -53,13 +48,9 @@ class Autolock:
         if unlock_key:
             if is_new or lock.wrapping_key is None:
                 await asyncio.to_thread(lock.begin, unlock_key)
-            await self._wrap(with_new=is_new)
         else:
             await asyncio.to_thread(lock.begin_disabling)
-            await self._wrap(with_new=False)
+        await self._save_credentials()
+        await self._log_on_disk.wrap_keys(with_new=is_new and bool(unlock_key))
         await asyncio.to_thread(lock.complete)
         log.info("keys on disk wrapped anew", locked=bool(unlock_key))
-
-    async def _wrap(self, *, with_new: bool) -> None:
-        await self._save_credentials()
-        await self._log_on_disk.wrap_keys(with_new=with_new)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -46,15 +47,12 @@ NO_LEADER: Final = (
 NOT_REACHED: Final = " Not reached from here: {managers}. Start them, or unlock them there."
 
 
+@dataclass(frozen=True)
 class LeaveHandler:
     """The leader's side."""
 
-    def __init__(
-        self, store: ReplicatedStore, check_demotion: Callable[[Node], Awaitable[None]]
-    ) -> None:
-        """Work on `store`; `check_demotion` raises if the others would lose their quorum."""
-        self._store = store
-        self._check_demotion = check_demotion
+    _store: ReplicatedStore
+    _check_demotion: Callable[[Node], Awaitable[None]]  # raises if the others lose their quorum
 
     async def release(self, caller: NodeIdentity, request: Empty) -> Empty:  # noqa: ARG002
         """Demote the caller, which leaves the cluster, and return once that is done.

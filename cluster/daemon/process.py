@@ -28,12 +28,12 @@ from cluster.api.local_node import (
     LogSource,
     NetworkAttachments,
     ReadBackup,
+    RemoteContainers,
     RestoreRequest,
     RetainedState,
     already_in_swarm,
     not_manager,
 )
-from cluster.api.remote_containers import RemoteContainers
 from cluster.api.server import ApiServer
 from cluster.ca.credentials import NodeCredentials
 from cluster.ca.node_lock import NodeLock

@@ -30,12 +30,12 @@ from cluster.api.local_node import (
     LocalNodeInfo,
     LogSource,
     NetworkAttachments,
+    RemoteContainers,
     RestoreRequest,
     RetainedState,
     already_in_swarm,
     not_manager,
 )
-from cluster.api.remote_containers import RemoteContainers
 from cluster.clock import Clock, SystemClock
 from cluster.commands.networks import create_network
 from cluster.daemon.feature_list import FEATURES

@@ -16,8 +16,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from cluster.agent.node_lines import NodeLines
-from cluster.api.local_node import InitRequest
-from cluster.api.remote_containers import RemoteContainers
+from cluster.api.local_node import InitRequest, RemoteContainers
 from cluster.api.server import ApiServer
 from cluster.api.tcp_endpoint import TcpEndpoint
 from cluster.clock import SystemClock

@@ -105,18 +105,17 @@ def leader_events(
     """
     if old is None or new is None or old == new:
         return []
-    found = []
-    for node_id, was in ((old, "true"), (new, "false")):
-        node = state.node(node_id)
-        if node is not None:
-            now_is = "false" if was == "true" else "true"
-            attributes = {"name": _name(node), "leader.new": now_is, "leader.old": was}
-            found.append(
-                ClusterEvent(
-                    type="node", action="update", actor_id=node_id, attributes=attributes, at=now
-                )
-            )
-    return found
+    return [
+        ClusterEvent(
+            type="node",
+            action="update",
+            actor_id=node_id,
+            attributes={"name": _name(node), "leader.new": leads, "leader.old": led},
+            at=now,
+        )
+        for node_id, led, leads in ((old, "true", "false"), (new, "false", "true"))
+        if (node := state.node(node_id)) is not None
+    ]
 
 
 def _name(item: Any) -> str:

@@ -11,6 +11,7 @@ from cluster.model.endpoint import NetworkAttachment
 from cluster.model.ids import NodeId
 from cluster.model.ipv6 import named_by
 from cluster.model.network import Network
+from cluster.model.node import Node
 from cluster.model.service import Service
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
@@ -35,7 +36,9 @@ def verbose_network_json(network: Network, state: ClusterState) -> dict[str, Any
         }
     for task in state.tasks.find("network", network.id):
         if task.status.state is TaskState.RUNNING and task.service_name in members:
-            members[task.service_name]["Tasks"].append(_task(task, network, state))
+            addresses, node = _of_task(task, network), state.node(task.node_id)
+            shown = _endpoint(task.container_name, task.id, addresses, node)
+            members[task.service_name]["Tasks"].append(shown)
     if plain := _plain(network, state):
         members[""] = {"VIP": "", "Ports": [], "LocalLBIndex": 0, "Tasks": plain}
     return {"Peers": peers_json(network, state), "Services": members}
@@ -106,17 +109,10 @@ def _places_on(node_id: NodeId, state: ClusterState) -> Iterator[NetworkAttachme
 def _plain(network: Network, state: ClusterState) -> list[dict[str, Any]]:
     """Return the running plain containers, which Docker Swarm lists under a nameless service."""
     return [
-        {
-            "Name": plain.endpoint.name,
-            "EndpointID": plain.id,
-            **_with_ipv6(
-                "EndpointIP", shown_addresses(network, plain.address, plain.endpoint.address6)
-            ),
-            "Info": {"Host IP": node.address},
-        }
+        _endpoint(one.name, plain.id, shown_addresses(network, plain.address, one.address6), node)
         for plain in state.attachments.find("network", network.id)
-        if plain.endpoint is not None
-        and plain.endpoint.is_running
+        if (one := plain.endpoint) is not None
+        and one.is_running
         and (node := state.node(plain.node_id)) is not None
     ]
 
@@ -129,11 +125,10 @@ def _ports(service: Service) -> list[str]:
     ]
 
 
-def _task(task: Task, network: Network, state: ClusterState) -> dict[str, Any]:
-    node = state.node(task.node_id)
+def _endpoint(name: str, own_id: str, addresses: list[str], node: Node | None) -> dict[str, Any]:
     return {
-        "Name": task.container_name,
-        "EndpointID": task.id,
-        **_with_ipv6("EndpointIP", _of_task(task, network)),
+        "Name": name,
+        "EndpointID": own_id,
+        **_with_ipv6("EndpointIP", addresses),
         "Info": {"Host IP": node.address if node is not None else ""},
     }

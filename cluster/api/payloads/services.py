@@ -10,6 +10,7 @@ from cluster.api.payloads.decoding import convert_tree, parse_body
 from cluster.api.payloads.swap import SWAP_SINCE, with_swap_in_label
 from cluster.engine.api_version import ApiVersion
 from cluster.errors import InvalidArgument, Unimplemented
+from cluster.model.registry_login import RegistryAuth, decode_registry_auth
 from cluster.model.service import ServiceSpec
 from cluster.model.spec_struct import SpecStruct
 
@@ -61,6 +62,12 @@ def service_spec_of(tree: Any, version: ApiVersion) -> ServiceSpec:
     if version >= _NETWORKS_MOVED:  # they are shown in the template only, but never dropped
         spec = msgspec.structs.replace(spec, networks=())
     return spec
+
+
+def decode_login(encoded: str) -> RegistryAuth | None:
+    """Return a service's credentials for its registry; an empty object removes them."""
+    has_login = encoded and any(decode_registry_auth(encoded).values())
+    return RegistryAuth(encoded=encoded) if has_login else None
 
 
 def _check_mode(mode: _OtherModes) -> None:

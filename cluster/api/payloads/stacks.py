@@ -9,11 +9,10 @@ import msgspec
 from cluster.api.payloads.decoding import convert_tree, parse_body
 from cluster.api.payloads.networks import decode_network_request, decode_network_spec
 from cluster.api.payloads.secrets_configs import file_spec_of
-from cluster.api.payloads.services import service_spec_of
+from cluster.api.payloads.services import decode_login, service_spec_of
 from cluster.commands.stacks import Deployment, WantedService, Watch
 from cluster.engine.api_version import ApiVersion
 from cluster.errors import InvalidArgument
-from cluster.model.registry_login import RegistryAuth, decode_registry_auth
 from cluster.model.secrets_configs import ConfigSpec, SecretSpec
 from cluster.model.spec_struct import SpecStruct
 from cluster.model.units import SECOND_NS
@@ -78,7 +77,7 @@ def decode_deployment(body: bytes, version: ApiVersion) -> Deployment:
                 service_id=service.id,
                 version=service.version,
                 spec=service_spec_of(service.spec, version),
-                auth=_auth(service.registry_auth),
+                auth=decode_login(service.registry_auth),
                 is_auth_given=bool(service.registry_auth),
             )
         )
@@ -111,10 +110,3 @@ def _check_watch(wanted: Watch) -> None:
         if not 0 <= value <= LONGEST_ROLLOUT_S * SECOND_NS:
             problem = f"{value} ns is not from 0 to {LONGEST_ROLLOUT_S} s"
             raise InvalidArgument(f"Atomic.{name}: {problem}")
-
-
-def _auth(encoded: str) -> RegistryAuth | None:
-    """Return a service's credentials for its registry; an empty object removes them."""
-    if not encoded or not any(decode_registry_auth(encoded).values()):
-        return None
-    return RegistryAuth(encoded=encoded)

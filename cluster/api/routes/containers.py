@@ -83,8 +83,7 @@ async def create_container(api: RequestContext, request: ApiRequest) -> web.Stre
         if not places:
             return await pass_through(api.engine, request)
         _insert(body, places, (await api.engine.running()).newest)
-        path = await api.engine.path_for(request.http.raw_path)
-        answer = await api.engine.request("POST", path, content=body, timeout_s=CREATE_TIMEOUT_S)
+        answer = await _post(api, request.http.raw_path, body)
     except ClusterError:
         await _release(api, places.values())
         raise
@@ -108,8 +107,7 @@ async def connect_network(api: RequestContext, request: ApiRequest) -> web.Strea
         return await pass_through(api.engine, request)
     try:
         body["EndpointConfig"] = _with_place(settings, place, (await api.engine.running()).newest)
-        path = await api.engine.path_for(f"/networks/{place.network_name}/connect")
-        answer = await api.engine.request("POST", path, content=body, timeout_s=CREATE_TIMEOUT_S)
+        answer = await _post(api, f"/networks/{place.network_name}/connect", body)
     except ClusterError:
         await _release(api, [place])
         raise
@@ -128,10 +126,12 @@ async def disconnect_network(api: RequestContext, request: ApiRequest) -> web.St
     if network is None:
         await _check_connected(api, text, str(body.get("Container") or ""))
         return await pass_through(api.engine, request)
-    path = await api.engine.path_for(f"/networks/{network.spec.name}/disconnect")
-    return _engine_response(
-        await api.engine.request("POST", path, content=body, timeout_s=CREATE_TIMEOUT_S)
-    )
+    return _engine_response(await _post(api, f"/networks/{network.spec.name}/disconnect", body))
+
+
+async def _post(api: RequestContext, target: str, body: Json) -> EngineResponse:
+    path = await api.engine.path_for(target)
+    return await api.engine.request("POST", path, content=body, timeout_s=CREATE_TIMEOUT_S)
 
 
 def _decoded(body: bytes) -> Json | None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import datetime
 import re
-from collections.abc import Iterator
+from collections.abc import Mapping
 from typing import Any, Final
 from urllib.parse import quote
 
@@ -89,26 +89,20 @@ async def _pruned_in_engine(
     if answer.status != 200:
         raise Unavailable("the local engine could not list its networks")
     names = []
-    for network in _to_prune(answer.json(), filters, before):
+    for network in answer.json():
+        if represents_cluster_network(network) or network["Name"] == _GATEWAY:
+            continue
+        is_old = before is None or _timestamp(network["Created"]) < before
+        if not (is_old and _labels_fit(filters, network.get("Labels"))):
+            continue
         removed = await api.engine.request("DELETE", f"/networks/{network['Id']}")
         if removed.status < 300:  # otherwise it is in use by now
             names.append(str(network["Name"]))
     return names
 
 
-def _to_prune(
-    listed: list[dict[str, Any]], filters: Filters, before: Timestamp | None
-) -> Iterator[dict[str, Any]]:
-    for network in listed:
-        labels = network.get("Labels") or {}
-        if (
-            not represents_cluster_network(network)
-            and network["Name"] != _GATEWAY
-            and (before is None or _timestamp(network["Created"]) < before)
-            and filters.labels_fit("label", labels)
-            and filters.labels_avoid("label!", labels)
-        ):
-            yield network
+def _labels_fit(filters: Filters, labels: Mapping[str, str] | None) -> bool:
+    return filters.labels_fit("label", labels) and filters.labels_avoid("label!", labels)
 
 
 def is_used(state: ClusterState, network: Network) -> bool:
@@ -126,8 +120,7 @@ def _prune(tx: Transaction, filters: Filters, before: Timestamp | None) -> list[
             not network.spec.ingress
             and not is_used(tx.state, network)
             and (before is None or network.meta.created_at < before)
-            and filters.labels_fit("label", network.spec.labels)
-            and filters.labels_avoid("label!", network.spec.labels)
+            and _labels_fit(filters, network.spec.labels)
         ):
             tx.delete(network)
             names.append(network.spec.name)
@@ -206,6 +199,5 @@ async def _unused_sizes(engine: EngineClient, filters: Filters) -> dict[str, int
         for volume in volumes
         if _ANONYMOUS_NAME.fullmatch(volume["Name"])
         and volume["UsageData"]["RefCount"] == 0
-        and filters.labels_fit("label", volume.get("Labels"))
-        and filters.labels_avoid("label!", volume.get("Labels"))
+        and _labels_fit(filters, volume.get("Labels"))
     }

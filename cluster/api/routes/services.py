@@ -14,7 +14,7 @@ from cluster.api.filters import Filters
 from cluster.api.json_cache import json_list, with_members
 from cluster.api.log_stream import stream_logs
 from cluster.api.payloads.member_versions import without_newer_members
-from cluster.api.payloads.services import decode_service_spec
+from cluster.api.payloads.services import decode_login, decode_service_spec
 from cluster.api.payloads.swap import SWAP_SINCE
 from cluster.api.query import object_version, strict_flag, wants_rollback
 from cluster.api.request import ApiRequest
@@ -33,7 +33,6 @@ from cluster.commands.services import (
 from cluster.engine.api_version import ApiVersion
 from cluster.errors import InvalidArgument
 from cluster.model.logs import LogSelection
-from cluster.model.registry_login import RegistryAuth, decode_registry_auth
 from cluster.model.service import Service, ServiceSpec
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import REGISTRY_AUTH_HEADER
@@ -191,6 +190,4 @@ def _credentials(request: ApiRequest, *, from_previous_spec: bool = False) -> Cr
     encoded = request.http.headers.get(REGISTRY_AUTH_HEADER, "")
     if not encoded:
         return Credentials(from_previous_spec=from_previous_spec)
-    content = decode_registry_auth(encoded)
-    auth = RegistryAuth(encoded=encoded) if any(content.values()) else None
-    return Credentials(given=auth, is_given=True)
+    return Credentials(given=decode_login(encoded), is_given=True)

@@ -179,16 +179,13 @@ async def _target(api: RequestContext, request: ApiRequest) -> _Target | None:
         PermissionDenied: the caller's deploy token does not cover it.
     """
     state, text = _state(api), request.parameter("id")
-    if api.is_limited:
-        found = None if state is None else find_container(state, text)
-        if found is None:
+    found = None
+    if state is not None:
+        found = find_container(state, text) if api.is_limited else await _find(api, state, text)
+    if found is None:
+        if api.is_limited:
             raise NotFound(f"No such container: {text}")
-    elif state is None:
         return None
-    else:
-        found = await _find(api, state, text)
-        if found is None:
-            return None
     if found.is_by_task_id and request.path.endswith("/json"):
         # ``docker inspect`` looks for a container first, and scripts want the task.
         raise NotFound(
@@ -237,9 +234,7 @@ async def _own_id(api: RequestContext, text: str) -> str:
         answer = await api.engine.request("GET", path)
     except Unavailable:
         return ""
-    if answer.status == _OK:
-        return str(answer.json().get("Id") or "")
-    return ""
+    return str(answer.json().get("Id") or "") if answer.status == _OK else ""
 
 
 def _state(api: RequestContext) -> ClusterState | None:
