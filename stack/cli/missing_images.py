@@ -13,7 +13,7 @@ from stack.compose.loader import Loaded
 from stack.console.command_context import print_warnings
 from stack.console.terminal import show_progress
 from stack.deploy.build import build_images, why_not_built
-from stack.deploy.image_digests import Distribution, Unbuilt, has_registry
+from stack.deploy.image_digests import Distribution, Unbuilt
 from stack.engine.client import EngineClient
 from stack.engine.local_engine import LocalEngine, find_local_engine
 from stack.errors import StackError
@@ -49,7 +49,7 @@ def supply_images(
             built |= set(map(full_image, build.bases.values()))
     for image in images:
         show_progress(f"{wanted[image].text}: it is {'built and ' * (image in built)}pushed")
-        if has_registry(image) and wanted[image].kind == "missing":
+        if "/" in image and wanted[image].kind != "always":
             print_warnings([f"deployments now take the pushed {image}, not that of its registry"])
     needed = [one for one in builds if full_image(one.image) in built]
     build_images(needed, engine.endpoint, show_progress)

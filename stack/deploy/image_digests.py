@@ -33,6 +33,7 @@ ResolveImage = Literal["always", "changed", "never"]
 
 _DRIVER_TYPE, _CONTAINERD_STORE = "driver-type", "io.containerd.snapshotter.v1"
 _PARALLEL_LOOKUPS = 8
+_NO_SUCH_IMAGE = ("manifest unknown", "name unknown", ": not found")
 
 
 class Distribution(msgspec.Struct, frozen=True):
@@ -131,17 +132,21 @@ def resolve_images(
             known = _known(spec, observed, local)
             image, has_login = image_of(spec), spec["Name"] in logins
             found = warnings if known.is_enough else refused
-            if build is not None and not known.is_enough:
+            may_push = build is not None and _may_push(image, build, result)
+            text = f"image {image}: its registry gave no digest ({result})"
+            if build is not None and may_push and not known.is_enough:
                 why = f", and its registry gave no digest ({result})" if "/" in image else ""
                 text = f"{build.place}: image {image} is not in the cluster{why}"
                 found, unbuilt[full_image(image)] = [], Unbuilt("missing", text)
-            elif not known.is_enough and (advice := login_advice(str(result), is_sent=has_login)):
-                text = f"image {image}: its registry gave no digest ({result}): {advice}"
+            elif not known.is_enough:
+                advice = login_advice(str(result), is_sent=has_login)
+                text += f": {advice}" if advice else known.text
+                text += "; --build builds it, to be used in place of the registry's" * bool(build)
             elif known.text:
-                text = f"image {image}: its registry gave no digest ({result}){known.text}"
+                text += known.text
             else:
                 text = _tag_warning(image, result)
-                if build is not None and not _is_run(image, observed):
+                if build is not None and may_push and not _is_run(image, observed):
                     local_only = f"{build.place}: image {image} is on the manager only"
                     unbuilt.setdefault(full_image(image), Unbuilt("local", local_only))
             found.append(text)
@@ -325,6 +330,12 @@ def _tag_warning(image: str, reason: StackError) -> str:
         f"'stack image push {image}' gives all nodes the same one; if they "
         "have it already, deploy with --resolve-image never"
     )
+
+
+def _may_push(image: str, build: Buildable, reason: StackError) -> bool:
+    """Whether an image is pushed unasked; it would hide one that a named registry may have."""
+    is_absent = any(sign in str(reason).lower() for sign in _NO_SUCH_IMAGE)
+    return is_absent or build.policy in {"never", "build"} or not has_registry(image)
 
 
 def _is_run(image: str, observed: ObservedStack) -> bool:

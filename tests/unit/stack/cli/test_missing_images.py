@@ -82,13 +82,34 @@ def test_a_policy_that_cannot_be_followed_here_leaves_the_image_to_its_registry(
     assert done == []
 
 
-def test_a_build_that_hides_the_image_of_a_registry_says_so(cli: Cli, done: list[str]) -> None:
-    cli.engine.digests["example.com/mine:1"] = ""
-    write("image: 'example.com/mine:1', build: .")
-    cli(*DEPLOY)
-    assert "its registry gave no digest (connection refused): it is built" in cli.err
-    assert "warning: deployments now take the pushed example.com/mine:1" in cli.err
-    assert done == ["build web", "push example.com/mine:1"]
+@pytest.mark.parametrize(
+    ("image", "error", "policy", "is_built"),
+    [
+        ("example.com/mine:1", "connection refused", "missing", False),
+        ("example.com/mine:1", "404 page not found", "missing", False),
+        ("example.com/mine:1", "no basic auth credentials", "missing", False),
+        ("example.com/mine:1", "manifest unknown", "missing", True),
+        ("example.com/mine:1", "connection refused", "never", True),
+        ("ann/mine:1", "denied: requested access to the resource is denied", "missing", True),
+    ],
+)
+def test_a_build_hides_no_image_that_a_named_registry_may_have(
+    cli: Cli, done: list[str], image: str, error: str, policy: str, *, is_built: bool
+) -> None:
+    answer = cli.engine.answer
+
+    def failing(method: str, path: str, *rest: Any) -> Any:
+        if "distribution/" in path:
+            raise Failure(500, error)
+        return answer(method, path, *rest)
+
+    write(f"image: '{image}', build: ., pull_policy: {policy}")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(cli.engine, "answer", failing)
+        cli(*DEPLOY, code=0 if is_built else 1)
+    assert f"its registry gave no digest ({error})" in cli.err
+    assert (f"deployments now take the pushed {image}" if is_built else "--build builds") in cli.err
+    assert done == (["build web", f"push {image}"] if is_built else [])
 
 
 def test_a_base_is_built_first_and_not_pushed(cli: Cli, done: list[str]) -> None:
