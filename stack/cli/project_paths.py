@@ -107,11 +107,10 @@ class _OwnNode:
         with contextlib.suppress(EngineError):  # a token that may only read
             found = None if self._is_elsewhere else own_node(self._client, [path])
         self._is_elsewhere = found is None
-        if found is None or path not in found.same:
-            is_unknown = found is not None and path in found.unknown
-            return (
-                f"{found.name} does not offer it for a bind mount" if found and is_unknown else ""
-            )
+        if found is None:
+            return ""
+        if path not in found.same:
+            return f"{found.name} does not offer it for a bind mount" * (path in found.unknown)
         from stack.check.kept_storage import suits
 
         node = self._inspect(found.id)

@@ -17,7 +17,7 @@ from collections.abc import Callable, Sequence
 
 from msgspec.structs import replace
 
-from stack.engine_api.host_paths import may_hold_data, overlap
+from stack.engine_api.host_paths import is_within, may_hold_data, overlap
 from stack.engine_api.project_files import Entry
 from stack.project_files import existing_data, volumes
 from stack.project_files.content import READ_ONLY, WRITABLE
@@ -36,26 +36,23 @@ Otherwise it returns why not, or "" if ``stack`` runs on no node.
 def decide(layout: Layout, find_node: FindNode) -> None:
     """Fill in a new layout."""
     known = existing_data.known_volumes(layout)
-    uses = [one for one in layout.uses if existing_data.is_of_project(layout, one, known)]
-    layout.uses = uses
+    uses = layout.uses = [u for u in layout.uses if existing_data.is_of_project(layout, u, known)]
     layout.data = {one.local: OnHost(one.local) for one in uses if one.is_on_hosts}
     existing_data.keep_host_data(layout, known)
     existing_data.keep_volumes(layout, known)
     layout.data = {local: held for local, held in layout.data.items() if layout.uses_of(local)}
     why_not_here = {}
     for use in sorted(uses, key=lambda one: (not one.is_data, len(one.local))):
-        if use.is_data and not layout.holder_of(use.local):
+        if layout.holder_of(use.local):
+            continue
+        if use.is_data:
             why_not_here[use.local] = _place(layout, use, find_node)
-        elif not (
-            use.local in layout.sent or layout.holder_of(use.local) or layout.keeps_bind(use)
-        ):
+        elif use.local not in layout.sent and not layout.keeps_bind(use):
             _send(layout, use, find_node)
     for local, held in layout.data.items():
         if isinstance(held, InVolume):
-            keyed = volumes.with_keys(layout, local, held)
-            layout.data[local] = volumes.with_files(
-                layout, local, keyed, why_not_here.get(local, "")
-            )
+            keyed, why = volumes.with_keys(layout, local, held), why_not_here.get(local, "")
+            layout.data[local] = volumes.with_files(layout, local, keyed, why)
     for use in uses:
         if isinstance(bind := layout.data.get(layout.holder_of(use.local)), OnHost):
             _check_bind(layout, use, bind, find_node)
@@ -68,13 +65,24 @@ def decide(layout: Layout, find_node: FindNode) -> None:
 def _place(layout: Layout, use: Use, find_node: FindNode) -> str:
     """Place the data of a path that has none yet; return why not on this node, if it is one."""
     local, kind = use.local, layout.disk.kind(use.local)
-    if kind == "missing" and any(one.path.must_exist for one in layout.uses_of(local)):
-        text = f"{layout.shown(local)} does not exist, and create_host_path is false"
-        layout.say("error", use, text, f"create it; {IF_ON_HOSTS}")
+    _check_lack(layout, use, had_files=layout.had_files(local))
     why_not = _keep_here(layout, use, find_node)
     if local not in layout.data:
         layout.data[local] = layout.volume_for(layout.relative(local), is_file=kind == "file")
     return why_not
+
+
+def _check_lack(layout: Layout, use: Use, *, had_files: bool) -> None:
+    """Refuse a missing path that has to exist; warn of an empty one that takes files away."""
+    local, shown = use.local, layout.shown(use.local)
+    must_exist = any(one.path.must_exist and is_within(one.local, local) for one in layout.uses)
+    if layout.disk.kind(local) == "missing" and (had_files or must_exist):
+        why = "the running service has files there" if had_files else "create_host_path is false"
+        instead = f"bring the files here, or create an empty directory; {IF_ON_HOSTS}"
+        layout.say("error", use, f"{shown} does not exist here, and {why}", instead)
+    elif had_files and layout.disk.read(local, layout.below(local), READ_ONLY).is_empty:
+        text = f"{shown} is empty here, so the running service loses the files that it has there"
+        layout.say("warning", use, text, "deploy from a directory that has them")
 
 
 def _keep_here(layout: Layout, use: Use, find_node: FindNode) -> str:
@@ -110,25 +118,19 @@ def _keep_here(layout: Layout, use: Use, find_node: FindNode) -> str:
 
 
 def _send(layout: Layout, use: Use, find_node: FindNode) -> None:
-    local, shown = use.local, layout.shown(use.local)
+    local = use.local
     content = layout.disk.read(local, layout.below(local), READ_ONLY)
     if content.problem or content.is_large or use.is_propagated:
         _keep_here(layout, use, find_node)
         if local not in layout.data:
             layout.refuse(use, local, content, f"has more than {READ_ONLY}")
         return
-    had_files = layout.facts.sent.get(layout.relative(local), False)
-    had_files |= any(one[:2] == use.place for one in layout.facts.binds)
-    if not content.entries and (had_files or use.path.must_exist):
-        why = "the running service has files there" if had_files else "create_host_path is false"
-        instead = "bring the files here, or create the directory if it is to be empty"
-        layout.say("error", use, f"{shown} does not exist here, and {why}", instead)
-    elif not content.entries:
-        text = f"{shown} does not exist, so containers get an empty directory"
+    had_files = layout.had_files(local) or any(one[:2] == use.place for one in layout.facts.binds)
+    if content.is_empty:
+        _check_lack(layout, use, had_files=had_files)
+    if not content.entries:
+        text = f"{layout.shown(local)} does not exist, so containers get an empty directory"
         layout.say("warning", use, text, f"create it; {IF_ON_HOSTS}")
-    elif content.is_empty and had_files:
-        text = f"{shown} is empty here, so the running service loses the files that it has there"
-        layout.say("warning", use, text, "deploy from a directory that has them")
     layout.say_left_out(use, content)
     entries = content.entries or (Entry(layout.relative(local), "", "directory"),)
     layout.sent[local] = tuple(replace(one, is_private=False) for one in entries)

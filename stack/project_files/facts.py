@@ -92,10 +92,8 @@ def facts_of(
                 volume, target = one["volume"], one.get("archive", "")
                 archive = target.removeprefix(TARGETS), secrets.get(target, "")
                 fills.append(Fill(name, volume, one["path"], volume in written, *archive))
-                options = (
-                    m.get("VolumeOptions") or {} for m in mounts if m.get("Source") == volume
-                )
-                in_volumes |= {f"{one['path']}/{each.get('Subpath', '')}" for each in options}
+                options = (m.get("VolumeOptions") for m in mounts if m.get("Source") == volume)
+                in_volumes |= {f"{one['path']}/{(o or {}).get('Subpath', '')}" for o in options}
     volumes = {one["Name"]: "" for one in listing["Volumes"]}
     labels = [(one["Name"], one.get("Labels") or {}) for one in listing["Volumes"]]
     volumes |= {n: of.get(PATH_LABEL, "") for n, of in labels if of.get(NAMESPACE_LABEL) == stack}

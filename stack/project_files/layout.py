@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-import posixpath
 from collections.abc import Iterable
 from shlex import quote
 from typing import Final, Literal, NamedTuple
@@ -19,7 +18,7 @@ from stack.engine_api.host_paths import PATH_LABEL, is_within, overlap
 from stack.engine_api.project_files import Entry
 from stack.project_files.content import Content, Disk
 from stack.project_files.facts import Facts
-from stack.project_files.names import volume_key
+from stack.project_files.names import relative_path, volume_key
 from stack.project_files.uses import Use, uses_in
 from stack.translate.first_fill import FirstFill
 from stack.translate.object_names import scoped
@@ -104,6 +103,11 @@ class Layout:
         binds = (one for one in self.facts.binds if one.service == use.service.name)
         return use.path.is_on_hosts is None and any(one.source == use.local for one in binds)
 
+    def had_files(self, local: str) -> bool:
+        """Whether running services have read-only files of a path, or of one below it."""
+        path = self.relative(local)
+        return any(has and is_within(one, path) for one, has in self.facts.sent.items())
+
     def volume_for(self, path: str, *, is_file: bool) -> InVolume:
         """Return the volume of a relative path."""
         volume = Volume(key=volume_key(path, is_file=is_file), labels={PATH_LABEL: path})
@@ -111,8 +115,7 @@ class Layout:
 
     def relative(self, local: str) -> str:
         """Return a path as the cluster knows it."""
-        below = local.removeprefix(f"{self.directory}/")
-        return below if below != local else posixpath.relpath(local, self.directory)
+        return relative_path(local, self.directory)
 
     def shown(self, local: str) -> str:
         """Return a path as users write it."""
@@ -133,10 +136,9 @@ class Layout:
     def leave(self, use: Use, name: str) -> None:
         """Warn that a mount no longer shows the data of a path on a host, or of a volume."""
         text = f"{self.shown(use.local)} no longer shows what containers have written to"
-        saved = f"`stack volume save {quote(name)} -o FILE` gets those files"
-        instead = (
-            "they stay there, and only the files here are sent" if name.startswith("/") else saved
-        )
+        instead = f"`stack volume save {quote(name)} -o FILE` gets those files"
+        if name.startswith("/"):
+            instead = "they stay there, and only the files here are sent"
         self.say("warning", use, f"{text} {self.place_of(name)}", instead)
 
     def refuse(self, use: Use, local: str, content: Content, too_much: str) -> None:

@@ -32,8 +32,7 @@ def mounted(layout: Layout) -> Compose:
         use = archives.uses[max(sizes, key=sizes.__getitem__)]
         text = f"the mounted files of a stack may have {MOST_BYTES >> 20} MiB together, and these"
         text += f" have {sum(sizes.values()) / 2**20:.1f} MiB, most of it here"
-        instead = f"copy it into the image; {IF_ON_HOSTS}"
-        layout.say("error", use, text, instead)
+        layout.say("error", use, text, f"copy it into the image; {IF_ON_HOSTS}")
     return replace(
         compose,
         services=services,
@@ -73,14 +72,12 @@ class _Archives:
         entries = {one.path: one for one in layout.sent[local]}
         for inner in layout.below(local):
             held, names = layout.data[inner], posixpath.relpath(inner, local).split("/")
-            is_file = (
-                held.is_file if isinstance(held, InVolume) else layout.disk.kind(inner) == "file"
-            )
+            is_file = layout.disk.kind(inner) == "file"
+            is_file = held.is_file if isinstance(held, InVolume) else is_file
             for end in range(1, len(names) + 1):
                 path = "/".join(names[:end])
-                made = Entry(
-                    entries[""].top, path, "file" if is_file and end == len(names) else "directory"
-                )
+                is_last = is_file and end == len(names)
+                made = Entry(entries[""].top, path, "file" if is_last else "directory")
                 if entries.setdefault(path, made).kind != "directory":
                     break
         return entries.values()
@@ -102,12 +99,10 @@ class _Mounts:
         own, *steps = map(self._container, containers_of(service))
         secrets = (FileReference(source=key, target=TARGETS + key) for key in sorted(self._keys))
         labels = {**service.deploy.labels, **held_paths_labels(self._held)}
+        pairs = zip(service.pre_start, steps, strict=True)
         return replace(
             own,
-            pre_start=tuple(
-                replace(step, container=container)
-                for step, container in zip(service.pre_start, steps, strict=True)
-            ),
+            pre_start=tuple(replace(step, container=container) for step, container in pairs),
             secrets=(*service.secrets, *secrets),
             deploy=replace(service.deploy, labels=labels),
         )
@@ -124,10 +119,8 @@ class _Mounts:
                 paths = self._files if use.local in self._files else [use.local]
                 if paths[0] not in archives:
                     archives[paths[0]] = self._target(self._archives.of_sent(use, paths))
-                path = layout.relative(use.local)
-                files.append(
-                    ProjectFile(archive=archives[paths[0]], path=path, target=mount.target)
-                )
+                archive, path = archives[paths[0]], layout.relative(use.local)
+                files.append(ProjectFile(archive=archive, path=path, target=mount.target))
             elif use is None or not layout.holder_of(use.local):
                 mounts.append(mount)
             for local, target in self._data_in(use, container) if use else ():
@@ -137,10 +130,8 @@ class _Mounts:
                 if isinstance(held, OnHost):
                     mounts.append(self._bind(use, held, below, target))
                     continue
-                path = layout.relative(holder)
-                archive = self._target(
-                    self._archives.add(use, held.archive, held.entries, held.secret)
-                )
+                key = self._archives.add(use, held.archive, held.entries, held.secret)
+                archive, path = self._target(key), layout.relative(holder)
                 fills[VolumeFill(volume=held.name, path=path, archive=archive)] = None
                 made = Mount(
                     type="volume",
@@ -183,10 +174,8 @@ class _Mounts:
     def _bind(self, use: Use, held: OnHost, below: str, target: str) -> Mount:
         """Return a bind mount, and hold the service on its node unless it runs so already."""
         source = posixpath.join(held.name, below) if below else held.name
-        binds = self._layout.facts.binds
-        running = [
-            one for one in binds if (one.service, one.source) == (self._service.name, source)
-        ]
+        binds = (one for one in self._layout.facts.binds if one.service == self._service.name)
+        running = [one for one in binds if one.source == source]
         is_unchanged = any(
             one.is_written == use.is_written
             and (one.replicas > 1 or not has_replicas(self._service))
@@ -197,7 +186,5 @@ class _Mounts:
             self._held[source] = first or held.node_id
         if use.mount.type == "volume":
             return Mount(type="bind", source=source, target=target, read_only=use.mount.read_only)
-        is_as_written = source == use.local
-        return replace(
-            use.mount, source=use.mount.source if is_as_written else source, target=target
-        )
+        written = use.mount.source if source == use.local else source
+        return replace(use.mount, source=written, target=target)

@@ -48,11 +48,12 @@ def with_files(layout: Layout, local: str, held: InVolume, why_not_here: str) ->
     text = f"{layout.shown(local)} is kept in the volume {held.name}"
     text += f" (not in this directory, as {why_not_here})" * bool(why_not_here)
     cannot_travel = content.is_source_tree if content.is_large else content.problem
+    too_much = f"is a source tree with more than {WRITABLE}"
     if use.is_propagated or (cannot_travel and held.name not in layout.facts.volumes):
-        layout.refuse(use, local, content, f"is a source tree with more than {WRITABLE}")
+        layout.refuse(use, local, content, too_much)
         return held
     if cannot_travel:
-        why = content.problem or f"is a source tree with more than {WRITABLE}"
+        why = content.problem or too_much
         layout.say("warning", use, f"{text}, but changes here do not arrive, as it {why}")
         return held
     if content.is_large or content.is_database:
@@ -88,10 +89,8 @@ def _filled_once(
     if content.is_database or small.is_database:
         for one in (one for one in layout.facts.binds if one.source == local and one.replicas):
             stop = f"`stack service scale {scoped(layout.compose.name, one.service)}=0`"
-            why = (
-                f"{layout.shown(local)} cannot be copied while {one.service} has this database open"
-            )
-            layout.say("error", use, why, f"run {stop} first")
+            why = f"cannot be copied while {one.service} has this database open"
+            layout.say("error", use, f"{layout.shown(local)} {why}", f"run {stop} first")
         text += "; it is a database, so changes here do not arrive"
         layout.say("note", use, text, news=held.name not in layout.facts.mounted)
     elif has_grown or small.is_empty or not small.entries:
@@ -101,7 +100,6 @@ def _filled_once(
     else:
         size = SMALL_FILES.file_bytes >> 10
         layout.say("note", use, f"{text}; changes here do not arrive in files above {size} KiB")
-        return replace(
-            held, archive=archive_key(PARTIAL, (path,)), entries=small.entries, secret=""
-        )
+        key = archive_key(PARTIAL, (path,))
+        return replace(held, archive=key, entries=small.entries, secret="")
     return held

@@ -166,6 +166,26 @@ def test_a_checkout_without_the_files_does_not_take_them_away(shop: Shop) -> Non
     assert shop.files("web") == {"certs/key": "k"}
 
 
+@pytest.mark.parametrize("machine", ["", "h3"])
+@pytest.mark.parametrize("mount", ["./certs/live:/live", "./certs:/certs", "./certs:/certs:ro"])
+def test_nor_does_it_with_another_mount_of_them(shop: Shop, machine: str, mount: str) -> None:
+    shop.write({"certs/live/key": "k"})
+    shop.deploy(web=["./certs/live:/live:ro"])
+    shutil.rmtree(shop.here / "certs")
+    shop.machine = machine
+    assert "the running service has files there" in shop.deploy(web=[mount], code=2)
+    (shop.here / "certs/live").mkdir(parents=True)
+    assert "loses the files" in shop.deploy()
+    assert is_quiet(shop.deploy())
+
+
+def test_only_the_path_with_create_host_path_false_has_to_exist(shop: Shop) -> None:
+    www = keyed("./www:/www:ro") | {"bind": {"create_host_path": False}}
+    assert "create_host_path is false" in shop.deploy(web=[www, "./www/up:/up"], code=2)
+    shop.write({"www/index": "i"})
+    shop.deploy()
+
+
 def test_a_written_path_in_a_directory_that_is_read_is_mounted_inside(shop: Shop) -> None:
     shop.write({"www/index": "i", "www/up/old": "o", "www/state": "s"})
     shop.deploy(web=["./www:/www:ro"], app=["./www/up:/up", "./www/state:/state"])
