@@ -21,11 +21,11 @@ from cluster.errors import InvalidArgument, Unavailable
 from cluster.model.ids import TokenId
 from cluster.model.token import DeployToken
 
-OF_ONE_TOKEN: Final = 32 << 20
+OF_ONE_TOKEN: Final = 40 << 20
 OF_ALL_TOKENS: Final = 48 << 20
 
-MOST_OF_A_REQUEST: Final = 28 << 20
-"""A larger one gets this much, and nothing beside it but small ones."""
+MOST_OF_A_REQUEST: Final = 36 << 20
+"""Enough for the most files of a project. A larger one gets this much, beside small ones only."""
 
 OF_ONE_REQUEST: Final = 256 << 10
 """What each takes at least: its connection reads that much ahead."""

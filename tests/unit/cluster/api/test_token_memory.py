@@ -25,6 +25,7 @@ from cluster.errors import InvalidArgument, Unavailable
 from cluster.model.ids import TokenId
 from cluster.model.meta import Meta
 from cluster.model.token import DeployToken
+from stack.engine_api.project_files import ARCHIVE_LABEL, MOST_BYTES, Entry, pack
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.compat.memory_node import MemoryNode
 from tests.support.manual_clock import ManualClock
@@ -100,16 +101,24 @@ async def test_a_request_with_too_many_values_is_refused(
     )
 
 
+async def test_the_most_files_of_a_project_fit_into_a_request(api: HeaderClient) -> None:
+    api.token = await deploy_token(api)
+    data = base64.b64encode(pack([Entry("site", "", "file", bytes(MOST_BYTES - 100))])).decode()
+    labels = {**CONFIG["Labels"], ARCHIVE_LABEL: '["site"]'}
+    status, said = await api("POST", "/secrets/create", {**CONFIG, "Labels": labels, "Data": data})
+    assert status == 201, said
+
+
 async def test_unread_responses_take_a_limited_amount_of_memory(
     api: HeaderClient, tmp_path: Path
 ) -> None:
     credential = await deploy_token(api)
-    for number in range(10):
+    for number in range(12):
         status, said = await api("POST", "/configs/create", {**CONFIG, "Name": f"shop_{number}"})
         assert status == 201, said
     head = f"GET /configs HTTP/1.1\r\nHost: d\r\nAuthorization: Bearer {credential}\r\n\r\n"
     opened = []
-    for _ in range(3):  # of 12 MiB each
+    for _ in range(3):  # of 14 MiB each
         reader, writer = await asyncio.open_unix_connection(
             str(tmp_path / "stackd.sock"), limit=1024
         )
@@ -124,7 +133,7 @@ async def test_unread_responses_take_a_limited_amount_of_memory(
         writer.transport.abort()
     api.token = credential
     status, configs = await api("GET", "/configs")  # a whole list, sent in parts
-    assert (status, len(configs)) == (200, 10)
+    assert (status, len(configs)) == (200, 12)
 
 
 def test_requests_that_wait_too_long_or_in_a_full_queue_are_refused() -> None:
