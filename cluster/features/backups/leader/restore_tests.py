@@ -25,13 +25,13 @@ from cluster.features.backups.rules.health import backed_up_group, max_age_ns
 from cluster.features.backups.rules.restore_tests import due_restore_test, note_restore_test
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S
 from cluster.features.volumes.leader.transfers import Report
+from cluster.locality.places import suits
 from cluster.locality.storage import storage_map
 from cluster.log import log
-from cluster.model.constraint import node_fits
 from cluster.model.container import ContainerSpec
+from cluster.model.hooks import has_project_files
 from cluster.model.ids import ConfigId, NewId, SecretId
 from cluster.model.node import Node
-from cluster.model.placement import Placement
 from cluster.model.restore_test import START_TIMEOUT_S, RestoreTestOrder, RestoreTestResult
 from cluster.model.service import Service
 from cluster.model.task_state import TaskState
@@ -41,6 +41,7 @@ from cluster.model.volume_mounts import volumes_of_slot
 from cluster.orchestrator.slot_reconciler import new_task
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
+from stack.engine_api.project_files import FEATURE as FILES
 
 LOOK_EVERY_S: Final = 5.0
 _REPORT_S: Final = 1.0
@@ -141,10 +142,9 @@ class RestoreTests:
             )
         tests = []
         for service, slot in _slots(self._store.view(), group):
-            name, placement = service.spec.name, service.spec.task_template.placement or Placement()
-            able = (
-                s for s in sets if s.node.accepts_tasks and node_fits(placement.constraints, s.node)
-            )
+            name, spec = service.spec.name, service.spec.task_template
+            able = (s for s in sets if s.node.accepts_tasks and suits(spec, s.node))
+            able = (s for s in able if s.node.supports(FILES) or not has_project_files(spec))
             if (chosen := next(able, None)) is None:  # others must not get its secrets
                 note = f"{name} was not started: it may run on no node that has a backup"
                 tests.append(RestoreTest(reached="checksums", note=note))

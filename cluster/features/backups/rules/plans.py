@@ -27,6 +27,7 @@ from cluster.locality.policies import policies_of
 from cluster.locality.restored import check_certain, doubt_about
 from cluster.locality.storage import Storage, storage_map
 from cluster.model.constraint import node_fits, parse
+from cluster.model.hooks import has_project_files
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.placement import Placement
@@ -44,6 +45,7 @@ from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from cluster.store.formats import can_use_format
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.project_files import FEATURE as FILES
 
 SETTLE_S: Final = 5.0
 """After a run, nodes have so long to report its backups. Each failure doubles the wait."""
@@ -167,11 +169,13 @@ def targets(state: ClusterState, group: Group, source: Node) -> list[Node]:
         for text in (placement or Placement()).constraints
         if not (parse(text).is_equal and parse(text).key.lower() in ("node.hostname", "node.id"))
     ]
+    has_files = any(has_project_files(one.spec.task_template) for one in services)
 
-    def rank(node: Node) -> tuple[bool, int, int, str]:
+    def rank(node: Node) -> tuple[bool, bool, int, int, str]:
         newest = max((one.taken_at for one in current_on(state, node, group.members)), default=0)
         kept_bytes = sum(backup.size_bytes for backup in node.backups)
-        return bool(node.full_disks), -newest, kept_bytes, node.id
+        is_old = has_files and not node.supports(FILES)  # it could not take the services over
+        return bool(node.full_disks), is_old, -newest, kept_bytes, node.id
 
     others = (node for node in state.nodes if node.id != source.id and node.accepts_tasks)
     able = (n for n in others if n.supports(BACKUPS_FEATURE) and node_fits(constraints, n))

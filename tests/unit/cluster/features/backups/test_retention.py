@@ -33,6 +33,7 @@ from cluster.locality.homes import homes_of, set_home
 from cluster.model.container import ContainerSpec, Mount, VolumeOptions
 from cluster.model.container_request import FEATURE as CONTAINERS
 from cluster.model.ids import NodeId
+from cluster.model.service import TaskExtensions
 from cluster.model.task import TaskStatus
 from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
@@ -40,6 +41,8 @@ from cluster.model.volume import Measures, RestoreTest, VolumeBackup
 from cluster.model.volume_recovery import FEATURE as RECOVERY
 from cluster.store.formats import FORMAT_FEATURES
 from stack.engine_api.backup_policy import BACKUPS_LABEL, KEEP_LABEL, BackupPolicy, policy_in
+from stack.engine_api.extensions import ContainerExtensions, VolumeFill
+from stack.engine_api.project_files import FEATURE as FILES
 from stack.engine_api.well_known import NAMESPACE_LABEL, SHARED, VOLUME_LABEL
 from tests.support.builders import counting_ids, make_node, make_service, make_task
 from tests.support.volume_trees import MIB, fill
@@ -214,6 +217,30 @@ async def test_a_run_keeps_the_backup_that_is_being_verified_and_has_been(
     await tests.verify("data", lab.said.append)
     await days.run(7)
     assert days.kept() == {("b", 0, 1): "verified", ("b", 7, 12): "newest"}
+
+
+async def test_a_node_that_is_too_old_for_project_files_comes_last_and_starts_no_test(
+    lab: Lab, days: Days
+) -> None:
+    [service] = lab.store.view().services
+    fills = ContainerExtensions(volume_fills=(VolumeFill(volume="data", path="data"),))
+    template = replace(service.spec.task_template, extensions=TaskExtensions(container=fills))
+    lab.store.put(replace(service, spec=replace(service.spec, task_template=template)))
+
+    async def read(_: VerifyChecksums) -> str:
+        return ""
+
+    lab.b.steps.handle(plain(VerifyChecksums, read))
+    await days.run(0, 1)
+    await RestoreTests(lab.store, lab.requests, days, counting_ids("t")).verify(
+        "data", lab.said.append
+    )
+    assert "db was not started" in lab.said[-1]
+
+    a, c = map(lab.store.view().node, "ac")
+    features = (*c.description.features, FILES)
+    lab.store.put(replace(c, description=replace(c.description, features=features)))
+    assert [one.id for one in plans.targets(lab.store.view(), lab.group, a)] == ["c", "b"]
 
 
 async def test_the_origin_stays_and_what_was_before_it_until_a_test(lab: Lab, days: Days) -> None:
