@@ -33,7 +33,7 @@ def secret_or_config_problems(spec: SecretSpec | ConfigSpec) -> Iterator[Problem
             "invalid name, only 255 [a-zA-Z0-9-_.] characters allowed, and the start and end "
             "character must be [a-zA-Z0-9]",
         )
-    if kind == "secret" and ARCHIVE_LABEL in (spec.labels or ()):
+    if kind == "secret" and ARCHIVE_LABEL in (spec.labels or ()) and spec.templating is None:
         yield from _of_archive(spec.data)
         return
     limit = _LIMITS_BYTES[kind]

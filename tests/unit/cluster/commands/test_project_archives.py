@@ -9,7 +9,7 @@ from cluster.commands.services import remove_service
 from cluster.commands.stacks import Deployment, WantedService, Watch, deploy_stack
 from cluster.commands.token_quota import Sizes, check_quota
 from cluster.errors import FailedPrecondition, InvalidArgument
-from cluster.model.container import FileTarget, Mount, SecretReference
+from cluster.model.container import Driver, FileTarget, Mount, SecretReference
 from cluster.store.transaction import Transaction
 from stack.engine_api.extensions import (
     ContainerExtensions,
@@ -113,6 +113,12 @@ def test_a_removed_stack_comes_back_with_its_largest_files() -> None:
 def test_the_label_admits_archives_only(data, text) -> None:
     with pytest.raises(InvalidArgument, match=text):
         Cluster().deploy(secrets=(replace(archive("shop_a"), data=data),))
+
+
+def test_the_label_takes_no_template_past_its_checks() -> None:
+    template = replace(archive("shop_a", FULL), templating=Driver(name="golang"))
+    with pytest.raises(InvalidArgument, match="less than 512000 bytes"):
+        Cluster().deploy(secrets=(template,))
 
 
 @pytest.mark.parametrize("is_step", [False, True])
