@@ -50,7 +50,7 @@ class Stamp(NamedTuple):
         return is_comparable and self.spec_version < last.spec_version
 
 
-class Record(msgspec.Struct, omit_defaults=True):
+class Record(msgspec.Struct, omit_defaults=True, tag_field="format", tag=1):
     """What a volume has got. Containers can change it, so it decides about that volume alone."""
 
     files: dict[str, Delivered] = {}

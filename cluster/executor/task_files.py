@@ -143,7 +143,7 @@ class TaskFiles:
             FailedPrecondition: SELinux does not allow it.
         """
         try:
-            for path in _all_below(self._directory(task_id)):
+            for path in self._directory(task_id).rglob("*"):
                 os.setxattr(path, _SELINUX, label.encode(), follow_symlinks=False)
         except OSError as error:
             if error.errno != errno.ENOTSUP:
@@ -185,11 +185,6 @@ def _targets(file: Mounted) -> list[tuple[str, str]]:
     if isinstance(file, MountedTree):
         return [(mount.subpath, mount.target) for mount in file.mounts]
     return [("", file.target)]
-
-
-def _all_below(directory: Path) -> list[Path]:
-    """Return everything in a directory, without following links."""
-    return [Path(top, name) for top, some, more in os.walk(directory) for name in (*some, *more)]
 
 
 def _write_tree(top: Path, tree: MountedTree, owner: tuple[int, int]) -> None:

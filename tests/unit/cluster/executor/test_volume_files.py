@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from cluster.executor import fill_rules
@@ -227,6 +228,14 @@ def test_a_record_that_is_damaged_or_names_other_places_counts_as_none(top: Path
         os.setxattr(top, ATTRIBUTE, stored)
         assert deliver(top, {"a": "1"}) == NOTHING
     assert beside.exists()
+
+
+def test_a_record_names_its_format_and_one_of_another_counts_as_none() -> None:
+    members = msgspec.msgpack.decode(zlib.decompress(fill_rules.encoded(Record(archive=b"x"))))
+    assert members == {"format": 1, "archive": b"x"}
+    for number, archive in ((1, b"x"), (2, b"")):
+        stored = zlib.compress(msgspec.msgpack.encode(members | {"format": number}))
+        assert fill_rules.decoded(stored).archive == archive
 
 
 @as_root
