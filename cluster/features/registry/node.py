@@ -136,7 +136,20 @@ class PullRegistry:
         offset = int(start[1]) if start else 0
         response = web.StreamResponse(status=206 if start else 200)
         try:
-            await self._send(request, response, digest, offset)
+            async with aclosing(self._source.chunks(digest, offset)) as chunks:
+                async for chunk in chunks:
+                    if not response.prepared:
+                        response.content_length = max(0, chunk.size - offset)
+                        response.headers["Content-Type"] = "application/octet-stream"
+                        response.headers["Docker-Content-Digest"] = digest
+                        if start:
+                            place = f"bytes {offset}-{chunk.size - 1}/{chunk.size}"
+                            response.headers["Content-Range"] = place
+                        await response.prepare(request)
+                        if request.method == "HEAD":
+                            return response
+                    await response.write(chunk.data)
+            await response.write_eof()
         except ClusterError as error:
             if not response.prepared:
                 raise
@@ -144,24 +157,6 @@ class PullRegistry:
             if request.transport is not None:
                 request.transport.abort()
         return response
-
-    async def _send(
-        self, request: web.BaseRequest, response: web.StreamResponse, digest: str, offset: int
-    ) -> None:
-        async with aclosing(self._source.chunks(digest, offset)) as chunks:
-            async for chunk in chunks:
-                if not response.prepared:
-                    response.content_length = max(0, chunk.size - offset)
-                    response.headers["Content-Type"] = "application/octet-stream"
-                    response.headers["Docker-Content-Digest"] = digest
-                    if response.status == 206:
-                        place = f"bytes {offset}-{chunk.size - 1}/{chunk.size}"
-                        response.headers["Content-Range"] = place
-                    await response.prepare(request)
-                    if request.method == "HEAD":
-                        return
-                await response.write(chunk.data)
-        await response.write_eof()
 
 
 def _listen() -> socket.socket:

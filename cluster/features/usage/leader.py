@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence, Set
+from dataclasses import dataclass, field
 from math import ceil
 from typing import Final
 
@@ -52,21 +53,18 @@ REPORT_DELAY_S: Final = 3
 _Reports = Sequence[tuple[Node, UsageReport]]  # with an error for a node that has not responded
 
 
+@dataclass(eq=False, repr=False)
 class UsageQueries:
     """The queries about usage; each raises `NotLeader` unless this manager leads."""
 
-    def __init__(
-        self, store: ClusterStore, dispatcher: Dispatcher, clock: Clock, new_id: NewId
-    ) -> None:
-        """Send orders through `dispatcher`."""
-        self._store = store
-        self._dispatcher = dispatcher
-        self._clock = clock
-        self._new_id = new_id
-        self._running = asyncio.Lock()
-        self._silent: dict[NodeId, float] = {}  # until when, monotonic
-        self._newest = ClusterUsage()
-        self._collected_s = -SHARED_S  # monotonic
+    _store: ClusterStore
+    _dispatcher: Dispatcher
+    _clock: Clock
+    _new_id: NewId
+    _running: asyncio.Lock = field(default_factory=asyncio.Lock)
+    _silent: dict[NodeId, float] = field(default_factory=dict)  # until when, monotonic
+    _newest: ClusterUsage = field(default_factory=ClusterUsage)
+    _collected_s: float = -SHARED_S  # monotonic
 
     async def usage(self) -> ClusterUsage:
         """Return the samples of all nodes, at most a second old."""

@@ -7,7 +7,7 @@ Deploy tokens see the tasks of their stacks, and nothing of the hosts.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from aiohttp import web
 
@@ -64,7 +64,7 @@ async def show_usage(api: RequestContext, request: ApiRequest) -> web.StreamResp
 @ROUTES.add("GET", "/stackyard/usage/history", tokens="stack", dashboard="look", is_plain=True)
 async def show_history(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Show what a node, service or task has used in the last day; without one, each node."""
-    series = _series(api, request.query)
+    wanted, names = _series(api, request.query)
     since = read_timestamp("since", request.query.get("since"))
     if since is None:
         since_s = api.clock.now() / SECOND_NS - DEFAULT_HISTORY_S
@@ -72,8 +72,8 @@ async def show_history(api: RequestContext, request: ApiRequest) -> web.StreamRe
         since_s = since / SECOND_NS
     text = request.query.get("points") or str(DEFAULT_POINTS)
     points = read_number("points", text, f"1 to {MAX_POINTS}", low=1, high=MAX_POINTS)
-    found = await api.node.leading_part(UsageQueries).usage_history(series.wanted, since_s, points)
-    times, names = found.times, series.names
+    found = await api.node.leading_part(UsageQueries).usage_history(wanted, since_s, points)
+    times = found.times
     return json_response(
         {
             "Times": [times.start + step * times.step_s for step in range(times.count)],
@@ -85,36 +85,25 @@ async def show_history(api: RequestContext, request: ApiRequest) -> web.StreamRe
     )
 
 
-class _Series(NamedTuple):
-    """The series to request from each node, and what users call them."""
-
-    wanted: Mapping[NodeId, str]
-    names: Mapping[str, str]
-
-
-def _series(api: RequestContext, query: Mapping[str, str]) -> _Series:
+def _series(
+    api: RequestContext, query: Mapping[str, str]
+) -> tuple[Mapping[NodeId, str], Mapping[str, str]]:
+    """Return the series to request from each node, and what users call them."""
     given = [key for key in ("node", "service", "task") if query.get(key)]
     if len(given) > 1:
         raise InvalidArgument(f"only one of {' and '.join(given)} can be given")
     state = api.state
     if "service" in given:
         service = find_service(state, query["service"])
-        return _Series(
-            {node.id: service.id for node in state.nodes}, {service.id: service.spec.name}
-        )
+        return {node.id: service.id for node in state.nodes}, {service.id: service.spec.name}
     if "task" in given:
         task = find_task(state, query["task"])
-        return _Series({task.node_id: task.id} if task.node_id else {}, {task.id: task.name})
+        return {task.node_id: task.id} if task.node_id else {}, {task.id: task.name}
     if api.caller.token is not None and api.is_limited:
-        raise denied(
-            api.caller.token,
-            "see what nodes use",
-            "name one of its services, or an administrator's",
-        )
+        way_out = "name one of its services, or an administrator's"
+        raise denied(api.caller.token, "see what nodes use", way_out)
     nodes = [find_node(state, query["node"])] if given else list(state.nodes)
-    return _Series(
-        {node.id: node.id for node in nodes}, {node.id: node.shown_name for node in nodes}
-    )
+    return {node.id: node.id for node in nodes}, {node.id: node.shown_name for node in nodes}
 
 
 def _node_name(one: UsedOnNode) -> dict[str, Any]:

@@ -46,7 +46,7 @@ def kept_paths(state: ClusterState, services: Iterable[Service] | None = None) -
         names[home.node_id] = home.node_name
         users[path_of(home), home.node_id] = set()
     for service, slot, path in _needs(state, state.services if services is None else services):
-        for node_id, name in nodes_of_path(state, path, _next_task(service, slot)).items():
+        for node_id, name in nodes_of_path(state, path, next_task(service, slot)).items():
             names[node_id] = name
             users[path, node_id].add(service.spec.name)
     names |= {node.id: node.shown_name for node in map(state.node, names) if node is not None}
@@ -117,6 +117,14 @@ def forget_path(tx: Transaction, name: str, node_id: str, stack: str) -> None:
     _write(tx, tuple(one for one in path_homes(tx.state) if (path_of(one), one.node_id) != key))
 
 
+def next_task(service: Service, slot: int, task_id: str = "") -> Task:
+    """Return a task that stands for the one which a slot would get next."""
+    never, running = Timestamp(0), TaskState.RUNNING
+    return new_task(
+        service, slot, task_id, desired_state=running, start_after=never, restarts=0, now=never
+    )
+
+
 def _needs(
     state: ClusterState, services: Iterable[Service]
 ) -> Iterator[tuple[Service, int, Storage]]:
@@ -125,14 +133,6 @@ def _needs(
         for slot in storages.slots_of(service):
             needs = storages.needs_of_slot(service, slot)
             yield from ((service, slot, one) for one in needs if one.kind == "path")
-
-
-def _next_task(service: Service, slot: int) -> Task:
-    """Return a task that stands for the one which a slot would get next."""
-    never = Timestamp(0)
-    return new_task(
-        service, slot, "", desired_state=TaskState.RUNNING, start_after=never, restarts=0, now=never
-    )
 
 
 def _of_meant_stacks(state: ClusterState, name: str, paths: set[Storage]) -> set[Storage]:

@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any
 
 from aiohttp import web
@@ -132,9 +132,8 @@ async def move_volume(api: RequestContext, request: ApiRequest) -> web.StreamRes
 
     One that has left the node with the ID in ``from`` stays where it is.
     """
-    state, node_text = api.store.view(), request.query.get("node", "")
-    target = find_node(state, node_text) if node_text else None
-    name = request.parameter("name")
+    state, name = api.store.view(), request.parameter("name")
+    target = named_node(state, request)
     if name not in homes_of(state) and not any(_has(state, name, node.id) for node in state.nodes):
         raise NotFound(f"volume {name} not found")
     home = _home(api, name)
@@ -143,8 +142,7 @@ async def move_volume(api: RequestContext, request: ApiRequest) -> web.StreamRes
     job_id = api.node.leading_part(VolumeControl).move(
         name, target, is_mirrored=_is_mirrored(request)
     )
-    await record(api, name, "updated", target)
-    return json_response({"ID": job_id}, status=201)
+    return await job_begun(api, job_id, [name], target)
 
 
 @ROUTES.add("GET", "/stackyard/volumes/{name}/archive", audit="volume save")
@@ -192,11 +190,8 @@ async def save_volume(api: RequestContext, request: ApiRequest) -> web.StreamRes
 async def load_volume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Begin to replace the data of a volume; the data follows in chunks."""
     state, name = api.store.view(), request.parameter("name")
-    node_text = request.query.get("node", "")
-    node = load_target(state, name, find_node(state, node_text) if node_text else None)
-    job_id = api.node.leading_part(VolumeControl).load(name, node)
-    await record(api, name, "updated", node)
-    return json_response({"ID": job_id}, status=201)
+    node = load_target(state, name, named_node(state, request))
+    return await job_begun(api, api.node.leading_part(VolumeControl).load(name, node), [name], node)
 
 
 @ROUTES.add(
@@ -265,6 +260,20 @@ async def record(api: RequestContext, name: str, deed: Deed, node: Node | None) 
     """Record a request in the audit log."""
     author, action = api.author, api.action
     await api.store.update(lambda tx: record_volume(tx, author, action, name, deed=deed, node=node))
+
+
+async def job_begun(
+    api: RequestContext, job_id: str, names: Iterable[str], node: Node | None
+) -> web.Response:
+    """Record a request that has begun a job on volumes, and return its response."""
+    for name in names:
+        await record(api, name, "updated", node)
+    return json_response({"ID": job_id}, status=201)
+
+
+def named_node(state: ClusterState, request: ApiRequest) -> Node | None:
+    """Return the ``node`` of a request, None if it names none."""
+    return find_node(state, text) if (text := request.query.get("node")) else None
 
 
 def _home(api: RequestContext, name: str) -> Node | None:

@@ -13,6 +13,7 @@ import shutil
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
 
@@ -82,27 +83,19 @@ async def fetch_cluster(
     return state
 
 
+@dataclass(eq=False, repr=False)
 class OffsiteBackups:
     """Carries out off-site backups and restores while this manager leads."""
 
-    def __init__(
-        self,
-        store: ClusterStore,
-        requests: NodeRequests,
-        volumes: VolumeControl,
-        runs: BackupRuns,
-        images: ImageStore,
-        state_dir: NodeDirectories,
-        clock: Clock,
-    ) -> None:
-        """Work on the volumes in `store`, and on the images in `state_dir`."""
-        self._store = store
-        self._requests = requests
-        self._volumes = volumes
-        self._runs = runs
-        self._images = images
-        self._state_dir = state_dir
-        self._clock = clock
+    _store: ClusterStore
+    _requests: NodeRequests
+    _volumes: VolumeControl
+    _runs: BackupRuns
+    _images: ImageStore
+    _state_dir: NodeDirectories  # has the files of the images
+    _clock: Clock
+
+    def __post_init__(self) -> None:
         self._turns = asyncio.Semaphore(AT_ONCE)
         self._busy: set[str] = set()  # names whose repositories are in use
         self._retries: dict[str, rules.Retry] = {}  # by the first name of a job

@@ -17,12 +17,11 @@ from cluster.api.payloads.decoding import decode_body
 from cluster.api.payloads.swarm import decode_restore_from
 from cluster.api.request import ApiRequest
 from cluster.api.routing import NOT_AUDITED, Routes
-from cluster.commands.lookup import find_node
 from cluster.errors import InvalidArgument, NotFound, Unavailable
 from cluster.features.backups.leader.offsite import OffsiteBackups, fetch_cluster
 from cluster.features.backups.rules import offsite as rules
 from cluster.features.backups.rules.offsite_health import offsite_statuses
-from cluster.features.volumes.routes import record
+from cluster.features.volumes.routes import job_begun, named_node
 from cluster.locality.homes import homes_of, load_target
 from cluster.log import log
 from cluster.model.offsite import CLUSTER, Destination
@@ -122,9 +121,9 @@ async def restore(api: RequestContext, request: ApiRequest) -> web.StreamRespons
     state, names = api.store.view(), _volumes(request)
     if not names:
         raise InvalidArgument("volumes: name at least one")
-    node_text, control = request.query.get("node", ""), api.node.leading_part(OffsiteBackups)
+    control = api.node.leading_part(OffsiteBackups)
     chosen = await control.choose(names, request.query.get("generation", ""))
-    node = find_node(state, node_text) if node_text else None
+    node = named_node(state, request)
     for name in names:
         node = load_target(state, name, node)
     assert node is not None
@@ -132,10 +131,7 @@ async def restore(api: RequestContext, request: ApiRequest) -> web.StreamRespons
         raise Unavailable(
             f"node {node.shown_name} is {node.status.state}: name another with --node"
         )
-    job_id = control.restore(chosen, node)
-    for name in names:
-        await record(api, name, "updated", node)
-    return json_response({"ID": job_id}, status=201)
+    return await job_begun(api, control.restore(chosen, node), names, node)
 
 
 @ROUTES.add("POST", "/stackyard/elsewhere/restore-cluster", audit="cluster restore")

@@ -10,11 +10,10 @@ from cluster.api.error_response import json_response
 from cluster.api.query import lenient_flag
 from cluster.api.request import ApiRequest
 from cluster.api.routing import Routes
-from cluster.commands.lookup import find_node
 from cluster.errors import NotFound, Unavailable
 from cluster.features.backups.leader.control import BackupControl
 from cluster.features.backups.rules.groups import BackupSet
-from cluster.features.volumes.routes import record
+from cluster.features.volumes.routes import job_begun, named_node, record
 from cluster.locality.homes import homes_of
 from cluster.model.node import Node
 
@@ -59,9 +58,7 @@ async def recover_volume(api: RequestContext, request: ApiRequest) -> web.Stream
     """Begin to let backups take the place of a lost volume and its companions."""
     chosen, _, _ = _recovery(api, request)
     job_id = api.node.leading_part(BackupControl).recover(request.parameter("name"), chosen.node)
-    for name in chosen.names:
-        await record(api, name, "updated", chosen.node)
-    return json_response({"ID": job_id}, status=201)
+    return await job_begun(api, job_id, chosen.names, chosen.node)
 
 
 @ROUTES.add("POST", "/stackyard/volumes/{name}/backups/{id}/restore", audit="backup restore")
@@ -70,27 +67,21 @@ async def restore_backup(api: RequestContext, request: ApiRequest) -> web.Stream
     chosen, target, _ = _recovery(api, request)
     control = api.node.leading_part(BackupControl)
     job_id = control.restore(request.parameter("name"), _backup_id(request), chosen.node)
-    for name in chosen.names:
-        await record(api, name, "updated", target)
-    return json_response({"ID": job_id}, status=201)
+    return await job_begun(api, job_id, chosen.names, target)
 
 
 @ROUTES.add("POST", "/stackyard/volumes/{name}/prove", audit="volume prove")
 async def verify_volume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Begin to check the newest backups of a volume, and to start its service on a clone."""
     name = _used_volume(api, request)
-    job_id = api.node.leading_part(BackupControl).verify(name)
-    await record(api, name, "updated", None)
-    return json_response({"ID": job_id}, status=201)
+    return await job_begun(api, api.node.leading_part(BackupControl).verify(name), [name], None)
 
 
 @ROUTES.add("POST", "/stackyard/volumes/{name}/backup", audit="backup run")
 async def back_up_volume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Begin to back up a volume on other nodes now."""
     name = _used_volume(api, request)
-    job_id = api.node.leading_part(BackupControl).back_up(name)
-    await record(api, name, "updated", None)
-    return json_response({"ID": job_id}, status=201)
+    return await job_begun(api, api.node.leading_part(BackupControl).back_up(name), [name], None)
 
 
 def _used_volume(api: RequestContext, request: ApiRequest) -> str:
@@ -101,8 +92,7 @@ def _used_volume(api: RequestContext, request: ApiRequest) -> str:
 
 
 def _recovery(api: RequestContext, request: ApiRequest) -> tuple[BackupSet, Node, list[str]]:
-    state, node_text = api.store.view(), request.query.get("node", "")
-    node = find_node(state, node_text) if node_text else None
+    node = named_node(api.store.view(), request)
     control = api.node.leading_part(BackupControl)
     return control.plan(request.parameter("name"), _backup_id(request), node)
 

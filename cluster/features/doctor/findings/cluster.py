@@ -289,7 +289,8 @@ def _absence(
             "start stackd there ('journalctl -u stackd' says why it stopped); if it runs, "
             "'docker -H unix:///run/stackyard/stackd.sock info' there says what keeps it away"
         )
-        if node.manager_status is not None and _is_locking(state):
+        is_locking = state.cluster and state.cluster.spec.encryption_config.auto_lock_managers
+        if node.manager_status is not None and is_locking:
             remedy = f"if it is locked: 'stack cluster unlock' there; otherwise {remedy}"
     else:
         host = "; its host does not respond" if responds is not None else ""
@@ -304,11 +305,6 @@ def _absence(
         up = sum(other.is_reporting for other in managers)
         text += f"; {up} of {len(managers)} managers are up, {majority(len(managers))} are needed"
     yield finding("error", "nodes", node, text, remedy)
-
-
-def _is_locking(state: ClusterState) -> bool:
-    """Whether restarted managers wait for the unlock key."""
-    return state.cluster is not None and state.cluster.spec.encryption_config.auto_lock_managers
 
 
 def _engine(node: Node, diagnosis: NodeDiagnosis) -> Iterator[Finding]:
@@ -379,12 +375,12 @@ def _certificate(node: Node, state: ClusterState, now: Timestamp) -> Iterator[Fi
 def _between(
     state: ClusterState, responses: Mapping[NodeId, Response[NodeDiagnosis]]
 ) -> Iterator[Finding]:
-    tested: list[tuple[Node, NetworkDiagnosis]] = []
-    for node in state.nodes:
-        response = responses.get(node.id)
-        if response is not None and response.content.network is not None and node.network_index:
-            tested.append((node, response.content.network))
-    tested.sort(key=lambda one: (one[0].hostname, one[0].id))
+    tested = [
+        (node, network)
+        for node in sorted(state.nodes, key=lambda node: (node.hostname, node.id))
+        if node.network_index and node.id in responses
+        if (network := responses[node.id].content.network) is not None
+    ]
     kinds, cluster = {network.is_encrypted for network in state.networks}, state.cluster
     if kinds != {True}:  # otherwise the port of plain networks may well be closed
         yield from _of_pairs(tested, cluster.data_port if cluster else DEFAULT_DATA_PORT, 0)

@@ -33,19 +33,13 @@ def limit_findings(
         for node, one in found:
             if one.log_bytes >= LARGE_LOG_BYTES:
                 text = f"service {name}: a log has {one.log_bytes // 1_000_000} MB and no limit"
-                yield finding(
-                    "warning",
-                    "engine",
-                    node,
-                    text,
-                    "deploy it with logging: {options: {max-size: 50m}}",
-                )
+                remedy = "deploy it with logging: {options: {max-size: 50m}}"
+                yield finding("warning", "engine", node, text, remedy)
         files = sorted(
             ((one.open_files, n) for n, one in found if one.open_files), key=itemgetter(0)
         )
         if files and files[0][0] != files[-1][0]:
             (least, node), (most, other) = files[0], files[-1]
             text = f"service {name}: may open {least} files here, and {most} on {other.shown_name}"
-            yield finding(
-                "warning", "engine", node, text, f"deploy it with ulimits: {{nofile: {least}}}"
-            )
+            remedy = f"deploy it with ulimits: {{nofile: {least}}}"
+            yield finding("warning", "engine", node, text, remedy)

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 from cluster.dispatcher.network_views import published_ports
-from cluster.model.diagnosis import BypassedFirewall, Finding, OpenPort
+from cluster.model.diagnosis import BypassedFirewall, Finding, OpenPort, finding
 from cluster.model.ids import NodeId, ServiceId
 from cluster.model.service import numbers_of
 from cluster.store.state import ClusterState
@@ -49,21 +49,17 @@ def firewall_findings(
                 key = service.spec.name, f"{one.port}/{one.protocol}", one.firewall
                 found.setdefault(key, {}).setdefault(node_id, set()).add(one.family)
     for (name, port, firewall), families in found.items():
-        first, *others = sorted((n.shown_name, n.id) for n in state.nodes if n.id in families)
-        also = ", ".join(other for other, _ in others[:_NAMED_NODES])
+        nodes = (node for node in state.nodes if node.id in families)
+        first, *others = sorted(nodes, key=lambda node: (node.shown_name, node.id))
+        also = ", ".join(other.shown_name for other in others[:_NAMED_NODES])
         if len(others) > _NAMED_NODES:
             also += f" and {len(others) - _NAMED_NODES} more"
         over = " and ".join(sorted(set().union(*families.values())))
         opening = _OPENING.get(firewall, "open {} in the firewall").format(port)
-        yield Finding(
-            severity="warning",
-            check="firewall",
-            node_id=first[1],
-            node=first[0],
-            text=f"port {port} of {name} is open to everybody over {over}, although {firewall}"
-            f" closes it{also and f'; also on {also}'}",
-            remedy=f"close it with 'x-allow: cluster' at the port; if it is for all: {opening}",
-        )
+        text = f"port {port} of {name} is open to everybody over {over}, although {firewall}"
+        text += f" closes it{also and f'; also on {also}'}"
+        remedy = f"close it with 'x-allow: cluster' at the port; if it is for all: {opening}"
+        yield finding("warning", "firewall", first, text, remedy)
 
 
 def _in_host_mode(state: ClusterState, node_id: NodeId) -> Iterator[tuple[OpenPort, ServiceId]]:

@@ -57,9 +57,9 @@ def _users(state: ClusterState) -> dict[Storage, list[_User]]:
     """Return the running tasks of all storage; not of jobs, or of global services."""
     found: defaultdict[Storage, list[_User]] = defaultdict(list)
     storages = storage_map(state)
-    for service in (
-        one for one in state.services if not one.spec.is_global and not one.spec.is_job
-    ):
+    for service in state.services:
+        if service.spec.is_global or service.spec.is_job:
+            continue
         for task in state.tasks_of_service(service.id):
             node = state.node(task.node_id)
             if node is None or not task.is_wanted or task.status.state is not TaskState.RUNNING:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, field
 
 from cluster.clock import Clock
 from cluster.dispatcher.dispatcher import Dispatcher
@@ -20,24 +21,16 @@ from cluster.store.transaction import ClusterStore
 from cluster.task_group import TaskGroup
 
 
+@dataclass(eq=False, repr=False)
 class Doctor:
     """The doctor's queries; each raises `NotLeader` unless this manager leads."""
 
-    def __init__(
-        self,
-        store: ClusterStore,
-        dispatcher: Dispatcher,
-        clock: Clock,
-        new_id: NewId,
-        of_features: Sequence[Callable[[ClusterState, Timestamp], Iterable[Finding]]] = (),
-    ) -> None:
-        """Query through `dispatcher`, and add the findings `of_features`."""
-        self._store = store
-        self._dispatcher = dispatcher
-        self._clock = clock
-        self._new_id = new_id
-        self._of_features = of_features
-        self._diagnosing = asyncio.Lock()
+    _store: ClusterStore
+    _dispatcher: Dispatcher
+    _clock: Clock
+    _new_id: NewId
+    _of_features: Sequence[Callable[[ClusterState, Timestamp], Iterable[Finding]]] = ()
+    _diagnosing: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     async def diagnose(self) -> tuple[Finding, ...]:
         """Let all nodes run their checks, and return the problems found.

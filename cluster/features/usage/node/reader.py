@@ -260,11 +260,9 @@ def _disk(directory: str) -> tuple[int, int]:
 
     The size is without what is reserved for root, so that a full disk is at 100 %.
     """
-    if not directory:
-        return 0, 0
     try:
         disk = os.statvfs(directory)
-    except OSError:  # it is not on this host, as in a container
+    except OSError:  # it is "", or not on this host, as in a container
         return 0, 0
     used = (disk.f_blocks - disk.f_bfree) * disk.f_frsize
     return used, used + disk.f_bavail * disk.f_frsize

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from cluster.clock import Clock
@@ -44,32 +45,20 @@ class _Reading(NamedTuple):
     is_for_rates: bool  # see `control_groups.read_group`
 
 
+@dataclass(eq=False, repr=False)
 class UsageSampler:
-    """The usage of a node; `run` keeps the history."""
+    """The usage of a node, which it reads in a thread; `run` keeps the history."""
 
-    def __init__(
-        self,
-        reader: UsageReader,
-        clock: Clock,
-        node_id: NodeId,
-        tasks: Callable[[], Mapping[TaskId, Task]],
-        containers: Callable[[], Iterable[RunningContainer]],
-        engine_directory: Callable[[], str],
-    ) -> None:
-        """Read with `reader`, in a thread.
-
-        `engine_directory` returns where the engine keeps its data, "" while that is unknown.
-        """
-        self._reader = reader
-        self._clock = clock
-        self._node_id = node_id
-        self._tasks = tasks
-        self._containers = containers
-        self._engine_directory = engine_directory
-        self._history = UsageHistory()
-        self._reading = asyncio.Lock()
-        self._newest: _Reading | None = None
-        self._previous: _Reading | None = None
+    _reader: UsageReader
+    _clock: Clock
+    _node_id: NodeId
+    _tasks: Callable[[], Mapping[TaskId, Task]]
+    _containers: Callable[[], Iterable[RunningContainer]]
+    _engine_directory: Callable[[], str]  # where the engine keeps its data, "" while unknown
+    _history: UsageHistory = field(default_factory=UsageHistory)
+    _reading: asyncio.Lock = field(default_factory=asyncio.Lock)
+    _newest: _Reading | None = None
+    _previous: _Reading | None = None
 
     async def run(self) -> None:
         """Record the history until cancelled."""
@@ -133,12 +122,9 @@ class UsageSampler:
             return newest
 
     def _usage(self, before: _Reading | None, after: _Reading) -> UsageSample:
-        return usage(
-            None if before is None else before.counters,
-            after.counters,
-            0.0 if before is None else after.read_s - before.read_s,
-            self._tasks(),
-        )
+        if before is None:
+            return usage(None, after.counters, 0.0, self._tasks())
+        return usage(before.counters, after.counters, after.read_s - before.read_s, self._tasks())
 
 
 def usage(
@@ -149,24 +135,14 @@ def usage(
     Without an earlier reading the host has no rates. `seconds` are by a clock that never jumps.
     Counters of tasks that are not in `tasks` are left out.
     """
-    earlier = (
-        {} if before is None else {(one.task_id, one.container_id): one for one in before.tasks}
+    earlier = {(one.task_id, one.container_id): one for one in (before.tasks if before else ())}
+    used = (
+        _task_usage(earlier.get((task.id, one.container_id)), one, seconds, after.at, task)
+        for one in after.tasks
+        if (task := tasks.get(one.task_id)) is not None
     )
-    return UsageSample(
-        at=after.at,
-        node=_node_usage(after.host if before is None else before.host, after.host, seconds),
-        tasks=tuple(
-            _task_usage(
-                earlier.get((counters.task_id, counters.container_id)),
-                counters,
-                seconds,
-                after.at,
-                tasks[counters.task_id],
-            )
-            for counters in after.tasks
-            if counters.task_id in tasks
-        ),
-    )
+    node = _node_usage((before or after).host, after.host, seconds)
+    return UsageSample(at=after.at, node=node, tasks=tuple(used))
 
 
 def _node_usage(before: HostCounters, after: HostCounters, seconds: float) -> NodeUsage:

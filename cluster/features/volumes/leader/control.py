@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final
 
@@ -128,18 +129,16 @@ class VolumeControl:
         names = companions(self._store.view(), name)
         purpose = f"move to {target.id if target is not None else ''}"
         work = partial(self.transfers.move, name, target, is_mirrored=is_mirrored)
-        return self._start(names, purpose, work).id
+        return self._start(names, purpose, work)
 
     def start(self, names: tuple[str, ...], work: Work) -> str:
         """Begin other work that replaces the data of volumes, and return the ID of its job."""
-        return self._start(names, "", work).id
+        return self._start(names, "", work)
 
     def load(self, name: str, node: Node) -> str:
         """Begin to load a volume, and return the ID of the job, which waits for data."""
         data: BoundedStream[bytes] = BoundedStream(MAX_CHUNKS)
-        job = self._start((name,), "", partial(self.transfers.load, name, node, data))
-        job.data = data
-        return job.id
+        return self._start((name,), "", partial(self.transfers.load, name, node, data), data)
 
     async def first_fill(self, fill: FirstFill, *, is_trial: bool) -> tuple[str, Node] | None:
         """Begin to make a volume of a client's archive; return the job and the node.
@@ -172,9 +171,7 @@ class VolumeControl:
                     await self.remove(name, one)
             data: BoundedStream[bytes] = BoundedStream(MAX_CHUNKS)
             work = partial(self.transfers.load_new, name, labels, node, data)
-            job = self._start((name,), f"fill {name}", work)
-            job.data = data
-            return job.id, node
+            return self._start((name,), f"fill {name}", work, data), node
         raise FailedPrecondition(f"no node suits volume {name} ({'; '.join(refusals[:5])})")
 
     async def write(self, job_id: str, offset: int, data: bytes, *, is_end: bool) -> None:
@@ -199,18 +196,24 @@ class VolumeControl:
             raise NotFound("the leader has changed since, and the transfer has ended: run it again")
         return self._jobs[job_id]
 
-    def _start(self, names: tuple[str, ...], purpose: str, work: Work) -> _Job:
+    def _start(
+        self,
+        names: tuple[str, ...],
+        purpose: str,
+        work: Work,
+        data: BoundedStream[bytes] | None = None,
+    ) -> str:
         group = self.leading()
         for other in self._jobs.values():  # two transfers would write to the same files
             if not other.state.is_done and (both := set(names).intersection(other.volumes)):
                 if purpose and other.purpose == purpose and names[0] in both and not other.data:
-                    return other
+                    return other.id
                 raise FailedPrecondition(
                     f"volume {min(both)} is being copied: wait until that has ended"
                 )
-        job = self._add(_Job(self._new_id(), names, purpose))
+        job = self._add(_Job(self._new_id(), names, purpose, data))
         job.task = group.create_task(_carry_out(job, work), name="volume job")
-        return job
+        return job.id
 
     def _add(self, job: _Job) -> _Job:
         if job.id in self._jobs:
@@ -228,17 +231,17 @@ class VolumeControl:
         return self._group
 
 
+@dataclass(eq=False, repr=False)
 class _Job:
     """A job that runs or has ended."""
 
-    def __init__(self, job_id: str, volumes: tuple[str, ...], purpose: str) -> None:
-        self.id = job_id
-        self.volumes = volumes  # those that it changes
-        self.purpose = purpose  # jobs with the same one are the same; "" for none
-        self.data: BoundedStream[bytes] | None = None  # the archive of a client, if it sends one
-        self.received = 0  # bytes of that
-        self.task: asyncio.Task[None] | None = None
-        self.state = VolumeJob()
+    id: str
+    volumes: tuple[str, ...]  # those that it changes
+    purpose: str  # jobs with the same one are the same; "" for none
+    data: BoundedStream[bytes] | None = None  # the archive of a client, if it sends one
+    received: int = 0  # bytes of that
+    task: asyncio.Task[None] | None = None
+    state: VolumeJob = field(default_factory=VolumeJob)
 
     def report(self, text: str) -> None:
         """Tell the client what happens."""

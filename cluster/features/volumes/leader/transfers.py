@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
@@ -77,17 +78,14 @@ Report = Callable[[str], None]
 """Takes a text that shows users the progress."""
 
 
+@dataclass(eq=False, repr=False)
 class VolumeTransfers:
     """Carries out transfers on the leader."""
 
-    def __init__(
-        self, store: ClusterStore, requests: NodeRequests, clock: Clock, new_id: NewId
-    ) -> None:
-        """Transfer between the nodes in `store` by `requests`."""
-        self._store = store
-        self._requests = requests
-        self._clock = clock
-        self._new_id = new_id
+    _store: ClusterStore
+    _requests: NodeRequests
+    _clock: Clock
+    _new_id: NewId
 
     async def move(
         self, name: str, target: Node | None, report: Report, *, is_mirrored: bool
