@@ -130,7 +130,7 @@ def step_spec(spec: TaskSpec, step: PreStartStep) -> TaskSpec:
     for name in _OF_THE_SERVICE:
         if name in changes:
             raise InvalidArgument(f"template.ContainerSpec.{name}: a step has that of its service")
-    _check_members("template.ContainerSpec", changes, _members_of(ContainerSpec))
+    _check_members("template.ContainerSpec", changes, ContainerSpec.__struct_encode_fields__)
     made = _converted({k: v for k, v in changes.items() if v is not None}, ContainerSpec)
     names = zip(
         ContainerSpec.__struct_fields__, ContainerSpec.__struct_encode_fields__, strict=True
@@ -188,10 +188,6 @@ def _name(what: str, number: int, total: int, program: str) -> str:
 def _merged(entries: Iterable[str], changes: Mapping[str, str]) -> tuple[str, ...]:
     kept = (entry for entry in entries if entry.partition("=")[0] not in changes)
     return (*kept, *(f"{name}={value}" for name, value in changes.items()))
-
-
-def _members_of(kind: type[msgspec.Struct]) -> tuple[str, ...]:
-    return tuple(field.encode_name for field in msgspec.structs.fields(kind))
 
 
 def _check_members(place: str, given: Mapping[str, Any], known: tuple[str, ...]) -> None:

@@ -7,6 +7,7 @@ entries. On a link that carries heartbeats and no entries, it would be of no use
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Final
 
 from cluster.model.manager_lag import ManagerLag
@@ -20,15 +21,13 @@ MAX_LAG_S: Final = 10.0
 """A member that lacks an entry committed longer ago is lagging, and so unreachable."""
 
 
+@dataclass(slots=True)
 class _Target:
     """A commit index that a member has to reach; once it has, it gets the next one."""
 
-    __slots__ = ("index", "set_at_s", "was_reached")
-
-    def __init__(self, index: int, now_s: float) -> None:
-        self.index = index
-        self.set_at_s = now_s
-        self.was_reached = False
+    index: int
+    set_at_s: float
+    was_reached: bool = False
 
 
 class MemberTracker:

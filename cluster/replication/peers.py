@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from typing import Final, Protocol
 
 import msgspec
@@ -80,34 +81,20 @@ class AddressBook(Protocol):
         """Return the node with this Raft ID, None if unknown."""
 
 
+@dataclass(eq=False, repr=False)
 class RaftPeers:
-    """The transport of one Raft member, in both directions."""
+    """The transport of one Raft member, in both directions; call `attach` before `run`."""
 
-    def __init__(
-        self,
-        raft_id: int,
-        own_addr: str,
-        book: AddressBook,
-        connect: Callable[[str], NodeChannel],
-        on_superseded: Callable[[], None] = lambda: None,
-        on_contested: Callable[[NodeId | None], None] = lambda _: None,
-    ) -> None:
-        """Create the transport; call `attach` before `run`.
+    _raft_id: int
+    _own_addr: str  # host:port
+    _book: AddressBook
+    _connect: Callable[[str], NodeChannel]  # with this manager's certificate
+    _on_superseded: Callable[[], None] = lambda: None
+    """Called when a newer generation of the group exists, without this member."""
+    _on_contested: Callable[[NodeId | None], None] = lambda _: None
+    """Called instead, with a node of that generation, if this member is to stay."""
 
-        Args:
-            raft_id: Raft ID of this member.
-            own_addr: this manager's address (host:port).
-            book: has the addresses of the others.
-            connect: opens a connection with this manager's certificate.
-            on_superseded: called when a newer generation of the group exists, without this member.
-            on_contested: called instead, with a node of that generation, if this member is to stay.
-        """
-        self._on_superseded = on_superseded
-        self._on_contested = on_contested
-        self._raft_id = raft_id
-        self._own_addr = own_addr
-        self._book = book
-        self._connect = connect
+    def __post_init__(self) -> None:
         self._member: Driver | None = None
         self._group: TaskGroup | None = None
         self._links: dict[int, MemberLink] = {}

@@ -79,14 +79,12 @@ class _Proposed:
     waiting: list[asyncio.Future[None]] = field(default_factory=list)
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class _Step:
     """A committed entry in the linked list that feeds iterate over."""
 
-    __slots__ = ("committed", "next")
-
-    def __init__(self, committed: Committed) -> None:
-        self.committed = committed
-        self.next: _Step | None = None
+    committed: Committed
+    next: _Step | None = None
 
 
 class Feed:

@@ -111,10 +111,7 @@ class SegmentReader:
     def _records(self) -> Iterator[tuple[int, Kind, bool, bytes]]:
         """Yield (offset, kind, ends the batch, payload) up to the first invalid record."""
         offset, batch, starts_batch = HEADER.size, 1, False
-        while True:
-            record = self._record_at(offset)
-            if record is None:
-                return
+        while (record := self._record_at(offset)) is not None:
             number, kind, ends_batch, payload = record
             if number != batch + starts_batch:
                 return

@@ -46,7 +46,7 @@ def format_of(state: ClusterState) -> int:
 def can_use_format(state: ClusterState, number: int) -> bool:
     """Return whether `use_format` would succeed."""
     return format_of(state) >= number or all(
-        _reads(node, number) and node.is_reporting for node in _managers(state)
+        newest_format_of(node) >= number and node.is_reporting for node in _managers(state)
     )
 
 
@@ -63,7 +63,7 @@ def use_format(tx: Writer, number: int, what: str) -> None:
     if cluster is None or cluster.stored_format >= number:
         return
     managers = _managers(tx.state)
-    if old := [node for node in managers if node.description and not _reads(node, number)]:
+    if old := [node for node in managers if node.description and newest_format_of(node) < number]:
         raise FailedPrecondition(
             f"the cluster cannot store {what} while a manager has an older release: upgrade"
             f" {_names(old)} first, with `stack cluster upgrade`"
@@ -117,10 +117,6 @@ def needs_of(state: ClusterState) -> tuple[int, str] | None:
 def _managers(state: ClusterState) -> list[Node]:
     """Return the managers, with those that are being promoted or demoted."""
     return [node for node in state.nodes if "manager" in (node.role, node.spec.role)]
-
-
-def _reads(node: Node, number: int) -> bool:
-    return newest_format_of(node) >= number
 
 
 def _names(nodes: list[Node]) -> str:
