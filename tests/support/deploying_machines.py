@@ -69,8 +69,7 @@ class Machine:
 
     def deploy(self, directory: Path, *options: str, is_refused: bool = False) -> str:
         """Deploy the project of a directory, and return what was printed."""
-        in_lab = ("--stable", "0", "--resolve-image", "never")  # it has no registry
-        done = self.run(directory, "stack", "deploy", *in_lab, *options)
+        done = self.run(directory, "stack", "deploy", "--stable", "0", *options)
         assert bool(done.returncode) == is_refused, f"exit code {done.returncode}: {done.stdout}"
         assert "Traceback" not in done.stdout, done.stdout
         return done.stdout

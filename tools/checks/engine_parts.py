@@ -46,6 +46,7 @@ PARTS = (
         "28,20.10",
         (
             "tests/e2e/test_client_tools.py",
+            "tests/e2e/test_compose_projects.py",
             "tests/e2e/test_deploy.py",
             "tests/e2e/test_documents.py",
             "tests/e2e/test_hooks.py",
@@ -55,6 +56,7 @@ PARTS = (
             "tests/e2e/test_registry.py",
             "tests/e2e/test_room.py",
             "tests/e2e/test_updates.py",
+            "tests/e2e/test_volume_fills.py",
         ),
     ),
     Part("managers", "28", ("tests/e2e/managers",)),
