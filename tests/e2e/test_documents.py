@@ -300,6 +300,7 @@ services:
     depends_on: {db: {condition: service_healthy}}
   web:
     build: .
+    volumes: ["./site.conf:/etc/site.conf:ro", "./uploads:/uploads"]
     depends_on: {migrate: {condition: service_completed_successfully}}
 volumes: {data: }
 """
@@ -329,9 +330,7 @@ def test_a_compose_project_moves_in_with_its_data(desk: Desk) -> None:
     def run(text: str) -> str:
         return desk.run_in(MANAGER, text, env, directory)
 
-    [adapted] = blocks("docs/migrate.md", "yaml")
     (directory / "docker-compose.yml").write_text(PROJECT)
-    (directory / "docker-compose.override.yml").write_text(adapted)
     (directory / "Dockerfile").write_text("FROM shop-store:1\nCOPY Dockerfile /\n")
     (directory / "site.conf").write_text("settings\n")
     (directory / "uploads").mkdir()
@@ -339,31 +338,38 @@ def test_a_compose_project_moves_in_with_its_data(desk: Desk) -> None:
     import_small(cluster.lab, MANAGER)
     # what `docker compose up` makes, and `docker compose down` removes
     label = "--label com.docker.compose.project=shop"
+    label += " --label com.docker.compose.project.working_dir=$PWD"
     service = "--label com.docker.compose.service="
     run(f"""set -e
         {DOCKER} tag {SMALL} shop-store:1
         {DOCKER} volume create {label} shop_data
         {DOCKER} run -d {label} {service}db --name shop-db-1 --network none -v shop_data:/data {SMALL}
+        {DOCKER} run -d {label} {service}web --name shop-web-1 --network none -v $PWD/uploads:/uploads {SMALL}
         {DOCKER} exec shop-db-1 sh -c 'echo old >/data/rows'""")
     try:
         wait_for("the volume to be reported", lambda: cluster.rows("volume", "ls"))
-        run(moving("stack check"))
         run(moving("stack build"))
-        switching = moving("compose down").splitlines()
-        run(f"{switching[2]}\n{switching[3]} --detach")  # the first command was forgotten
+        *_, deploy = moving("compose down").splitlines()
+        run(f"{deploy} --detach")  # the first command was forgotten
         why = "waiting: container shop-db-1 still writes to volume shop_data: run `docker stop shop-db-1` on h1"
         wait_for("it to wait", lambda: [one.error for one in cluster.tasks("shop_db")] == [why])
         assert not cluster.containers("shop_db")
         refused = run(f"{moving('docker.sock volume save')} 2>&1 || true")
         assert "stop it first with 'docker stop shop-db-1'" in refused
         run(f"{DOCKER} stop shop-db-1")
-        run(switching[3])
+        in_use = f"container shop-web-1 still writes to {directory}/uploads"
+        wait_for("the next to wait", lambda: in_use in str(cluster.tasks("shop_web")))
+        run(f"{DOCKER} rm -f shop-web-1")
+        run(deploy)
         assert "shop_migrate.1@h1 | old\nshop_migrate.1@h1 | migrated\n" in run(
             moving("stack logs")
         )
         assert (
             run("stack exec shop_web cat /etc/site.conf /uploads/picture") == "settings\npicture\n"
         )
+
+        run("stack exec shop_web sh -c 'echo new >/uploads/picture'")
+        assert (directory / "uploads/picture").read_text() == "new\n"
 
         run(f"{DOCKER} start shop-db-1")  # as after a reboot: it still counts
         run("stack service update --force --detach shop_db")
@@ -388,7 +394,7 @@ def test_a_compose_project_moves_in_with_its_data(desk: Desk) -> None:
             assert read.stdout == "old\nmigrated\n"
         assert "stack-volume-save" not in run(f"{DOCKER} ps -a; {DOCKER} images")
     finally:
-        run(f"{DOCKER} rm -f shop-db-1 backup; {DOCKER} rmi shop-store:1 shop-web; true")
+        run(f"{DOCKER} rm -f shop-db-1 shop-web-1 backup; {DOCKER} rmi shop-store:1 shop-web; true")
 
 
 def test_a_refused_archive_leaves_no_volume(desk: Desk, tmp_path: Path) -> None:
