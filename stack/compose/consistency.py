@@ -34,20 +34,16 @@ def check_objects(root: Mapping) -> None:
     """
     for name, entry in _entries(root, "volumes"):
         if text_at(entry, "external") == "true":
-            _check_external(f"volumes.{name}", entry)
+            for key in entry.entries:
+                if key not in ("name", "external") and not key.startswith("x-"):
+                    problem = "conflicts with 'external': only 'name' may be set"
+                    raise _error(entry, f"volumes.{name}", key, problem)
     for kind, sources in (
         ("configs", ("file", "environment", "content")),
         ("secrets", ("file", "environment")),
     ):
         for name, entry in _entries(root, kind):
             _check_file_object(f"{kind}.{name}", entry, sources)
-
-
-def _check_external(path: str, entry: Mapping) -> None:
-    for key, value in entry.entries.items():
-        if key not in ("name", "external") and not key.startswith("x-"):
-            problem = "conflicts with 'external': only 'name' may be set"
-            raise fail(value.key_mark, f"{path}.{key}", problem)
 
 
 def _check_file_object(path: str, entry: Mapping, sources: tuple[str, ...]) -> None:
@@ -201,24 +197,22 @@ def _check_ports(service: Mapping, path: str) -> None:
 
 def _check_values(service: Mapping, path: str) -> None:
     health = map_at(service, "healthcheck")
-    if health is not None:
-        first = next(iter(items_at(health, "test")), None)
-        if first is not None and text_of(first) not in ("NONE", "CMD", "CMD-SHELL"):
-            problem = f"must begin with CMD, CMD-SHELL or NONE, not {text_of(first)!r}"
-            raise _error(health, f"{path}.healthcheck", "test", problem)
+    test = items_at(health, "test")
+    if health is not None and test and text_of(test[0]) not in ("NONE", "CMD", "CMD-SHELL"):
+        problem = f"must begin with CMD, CMD-SHELL or NONE, not {text_of(test[0])!r}"
+        raise _error(health, f"{path}.healthcheck", "test", problem)
     deploy = map_at(service, "deploy")
     resources = map_at(deploy, "resources")
     limits, reserved = map_at(resources, "limits"), map_at(resources, "reservations")
     replicas, scale = text_at(deploy, "replicas"), text_at(service, "scale")
-    for key, above, below, parse in (
-        ("scale", service, deploy, int),
-        ("mem_limit", service, limits, size_bytes),
-        ("mem_reservation", service, reserved, size_bytes),
-        ("cpus", service, limits, nano_cpus),
-        ("pids_limit", service, limits, int),
+    for key, other, below, parse in (
+        ("scale", "deploy.replicas", deploy, int),
+        ("mem_limit", "deploy.resources.limits.memory", limits, size_bytes),
+        ("mem_reservation", "deploy.resources.reservations.memory", reserved, size_bytes),
+        ("cpus", "deploy.resources.limits.cpus", limits, nano_cpus),
+        ("pids_limit", "deploy.resources.limits.pids", limits, int),
     ):
-        other = _LONG_NAMES[key]
-        one, two = text_at(above, key), text_at(below, other.rpartition(".")[2])
+        one, two = text_at(service, key), text_at(below, other.rpartition(".")[2])
         if one and two and _parsed(parse, one) != _parsed(parse, two):
             raise _error(service, path, key, f"{one} conflicts with {other}: {two}")
         if one and not two and below is not None and key != "scale":
@@ -240,15 +234,6 @@ def _check_values(service: Mapping, path: str) -> None:
         if action not in {"rebuild", "restart"} and not text_at(rule, "target"):
             problem = f"action {action!r} needs a target"
             raise fail(rule.mark, f"{path}.develop.watch[{index}]", problem)
-
-
-_LONG_NAMES = {
-    "scale": "deploy.replicas",
-    "mem_limit": "deploy.resources.limits.memory",
-    "mem_reservation": "deploy.resources.reservations.memory",
-    "cpus": "deploy.resources.limits.cpus",
-    "pids_limit": "deploy.resources.limits.pids",
-}
 
 
 def _parsed(parse: Callable[[str], int], text: str) -> int | str:

@@ -109,12 +109,10 @@ def _restart_policy(service: Reader, policy: Reader, notice: _Notify) -> Restart
             raise policy.fail("condition", problem)
         known = _CONDITIONS[condition]
         if known != condition:
-            text = f"{policy.path}.condition: {condition!r} is treated as {known!r}"
-            notice(Notice(policy.mark("condition"), text))
+            notice(policy.notice("condition", f"{condition!r} is treated as {known!r}"))
         condition = known
     if service.has("restart"):
-        text = f"{service.path}.restart: not applied: deploy.restart_policy overrides it"
-        notice(Notice(service.mark("restart"), text))
+        notice(service.notice("restart", "not applied: deploy.restart_policy overrides it"))
     return policy.read(RestartPolicy, condition=condition)
 
 

@@ -141,16 +141,12 @@ class Reader:
         value = self.get(key)
         if value is None:
             return None
-        number: int | None = None
-        if isinstance(value, Scalar) and not isinstance(value.value, bool):
-            if isinstance(value.value, int):
-                number = value.value
-            elif isinstance(value.value, float) and value.value.is_integer():
-                number = int(value.value)
-            elif re.fullmatch(r"-?[0-9]{1,19}", value.text):
-                number = int(value.text)
-        if number is None:
+        given = value.value if isinstance(value, Scalar) else None
+        if isinstance(given, str) and re.fullmatch(r"-?[0-9]{1,19}", given):
+            given = int(given)
+        if isinstance(given, bool) or not isinstance(given, int | float) or given % 1:
             raise self.fail(key, f"must be an integer, not {_shown(value)}")
+        number = int(given)
         if number < lowest:
             raise self.fail(key, f"{number} is below the minimum of {lowest}")
         return number

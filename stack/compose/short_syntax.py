@@ -160,12 +160,6 @@ def _mounts(node: Node, path: str) -> Node:
     return change_maps(_each(volume_entries, splits=True)(node, path), "*", cleaned)
 
 
-def _gpus(node: Node, path: str) -> Node:  # noqa: ARG001
-    if isinstance(node, Scalar) and node.value is not None:
-        return Sequence((placed(ALL_GPUS, node.mark),), node.mark, node.tag)
-    return node
-
-
 def _hosts(node: Node, path: str) -> Node:
     pairs: list[tuple[str, str, Node]] = []
     texts: dict[str, Node] = {}
@@ -351,6 +345,7 @@ _SCALARS: dict[Form, Callable[[Scalar], object]] = {
     "test": lambda scalar: ["CMD-SHELL", scalar.text],
     "build": lambda scalar: {"context": scalar},
     "extends": lambda scalar: {"service": scalar},
+    "gpus": lambda _all: [ALL_GPUS],
 }
 """What one value means where others have a list or mapping."""
 
@@ -364,7 +359,6 @@ _FORMS: dict[Form, Callable[[Node, str], Node]] = {
     "env_files": _env_files,
     "file_references": _each(lambda text: ({"source": text},)),
     "devices": _each(device_entries, splits=True),
-    "gpus": _gpus,
     "hosts": _hosts,
     "includes": _each(lambda text: ({"path": text},)),
 }

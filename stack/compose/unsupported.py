@@ -17,7 +17,6 @@ from stack.compose.tree import (
     Mapping,
     Node,
     Notice,
-    Scalar,
     Sequence,
     entries_at,
     fail,
@@ -33,8 +32,7 @@ def check_keys(root: Mapping) -> list[Notice]:
     Raises:
         ComposeError: a key that cannot be ignored without changing what the application does.
     """
-    found: list[Notice] = []
-    _check(root, ROOT, "", found)
+    found = list(_check(root, ROOT, ""))
     for name, entry in entries_at(root, "networks").items():
         if isinstance(entry.value, Mapping) and text_at(entry.value, "external") != "true":
             found += _without_ipv6(entry.value, f"networks.{name}")
@@ -52,37 +50,25 @@ def _without_ipv6(network: Mapping, path: str) -> Iterator[Notice]:
         yield Notice(ranges[0].mark, f"{path}.ipam.config[0].subnet: {problem}")
 
 
-def _check(node: Node, key: Key, path: str, found: list[Notice]) -> None:
-    if isinstance(node, Scalar):
-        return
-    if isinstance(node, Sequence):
-        if key.items is not None:
-            for index, item in enumerate(node.items):
-                _check(item, key.items, f"{path}[{index}]", found)
-    elif key.form == "key_values":
-        found += _odd_names(node, path)
-    elif key.children is not None:
+def _check(node: Node, key: Key, path: str) -> Iterator[Notice]:
+    if isinstance(node, Sequence) and key.items is not None:
+        for index, item in enumerate(node.items):
+            yield from _check(item, key.items, f"{path}[{index}]")
+    elif isinstance(node, Mapping):
         for name, entry in node.entries.items():
-            if name in key.children:
-                below = f"{path}.{name}" if path else name
-                _check_key(key.children[name], entry, below, found)
-    elif key.each is not None:
-        for name, entry in node.entries.items():
-            _check(entry.value, key.each, f"{path}.{name}", found)
+            below = f"{path}.{name}" if path else name
+            if key.form == "key_values":
+                if name != name.strip():
+                    problem = f"blanks belong to the name {name!r}: write {name.strip()}=VALUE"
+                    yield Notice(entry.key_mark, f"{path}: {problem}")
+            elif key.children is not None:
+                if name in key.children:
+                    yield from _check_key(key.children[name], entry, below)
+            elif key.each is not None:
+                yield from _check(entry.value, key.each, below)
 
 
-def _odd_names(node: Mapping, path: str) -> list[Notice]:
-    return [
-        Notice(
-            entry.key_mark,
-            f"{path}: blanks belong to the name {name!r}: write {name.strip()}=VALUE",
-        )
-        for name, entry in node.entries.items()
-        if name != name.strip()
-    ]
-
-
-def _check_key(row: Key, entry: Entry, path: str, found: list[Notice]) -> None:
+def _check_key(row: Key, entry: Entry, path: str) -> Iterator[Notice]:
     value, mark = entry.value, entry.key_mark
     if row.status == "silent" or is_null(value):
         return
@@ -90,8 +76,8 @@ def _check_key(row: Key, entry: Entry, path: str, found: list[Notice]) -> None:
         raise fail(mark, path, f"not supported: {row.note}")
     if row.status == "ignored":
         note = f": {row.note}" if row.note else ""
-        found.append(Notice(mark, f"{path}: not applied{note}"))
+        yield Notice(mark, f"{path}: not applied{note}")
         return
     if row.status == "stored":
-        found.append(Notice(mark, f"{path}: stored with the service, but has no effect yet"))
-    _check(value, row, path, found)
+        yield Notice(mark, f"{path}: stored with the service, but has no effect yet")
+    yield from _check(value, row, path)

@@ -190,7 +190,10 @@ class _TreeBuilder:
                     problem = f"duplicate key '<<' (first on line {merge_mark.line})"
                     raise fail(key_mark, "", f"{problem}: use one with a list of mappings")
                 merge_mark = key_mark
-                merged.extend(self._merge_sources(value, key_mark))
+                for one in value.items if isinstance(value, Sequence) else (value,):
+                    if not isinstance(one, Mapping):
+                        raise fail(key_mark, "", "'<<' must be a mapping or a list of mappings")
+                    merged.append(one)
                 continue
             key = _key(key_source, key_mark)
             if key in entries:
@@ -201,13 +204,6 @@ class _TreeBuilder:
             for key, entry in other.entries.items():
                 entries.setdefault(key, entry)
         return Mapping(entries, mark, _own_tag(source))
-
-    def _merge_sources(self, value: Node, mark: Mark) -> list[Mapping]:
-        candidates = value.items if isinstance(value, Sequence) else (value,)
-        maps = [candidate for candidate in candidates if isinstance(candidate, Mapping)]
-        if len(maps) != len(candidates):
-            raise fail(mark, "", "'<<' must be a mapping or a list of mappings")
-        return maps
 
     def _mark(self, source: nodes.Node) -> Mark:
         start = source.start_mark

@@ -189,10 +189,8 @@ def file_reference(text: str) -> Json:
 
     It has the members `name` and `File`; the kind and the object's ID are not known here.
     """
-    if "=" not in text:
-        fields = {"source": text}
-    else:
-        fields = _fields(text, ("source", "src", "target", "uid", "gid", "mode"))
+    known = ("source", "src", "target", "uid", "gid", "mode")
+    fields = _fields(text, known) if "=" in text else {"source": text}
     name = fields.get("source") or fields.get("src")
     if not name:
         raise ValueError(f"{text!r} has no source=NAME")

@@ -31,7 +31,11 @@ def prepared(compose: Compose) -> tuple[Compose, tuple[str, ...]]:
             _check_rare_settings(compose, container)
         for port in sorted(service.ports, key=lambda port: port.published):
             _check_port(service, port)
-    return compose, tuple(_notes(compose))
+    return compose, tuple(
+        f"services.{service.name}.{key}: {text}"
+        for service in compose.services
+        for key, text in _not_applied(service, is_built=service.image in compose.built_images)
+    )
 
 
 _AFTER = Dependency(condition="service_completed_successfully")
@@ -136,14 +140,7 @@ _NETWORK_MODES = ("", "bridge", "default", "host", "none")
 _PULL_POLICIES = ("", "always", "never", "missing", "if_not_present")
 
 
-def _notes(compose: Compose) -> Iterator[str]:
-    """Sentences ``services.web.key: what is not applied``, in the order of the file."""
-    for service in compose.services:
-        for key, text in _of_service(service, is_built=service.image in compose.built_images):
-            yield f"services.{service.name}.{key}: {text}"
-
-
-def _of_service(service: Service, *, is_built: bool) -> Iterator[tuple[str, str]]:
+def _not_applied(service: Service, *, is_built: bool) -> Iterator[tuple[str, str]]:
     policy = service.pull_policy
     if policy not in _PULL_POLICIES and not (policy == "build" and is_built):
         yield "pull_policy", f"{policy} is not applied: a node pulls the image when it has none"

@@ -102,10 +102,6 @@ def _names_of_host(line: str) -> Sequence[str]:
     return [*names, *(f"{name}:{address}" for name in names)]
 
 
-def _of_variable(item: str) -> str:
-    return item.partition("=")[0]
-
-
 def _policy(which: str) -> tuple[Setting, ...]:
     path, name = f"{which.capitalize()}Config", which
     actions = ("pause", "continue", "rollback") if which == "update" else ("pause", "continue")
@@ -178,8 +174,8 @@ SWITCHES: Final = (
 )
 
 LISTS: Final[tuple[Many, ...]] = (
-    Many("env", f"{_CONTAINER}.Env", v.variable, "NAME=VALUE", "A variable.", _of_variable,
-         short="-e"),
+    Many("env", f"{_CONTAINER}.Env", v.variable, "NAME=VALUE", "A variable.",
+         lambda item: item.partition("=")[0], short="-e"),
     Many("label", "Labels", v.pair, "KEY=VALUE", "A label of the service.", is_mapping=True,
          short="-l"),
     Many("container-label", f"{_CONTAINER}.Labels", v.pair, "KEY=VALUE", "A label of containers.",

@@ -174,7 +174,7 @@ def service_entry(spec: Json) -> tuple[Json, list[str]]:
 
 
 def _deploy(spec: Json, template: Json) -> Json:
-    deploy: Json = dict(_mode(spec.get("Mode") or {}))
+    deploy: Json = _mode(spec.get("Mode") or {})
     endpoint = (spec.get("EndpointSpec") or {}).get("Mode")
     if endpoint and endpoint != "vip":
         deploy["endpoint_mode"] = endpoint
@@ -266,15 +266,13 @@ def beyond_the_api(spec: Json) -> Json:
     return dict(json.loads(text)) if text else {}
 
 
-def _mode(mode: Json) -> Iterator[tuple[str, Any]]:
+def _mode(mode: Json) -> Json:
     if "Global" in mode:
-        yield "mode", "global"
-    elif "GlobalJob" in mode:
-        yield "mode", "global-job"
-    elif "ReplicatedJob" in mode:
-        yield "mode", "replicated-job"
-        yield "replicas", (mode["ReplicatedJob"] or {}).get("TotalCompletions", 1)
-    else:
-        replicas = (mode.get("Replicated") or {}).get("Replicas", 1)
-        if replicas != 1:
-            yield "replicas", replicas
+        return {"mode": "global"}
+    if "GlobalJob" in mode:
+        return {"mode": "global-job"}
+    if "ReplicatedJob" in mode:
+        total = (mode["ReplicatedJob"] or {}).get("TotalCompletions", 1)
+        return {"mode": "replicated-job", "replicas": total}
+    replicas = (mode.get("Replicated") or {}).get("Replicas", 1)
+    return {} if replicas == 1 else {"replicas": replicas}

@@ -128,8 +128,6 @@ class _Writer:
         joined: Json = {}
         for attachment in spec["TaskTemplate"].get("Networks") or spec.get("Networks") or ():
             target = attachment["Target"]
-            if target in ("host", "none"):
-                return str(target)
             network = self._networks.get(target)
             name = network["Name"] if network else target
             if name in ("host", "none"):
