@@ -172,16 +172,19 @@ def _check_owner(
 
 
 def _has_only_own_paths(former: Cluster | None, cluster: Cluster, token: DeployToken) -> bool:
-    """Whether no more has changed than the nodes of paths of the token's stacks.
+    """Whether only the stored format has risen, or the token's stacks have recorded paths.
 
-    These are recorded when a service is changed or removed. As with those of the scheduler, the
-    first one raises the stored format, and the oldest make room.
+    Paths are recorded when a service is changed or removed, and the oldest make room. The format
+    rises with the first object that needs it.
     """
     if former is None or cluster is former:  # the object before a change is checked too
         return former is not None
     same = {name: getattr(former, name) for name in _CHANGED_WITH_PATHS}
     added = {*cluster.path_homes} - {*former.path_homes}
-    is_own = bool(added) and all(token.covers(one.stack) for one in added)
+    is_raised = cluster.stored_format > former.stored_format
+    is_own = all(token.covers(one.stack) for one in added) and (
+        bool(added) or (is_raised and cluster.path_homes == former.path_homes)
+    )
     return is_own and replace(cluster, **same) == former
 
 

@@ -496,7 +496,7 @@ def test_a_token_records_the_nodes_of_paths_only_for_its_stacks(cluster: Cluster
 
 
 def test_a_dot_in_a_name_leads_into_no_other_stack(cluster: Cluster) -> None:
-    cluster(create_service, service("other_db.main", "other"), cluster.new_id)
+    # The first such name raises the stored format, which a token may do.
     cluster.as_token(create_service, service("shop_wazuh.manager"), cluster.new_id)
     for name in ("other_web.1", "shop.other_web", "tasks.shop_web"):
         cluster.refused(name, create_service, service(name), cluster.new_id)
