@@ -11,10 +11,10 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 
 from stack.deploy.events import ObjectEvent, line_of
-from stack.deploy.plan import Step, in_order
+from stack.deploy.plan import Step
 from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient
-from stack.engine.payloads import FileKind, Json, Task
+from stack.engine.payloads import FileKind, Json
 from stack.engine_api.extensions import dependencies_of
 from stack.errors import EngineError, EngineUnreachable, NotFound, TimedOut, Unavailable
 from stack.translate.object_names import stack_label
@@ -87,10 +87,12 @@ def remove_objects(
     removals = sorted(removals, key=lambda step: _ORDER.index(step.kind))
     services = {step.object_id for step in removals if step.kind == "service"}
     networks = [step for step in removals if step.kind == "network"]
-    tasks: list[Task] = []
+    labels = (step.current["Spec"].get("Labels") for step in removals if step.kind == "service")
+    needed = {name for one in labels for name in dependencies_of(one or {})}
+    tasks: list[str] = []
     if is_whole or (services and networks):
         known = client.tasks({"label": stack_label(stack)})
-        tasks = [task for task in known if is_whole or task["ServiceID"] in services]
+        tasks = [task["ID"] for task in known if is_whole or task["ServiceID"] in services]
 
     def remove_each(steps: Sequence[Step]) -> None:
         for step in steps:
@@ -124,7 +126,7 @@ def remove_objects(
 
     remove = remove_together if at_once else remove_each
     remove([step for step in removals if step.kind != "network"])
-    _wait_in_turns(client, tasks, removals, timeout_s, poller)
+    _wait_for_tasks(client, tasks, timeout_s * (1 + len(needed)), poller)
     remove(networks)
 
 
@@ -140,21 +142,6 @@ def stop_services(
         tasks = [task["ID"] for task in client.tasks({"service": step.object_id})]
         _remove(client, step, is_whole=False)
         _wait_for_tasks(client, tasks, timeout_s, poller)
-
-
-def _wait_in_turns(
-    client: EngineClient, tasks: list[Task], removals: list[Step], timeout_s: float, poller: Poller
-) -> None:
-    """Wait for the tasks that stop at once, then for those of each dependency in its turn."""
-    services = {step.name: step for step in removals if step.kind == "service"}
-    specs = in_order(step.current["Spec"] for step in services.values())
-    needed = {name for spec in specs for name in dependencies_of(spec.get("Labels") or {})}
-    later = (services[spec["Name"]].object_id for spec in specs[::-1] if spec["Name"] in needed)
-    turns: dict[str, list[str]] = {one: [] for one in ("", *later)}
-    for task in tasks:
-        turns.get(task.get("ServiceID", ""), turns[""]).append(task["ID"])
-    for turn in turns.values():
-        _wait_for_tasks(client, turn, timeout_s, poller)
 
 
 def _ids_by_kind(steps: Iterable[Step]) -> Json:
