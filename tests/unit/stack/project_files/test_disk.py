@@ -56,7 +56,9 @@ def test_times_and_the_umask_do_not_count(project: Path) -> None:
         ("../..", "contains it"),
     ],
 )
-def test_where_a_link_leads_decides_what_travels(project: Path, target: str, expected: object) -> None:
+def test_where_a_link_leads_decides_what_travels(
+    project: Path, target: str, expected: object
+) -> None:
     (project / "conf/sub/link").symlink_to(target.format(project=project))
     content = read(project)
     found = {one.path: (one.kind, one.content) for one in content.entries if "link" in one.path}

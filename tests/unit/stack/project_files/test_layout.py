@@ -68,7 +68,9 @@ def said(given: Source) -> list[str]:
         (keyed("./data", "same_on_all_nodes: true"), "{}/data"),
     ],
 )
-def test_which_spellings_are_paths_of_the_project(tmp_path: Path, mount: str, expected: str) -> None:
+def test_which_spellings_are_paths_of_the_project(
+    tmp_path: Path, mount: str, expected: str
+) -> None:
     given = source(tmp_path, web(mount.replace("{}", str(tmp_path))))
     assert [one["Source"] for one in mounts(given)] == [expected.replace("{}", str(tmp_path))]
     assert not deployed(given).notes
@@ -115,11 +117,17 @@ MIB = "x" * (1 << 20)
         (web("'./mnt:/m:rshared'"), {}, "propagation rshared"),
         (web("./d:/d", more="volumes: {dir-d: }"), {}, "which the file declares"),
         (web(keyed("./d", "backups: 1"), keyed("./d", "scratch: true", "/e")), {}, "other keys"),
-        (web(keyed("./d", "host_path: true"), keyed("./d/e", "host_path: false", "/e")), {}, "says"),
+        (
+            web(keyed("./d", "host_path: true"), keyed("./d/e", "host_path: false", "/e")),
+            {},
+            "says",
+        ),
     ],
     ids=["source", "sum", "propagation", "name", "keys", "hosts"],
 )
-def test_check_refuses_at_the_line(tmp_path: Path, text: str, files: dict[str, str], words: str) -> None:
+def test_check_refuses_at_the_line(
+    tmp_path: Path, text: str, files: dict[str, str], words: str
+) -> None:
     found = said(source(tmp_path, text, files=files))
     assert any(one.startswith("error 4: ") and words in one for one in found), found
 
