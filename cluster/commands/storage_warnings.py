@@ -13,6 +13,7 @@ from cluster.locality.homes import homes_of
 from cluster.locality.places import VolumePlaces, suits
 from cluster.locality.storage import Storage, Use, storage_map, uses_of
 from cluster.model.container import ContainerSpec
+from cluster.model.hooks import extensions_of
 from cluster.model.service import Service, ServiceSpec
 from cluster.model.stack import stack_of
 from cluster.model.units import Timestamp
@@ -98,12 +99,14 @@ def _replaced_storage(state: ClusterState, service: Service, old: Service) -> It
         if use.is_written and use.storage not in kept and _may_have_data(state, use.storage)
     }
     elsewhere = [one for target, one in left.items() if target not in has and old.id == service.id]
+    fills = extensions_of(service.spec.task_template).container.volume_fills
     for target, new in ((target, use.storage) for target, use in has.items()):
         is_empty = new not in known and not _may_have_data(state, new)
         former = left.get(target) or (elsewhere[0] if elsewhere and is_empty else None)
         if former is None:
             continue
-        gets = f"starts with an empty {new}" if is_empty else f"gets {new}"
+        is_filled = any(one.volume == new.name for one in fills)
+        gets = f"starts with an empty {new}" if is_empty and not is_filled else f"gets {new}"
         owner = "" if old.id == service.id else f" of service {old.spec.name}"
         text = f"service {service.spec.name} {gets} at {target}; the data{owner} stays in {former}"
         if is_empty and former.kind == "volume":

@@ -26,7 +26,9 @@ def test_a_bind_mount_becomes_a_volume_with_its_data(cluster: Cluster) -> None:
         describe(project, 1, host_path=False)
         assert "run `stack service scale bound_db=0`" in machine.deploy(project, is_refused=True)
         cluster.stack("service", "scale", "bound_db=0")
-        assert "./data is kept in the volume bound_dir-data" in machine.deploy(project)
+        said = machine.deploy(project)
+        assert said.count("service bound_db gets volume bound_dir-data at /data") == 1
+        assert "empty volume" not in said
         moving = "cat /data/PG_VERSION; rm /data/PG_VERSION"
         assert cluster.stack("exec", "bound_db", "sh", "-c", moving).stdout == "16"
 
