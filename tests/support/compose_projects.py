@@ -10,7 +10,8 @@ A project begins with `=== NAME: what it shows`. Its parts begin with `---`:
     --- checks           steps, each followed by what it must print
 
 The first part is the compose file. A deployment must name its line with the comment `warned here`,
-and must fail and create nothing because of one with `refused here`. The steps are:
+and must fail and create nothing because of one with `refused here`, or from a pipeline with
+`refused to a token`. The steps are:
 
     SERVICE$ SCRIPT      runs in every container of the service, as its user
     @nodes$ SCRIPT       runs on every node
@@ -71,6 +72,8 @@ class Project:
 
     def refusal(self, machine: Machine) -> str | None:
         """The place at which a deployment from a machine is refused."""
+        if "STACK_TOKEN" in machine.variables and (place := self.place_of("refused to a token")):
+            return place
         if machine.may_bind and self.place_of("refused here, but for a node"):
             return None
         return self.place_of("refused here")
