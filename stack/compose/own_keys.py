@@ -21,6 +21,7 @@ POLICY_KEYS: Final = {name.removesuffix("_s"): name for name in BackupPolicy.__s
 """The keys of a volume's backups, each with its member of `BackupPolicy`."""
 
 _PORT: Final = "at a port in the long syntax, beside its target"
+_VOLUME: Final = "at a top-level volume, or at the mount of a relative path"
 OWN_KEYS: Final = {
     "x-stack": "at a service, a top-level volume or a mount",
     "x-allow": _PORT,
@@ -28,9 +29,7 @@ OWN_KEYS: Final = {
 }
 _INSIDE: Final = {
     **dict.fromkeys(SERVICE_KEYS, "at a service"),
-    **dict.fromkeys(
-        (SCRATCH, SHARED, *POLICY_KEYS, *FORMER_KEYS.values()), "at a top-level volume"
-    ),
+    **dict.fromkeys((SCRATCH, SHARED, *POLICY_KEYS, *FORMER_KEYS.values()), _VOLUME),
     **dict.fromkeys(("host_path", "same_on_all_nodes"), "at a bind mount"),
 }
 """The keys in ``x-stack``, each with its place."""

@@ -82,6 +82,7 @@ def project(place: str, line: str) -> str:
         ("volume", "x-stack: {copies: }", "is empty"),
         ("volume", "x-stack: {bakcups: 1}", "did you mean backups?"),
         ("mount", "x-stack: {backups: 1}", "top-level volume"),
+        ("mount", "x-stak: {backups: 1}", "or at the mount of a relative path"),
         ("mount", "x-stak: {host_path: true}", "x-stack: {host_path: …} at a bind mount"),
         ("service", "x-stack: {backups: 1}", BACKUPS),
         ("service", "x-stack: {http: }", "is empty"),
