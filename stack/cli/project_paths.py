@@ -87,9 +87,8 @@ def _facts(client: EngineClient, stack: str) -> Facts:
     services, volumes = client.services(label), client.volumes()
     facts = facts_of(stack, services, volumes)
     unheld = {one.source for one in facts.binds if not one.held_on} - facts.homes.keys()
-    if any(map(may_hold_data, unheld)):  # an earlier release may have deployed them from a laptop
-        return facts_of(stack, services, volumes, client.tasks(label))
-    return facts
+    is_in_doubt = any(map(may_hold_data, unheld))  # an older client may have sent a laptop's paths
+    return facts_of(stack, services, volumes, client.tasks(label)) if is_in_doubt else facts
 
 
 class _OwnNode:

@@ -320,10 +320,7 @@ def _known(spec: Json, observed: ObservedStack, local: Local) -> _Known:
 
 
 def _tag_warning(image: str, reason: StackError) -> str:
-    """Say what a tag without a digest means; most such images were built or loaded on the nodes.
-
-    Why there is no digest matters only if the image's name has a registry.
-    """
+    """Say what a tag without a digest means; why it has none matters only with a named registry."""
     why = f" ({reason})" if has_registry(image) else ""
     return (
         f"image {image} has no digest from a registry{why}: each node uses its own copy. "
@@ -361,8 +358,7 @@ def _short(image: str) -> str:
 
 def image_of(spec: Json) -> str:
     """The image that a service's spec names."""
-    image: str = spec["TaskTemplate"]["ContainerSpec"]["Image"]
-    return image
+    return str(spec["TaskTemplate"]["ContainerSpec"]["Image"])
 
 
 def has_registry(image: str) -> bool:

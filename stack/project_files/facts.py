@@ -67,11 +67,14 @@ def facts_of(
 ) -> Facts:
     """Read a stack's services and the list of volumes.
 
-    A service whose `tasks` were all rejected for lack of a path has no data in its bind mounts.
+    A bind mount that `tasks` were rejected with counts if another has it, or could write to it.
     """
-    ended = [one for one in tasks if one["Status"]["State"] not in _STARTING]
-    ran = {one["ServiceID"] for one in ended if _NO_PATH not in one["Status"].get("Err", "")}
-    never_ran = {one["ServiceID"] for one in ended} - ran
+    unused: dict[tuple[str, str], bool] = {}  # by service and source
+    for task in (one for one in tasks if one["Status"]["State"] not in _STARTING):
+        for mount in task["Spec"].get("ContainerSpec", {}).get("Mounts") or ():
+            if task["Status"]["State"] != "shutdown" or not mount.get("ReadOnly"):
+                key = task["ServiceID"], normal_path(mount.get("Source", ""))
+                unused[key] = unused.get(key, True) and _NO_PATH in task["Status"].get("Err", "")
     binds: list[Bind] = []
     fills: list[Fill] = []
     sent: dict[str, bool] = {}
@@ -84,7 +87,8 @@ def facts_of(
         secrets = {(one.get("File") or {}).get("Name"): one["SecretName"] for one in references}
         for mounts, settings in _containers(spec):
             mounted |= {one.get("Source", "") for one in mounts}
-            binds += _binds(name, spec, mounts) if service["ID"] not in never_ran else ()
+            found = _binds(name, spec, mounts)
+            binds += (b for b in found if not unused.get((service["ID"], b.source)))
             for one in settings.get("project_files", ()):
                 sent[one["path"]] = not one["archive"].startswith(TARGETS + EMPTY)
             written = {one.get("Source") for one in mounts if not one.get("ReadOnly")}

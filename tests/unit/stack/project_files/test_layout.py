@@ -157,12 +157,31 @@ def test_small_files_of_a_large_path_still_arrive_but_not_of_a_database(
     assert words in said(given)[0]
 
 
-@pytest.mark.parametrize(("other", "has_data"), [("pending", False), ("running", True)])
-def test_a_bind_mount_that_no_node_had_is_no_data(other: str, *, has_data: bool) -> None:
-    mount = {"Type": "bind", "Source": "/home/u/shop/data", "Target": "/d"}
-    template = {"ContainerSpec": {"Mounts": [mount]}}
+DATA = {"Type": "bind", "Source": "/home/u/shop/data", "Target": "/d"}
+ONLY_READ = {**DATA, "ReadOnly": True}
+
+
+@pytest.mark.parametrize(
+    ("mount", "state", "earlier", "counts"),
+    [
+        (DATA, "pending", DATA, False),
+        (DATA, "running", DATA, True),
+        (DATA, "shutdown", DATA, True),
+        (DATA, "running", {**DATA, "Type": "volume", "Source": "shop_dir-data"}, False),
+        (ONLY_READ, "running", ONLY_READ, True),
+        (ONLY_READ, "shutdown", ONLY_READ, False),
+        (ONLY_READ, "shutdown", DATA, True),
+    ],
+)
+def test_a_rejected_bind_mount_counts_only_if_a_task_has_had_it(
+    mount: object, state: str, earlier: object, *, counts: bool
+) -> None:
+    template, before = ({"ContainerSpec": {"Mounts": [one]}} for one in (mount, earlier))
     service = {"ID": "s", "Spec": {"Name": "shop_db", "Mode": {}, "TaskTemplate": template}}
     rejected = {"State": "rejected", "Err": "invalid mount: bind source path does not exist: /home"}
-    tasks = [{"ServiceID": "s", "Status": one} for one in (rejected, {"State": other})]
+    tasks = [
+        {"ServiceID": "s", "Spec": template, "Status": rejected},
+        {"ServiceID": "s", "Spec": before, "Status": {"State": state}},
+    ]
     services, tasks = json.loads(json.dumps([[service], tasks]))
-    assert bool(facts_of("shop", services, {"Volumes": []}, tasks).binds) == has_data
+    assert bool(facts_of("shop", services, {"Volumes": []}, tasks).binds) == counts
