@@ -39,22 +39,14 @@ ENDS_OF_ROLLOUTS: Final[dict[RolloutState, str]] = {
 
 
 class ChangeCounts:
-    """The counts since this process started.
-
-    Attributes:
-        start_times: from the creation of each task until it ran.
-        failures: tasks that failed or were rejected, by service.
-        updates: updates that have ended, by state.
-        deployments: revisions of stacks that were made.
-        rollouts: deployments with ``--atomic`` that have ended, by result.
-    """
+    """The counts since this process started."""
 
     def __init__(self) -> None:
-        self.start_times = Histogram(MINUTES)
-        self.failures: Counter[ServiceId] = Counter()
-        self.updates: Counter[UpdateState] = Counter()
-        self.deployments = 0
-        self.rollouts: Counter[str] = Counter()
+        self.start_times = Histogram(MINUTES)  # from the creation of each task until it ran
+        self.failures: Counter[ServiceId] = Counter()  # tasks that failed or were rejected
+        self.updates: Counter[UpdateState] = Counter()  # that have ended
+        self.deployments = 0  # revisions of stacks that were made
+        self.rollouts: Counter[str] = Counter()  # ended deployments with --atomic, by result
 
     async def follow(self, store: ClusterStore, is_leader: Callable[[], bool]) -> None:
         """Count the changes of a store until cancelled, those during `is_leader`."""
@@ -92,16 +84,13 @@ class ChangeCounts:
     def _record_task(self, old: StoredObject | None, task: Task) -> None:
         if not isinstance(old, Task) or old.status.state is task.status.state:
             return
-        match task.status.state:
-            case TaskState.RUNNING:
-                waited_ns = task.running_since - task.meta.created_at
-                self.start_times.observe(max(0.0, waited_ns / SECOND_NS))
-            case TaskState.FAILED | TaskState.REJECTED:
-                is_moved = task.status.message == REJECTED_BY_ENFORCER
-                if old.is_wanted and not is_moved:
-                    self.failures[task.service_id] += 1
-            case _:
-                pass
+        if task.status.state is TaskState.RUNNING:
+            waited_ns = task.running_since - task.meta.created_at
+            self.start_times.observe(max(0.0, waited_ns / SECOND_NS))
+        elif task.status.state in (TaskState.FAILED, TaskState.REJECTED):
+            is_moved = task.status.message == REJECTED_BY_ENFORCER
+            if old.is_wanted and not is_moved:
+                self.failures[task.service_id] += 1
 
     def _record_service(self, old: StoredObject | None, service: Service) -> None:
         status = service.update_status

@@ -237,12 +237,11 @@ class Controller:
         number, key = entry
         reconciler = self._reconcilers[number]
         try:
-            plan = reconciler.reconcile(tx.state, key, tx.now, self._new_id)
+            return reconciler.reconcile(tx.state, key, tx.now, self._new_id)
         except Exception:  # an error in one object must not block the others
             log.exception("reconciler failed", reconciler=reconciler.name, key=key)
             self._retry_later(entry)
             return None
-        return plan
 
     def _retry_later(self, entry: Key) -> None:
         failures = self._failures[entry] = self._failures.get(entry, 0) + 1
@@ -264,8 +263,4 @@ class Controller:
 
 
 def _changes_of(plan: Plan) -> tuple[Change, ...]:
-    return (
-        *map(Deleted, plan.delete),
-        *map(Updated, plan.update),
-        *map(Created, plan.create),
-    )
+    return *map(Deleted, plan.delete), *map(Updated, plan.update), *map(Created, plan.create)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import heapq
-from collections import deque
+from collections import OrderedDict
 from typing import Generic, TypeVar
 
 from cluster.model.units import Timestamp
@@ -18,8 +18,7 @@ class WorkQueue(Generic[K]):
     """
 
     def __init__(self) -> None:
-        self._due: deque[K] = deque()
-        self._is_due: set[K] = set()
+        self._due: OrderedDict[K, None] = OrderedDict()
         self._later: dict[K, Timestamp] = {}
         self._heap: list[tuple[Timestamp, int, K]] = []
         self._counter = 0  # keeps the heap from comparing keys
@@ -27,18 +26,16 @@ class WorkQueue(Generic[K]):
     def add(self, key: K) -> None:
         """Make a key due now."""
         self._later.pop(key, None)
-        if key not in self._is_due:
-            self._is_due.add(key)
-            self._due.append(key)
+        self._due[key] = None
 
     def put_back(self, key: K) -> None:
         """Make a key that was just removed the next one again."""
-        self._is_due.add(key)
-        self._due.appendleft(key)
+        self._due[key] = None
+        self._due.move_to_end(key, last=False)
 
     def add_at(self, key: K, when: Timestamp) -> None:
         """Schedule a key for `when`, unless it is due already."""
-        if key in self._is_due or self._later.get(key) == when:
+        if key in self._due or self._later.get(key) == when:
             return
         self._later[key] = when
         self._counter += 1
@@ -50,11 +47,7 @@ class WorkQueue(Generic[K]):
             when, _, key = heapq.heappop(self._heap)
             if self._later.get(key) == when:
                 self.add(key)
-        if not self._due:
-            return None
-        key = self._due.popleft()
-        self._is_due.discard(key)
-        return key
+        return self._due.popitem(last=False)[0] if self._due else None
 
     def next_due(self) -> Timestamp | None:
         """Return when the next key is due: 0 for now, None for never."""

@@ -156,22 +156,28 @@ def _add_manager(
         is_unreported=raft_id != FIRST_RAFT_ID,  # its host may have volumes of the backup
     )
     tx.create(with_certificate(node, certificate, identity_of(certificate).not_after))
-    membership = Membership(
-        node_id=node_id,
-        cluster_id=cluster.id,
-        role="manager",
-        listen_addr=addresses.listen_addr,
-        advertise_addr=addresses.advertise_host,
-        data_addr=addresses.data_host,
-        managers=(addresses.manager_addr,),
-        raft_id=raft_id,
-    )
     credentials = NodeCredentials(
         key_pem=key_pem,
         certificate_pem=certificate + chain_of(cluster),
         root_ca_pem=cluster.root_ca.cert_pem,
     )
-    return membership, credentials
+    return _membership(credentials, addresses, [addresses.manager_addr], raft_id), credentials
+
+
+def _membership(
+    credentials: NodeCredentials, addresses: NodeAddresses, managers: Sequence[str], raft_id: int
+) -> Membership:
+    identity = credentials.identity
+    return Membership(
+        node_id=identity.node_id,
+        cluster_id=identity.cluster_id,
+        role=identity.role,
+        listen_addr=addresses.listen_addr,
+        advertise_addr=addresses.advertise_host,
+        data_addr=addresses.data_host,
+        managers=tuple(managers),
+        raft_id=raft_id,
+    )
 
 
 def make_only_manager(tx: Transaction, node_id: NodeId, manager_addr: str, generation: int) -> None:
@@ -204,9 +210,7 @@ async def join_cluster(
         InvalidArgument: there is no address, or the token is invalid.
         ClusterError: the error of the last manager.
     """
-    if not remote_addrs:
-        raise InvalidArgument("at least 1 address of a manager is needed to join")
-    failure: ClusterError | None = None
+    failure: ClusterError = InvalidArgument("at least 1 address of a manager is needed to join")
     for addr in remote_addrs:
         try:
             root_ca_pem = await fetch_root_ca(addr, token)
@@ -226,21 +230,7 @@ async def join_cluster(
             failure = error
             continue
         credentials = NodeCredentials(
-            key_pem=key_pem,
-            certificate_pem=answer.certificate_pem,
-            root_ca_pem=answer.root_ca_pem,
+            key_pem=key_pem, certificate_pem=answer.certificate_pem, root_ca_pem=answer.root_ca_pem
         )
-        identity = credentials.identity
-        membership = Membership(
-            node_id=identity.node_id,
-            cluster_id=identity.cluster_id,
-            role=identity.role,
-            listen_addr=addresses.listen_addr,
-            advertise_addr=addresses.advertise_host,
-            data_addr=addresses.data_host,
-            managers=tuple(remote_addrs),
-            raft_id=answer.raft_id,
-        )
-        return membership, credentials
-    assert failure is not None
+        return _membership(credentials, addresses, remote_addrs, answer.raft_id), credentials
     raise failure

@@ -47,9 +47,9 @@ async def diagnose_managers(
         }
     errors = {raft_id: check.result() for raft_id, check in checks.items()}
     found = [
-        _finding(_name(managers[raft_id]), f"does not respond as a manager: {error}", _START)
-        for raft_id, error in errors.items()
-        if error
+        _finding(node.id, node.shown_name, f"does not respond as a manager: {error}", _START)
+        for raft_id, node in managers.items()
+        if (error := errors.get(raft_id))
     ]
     responding = {own_id, *(raft_id for raft_id, error in errors.items() if not error)}
     count, needed = len(responding.intersection(voters)), majority(len(voters))
@@ -60,7 +60,8 @@ async def diagnose_managers(
     )
     if count >= needed:
         remedy = "retry in a few seconds; if that does not help, see the managers' logs"
-    return (*found, _finding(_name(own) if own else (NodeId(""), ""), text + NOT_CHECKED, remedy))
+    node_id, name = (own.id, own.shown_name) if own else (NodeId(""), "")
+    return (*found, _finding(node_id, name, text + NOT_CHECKED, remedy))
 
 
 async def diagnose_locked(locked: Membership, hostname: str) -> tuple[Finding, ...]:
@@ -68,14 +69,12 @@ async def diagnose_locked(locked: Membership, hostname: str) -> tuple[Finding, .
     others = [addr for addr in locked.managers if addr != locked.manager_addr]
     async with TaskGroup() as group:
         checks = [group.create_task(connection_error(addr)) for addr in others]
-    node = locked.node_id, hostname
     text = "is locked, and takes no part in the cluster" + NOT_CHECKED
-    found = [_finding(node, text, "'stack cluster unlock' here")]
+    found = [_finding(locked.node_id, hostname, text, "'stack cluster unlock' here")]
     for addr, check in zip(others, checks, strict=True):
         if error := check.result():
-            found.append(
-                _finding(node, f"cannot connect to the manager at {addr}: {error}", _START)
-            )
+            text = f"cannot connect to the manager at {addr}: {error}"
+            found.append(_finding(locked.node_id, hostname, text, _START))
     return tuple(found)
 
 
@@ -88,12 +87,7 @@ async def _check(node: Node, connect: Callable[[str], NodeChannel]) -> str:
     return await connection_error(addr) or "it accepts connections and sends no response"
 
 
-def _name(node: Node) -> tuple[NodeId, str]:
-    return node.id, node.shown_name
-
-
-def _finding(node: tuple[NodeId, str], text: str, remedy: str) -> Finding:
-    node_id, name = node
+def _finding(node_id: NodeId, name: str, text: str, remedy: str) -> Finding:
     return Finding(
         severity="error", check="managers", node_id=node_id, node=name, text=text, remedy=remedy
     )

@@ -31,13 +31,7 @@ from cluster.daemon.addresses import listening_place
 from cluster.daemon.autolock import Autolock
 from cluster.daemon.leader_duties import Duty, all_reconcilers, run_duties
 from cluster.daemon.leaderless_diagnosis import check_majority_lost
-from cluster.daemon.leave import (
-    LEADER_TIMEOUT_S,
-    NO_LEADER,
-    NOT_REACHED,
-    RETRY_S,
-    LeaveHandler,
-)
+from cluster.daemon.leave import LEADER_TIMEOUT_S, NO_LEADER, NOT_REACHED, RETRY_S, LeaveHandler
 from cluster.daemon.remote_containers import RemoteContainers
 from cluster.daemon.rivals import Rivals
 from cluster.daemon.state_dir import Membership
@@ -49,12 +43,7 @@ from cluster.dispatcher.host_check import host_responds
 from cluster.dispatcher.log_broker import LogBroker
 from cluster.dispatcher.node_paths import NodePaths
 from cluster.dispatcher.volume_reports import ReportedVolumes
-from cluster.errors import (
-    FailedPrecondition,
-    NotLeader,
-    PermissionDenied,
-    Unavailable,
-)
+from cluster.errors import FailedPrecondition, NotLeader, PermissionDenied, Unavailable
 from cluster.features.interface import ManagerContext
 from cluster.model.cluster import Cluster
 from cluster.model.diagnosis import Finding
@@ -418,14 +407,12 @@ class ManagerRole:
         reachable = sum(1 for node in managers if node.is_reporting)
         if len(managers) <= 1:
             return LAST_MANAGER_LEAVES
+        consequence = ""
         if not self.store.leader:
-            return MANAGER_LEAVES.format(
-                consequence="Doing so may lose the consensus of your cluster. "
-            )
-        if reachable - 1 >= majority(len(managers) - 1):
-            return MANAGER_LEAVES.format(consequence="")
-        too_few = TOO_FEW_LEFT.format(left=max(0, reachable - 1), all=len(managers))
-        return MANAGER_LEAVES.format(consequence=too_few)
+            consequence = "Doing so may lose the consensus of your cluster. "
+        elif reachable - 1 < majority(len(managers) - 1):
+            consequence = TOO_FEW_LEFT.format(left=max(0, reachable - 1), all=len(managers))
+        return MANAGER_LEAVES.format(consequence=consequence)
 
     # -- running -----------------------------------------------------------------------------
 

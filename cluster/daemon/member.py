@@ -21,8 +21,11 @@ from cluster.ca.credentials import Issued, NodeCredentials, belong_together
 from cluster.ca.credentials_file import CredentialsFile
 from cluster.ca.file_key import FileKey
 from cluster.ca.renewal import longest_delay_s, pause_before, renewal_time, retry_delay_s
-from cluster.daemon.addresses import way_to
-from cluster.daemon.leave import DEMOTION_TIMEOUT_S, LEADER_TIMEOUT_S, request_demotion
+from cluster.daemon.leave import (
+    DEMOTION_TIMEOUT_S,
+    LEADER_TIMEOUT_S,
+    request_demotion,
+)
 from cluster.daemon.state_archive import StateArchiver
 from cluster.daemon.state_dir import Membership
 from cluster.daemon.worker_role import RoleContext, WorkerRole
@@ -31,7 +34,6 @@ from cluster.log import log
 from cluster.model.generation import FIRST_RAFT_ID, generation_of
 from cluster.model.node import Node
 from cluster.rpc import methods
-from cluster.rpc.channel import NodeChannel
 from cluster.rpc.error_status import LeaderRedirect
 from cluster.rpc.messages import Empty, RenewCertificateRequest
 from cluster.rpc.methods import Method
@@ -139,9 +141,8 @@ class Member:
         """
         if self.manager is not None:
             await self.manager.listening.wait()
-            while True:
-                if self.manager.store.view().node(self.membership.node_id) is not None:
-                    break
+            own_id = self.membership.node_id
+            while self.manager.store.view().node(own_id) is None:  # noqa: ASYNC110
                 await asyncio.sleep(POLL_INTERVAL_S)
             await self.manager.wait_leader()
             await self.manager.autolock.settled.wait()
@@ -159,13 +160,8 @@ class Member:
         leader_timeout_s = LEADER_TIMEOUT_S if is_manager else 0.0
         timeout_s = DEMOTION_TIMEOUT_S if is_manager else WORKER_RELEASE_S
 
-        mine = self.membership
-
         async def ask(addr: str) -> None:
-            async with NodeChannel(
-                way_to(addr, mine), self._credentials, clock=self._clock
-            ) as channel:
-                await channel.call(methods.LEAVE, Empty(), timeout_s=timeout_s)
+            await self._ask(addr, methods.LEAVE, Empty(), timeout_s)
 
         await request_demotion(self._leader_addr, ask, leader_timeout_s=leader_timeout_s)
 
@@ -456,14 +452,18 @@ class Member:
                 continue
             asked.append(addr)
             try:
-                way = way_to(addr, self.membership)
-                async with NodeChannel(way, self._credentials, clock=self._clock) as channel:
-                    return await channel.call(method, request, timeout_s=timeout_s)
+                return await self._ask(addr, method, request, timeout_s)
             except Unavailable as error:
                 failure = error
                 if isinstance(error, LeaderRedirect) and error.leader_addr:
                     waiting.insert(0, error.leader_addr)
         raise failure
+
+    async def _ask(
+        self, addr: str, method: Method[Request, Response], request: Request, timeout_s: float
+    ) -> Response:
+        async with self.worker.connect(addr) as channel:
+            return await channel.call(method, request, timeout_s=timeout_s)
 
 
 async def until_ready(member: Member) -> None:

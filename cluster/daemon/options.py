@@ -138,66 +138,48 @@ def daemon_options(command: Any) -> Any:
     return command
 
 
-def daemon_config(  # noqa: PLR0913 - one for each option
-    *,
-    state_dir: Path,
-    socket: Path,
-    hosts: tuple[str, ...],
-    tlscacert: Path | None,
-    tlscert: Path | None,
-    tlskey: Path | None,
-    insecure_tcp: bool,
-    accept_tokens: bool,
-    metrics: tuple[str, ...],
-    run_dir: Path,
-    engine: str,
-    network_socket: Path,
-    hostname: str,
-    advertise_addr: str,
-    data_path_addr: str,
-    forbid: str,
-    generic_resources: tuple[str, ...],
-) -> DaemonConfig:
-    """Check the values of the options.
+def daemon_config(options: Mapping[str, Any]) -> DaemonConfig:
+    """Check the values of the options, as click has parsed them.
 
     Raises:
         click.UsageError: a value is invalid, or two contradict each other.
     """
+    engine = options["engine"]
     if not engine.startswith("unix:///"):
         raise click.BadParameter(
             f"{engine!r} is not unix:///PATH: stackd works beside the engine of its own machine",
             param_hint="--engine",
         )
     try:
-        forbidden = parse_forbidden(forbid)
+        forbidden = parse_forbidden(options["forbid"])
     except InvalidArgument as wrong:
         raise click.BadParameter(str(wrong), param_hint="--forbid") from wrong
     try:
-        resources = parse_generic_resources(generic_resources)
+        resources = parse_generic_resources(options["generic_resources"])
     except InvalidArgument as wrong:
         raise click.BadParameter(str(wrong), param_hint="--generic-resource") from wrong
     try:
         tcp = tcp_endpoints(
-            hosts,
-            metrics=metrics,
-            authority=tlscacert,
-            certificate=tlscert,
-            key=tlskey,
-            is_plain=insecure_tcp,
-            accepts_tokens=accept_tokens,
+            options["hosts"],
+            metrics=options["metrics"],
+            authority=options["tlscacert"],
+            certificate=options["tlscert"],
+            key=options["tlskey"],
+            is_plain=options["insecure_tcp"],
+            accepts_tokens=options["accept_tokens"],
         )
     except InvalidArgument as wrong:
         raise click.UsageError(str(wrong)) from wrong
     return DaemonConfig(
-        state_dir=state_dir.absolute(),
-        socket=socket.absolute(),
+        state_dir=options["state_dir"].absolute(),
+        socket=options["socket"].absolute(),
         tcp=tcp,
-        run_dir=run_dir.absolute(),
+        run_dir=options["run_dir"].absolute(),
         engine_socket=Path(engine.removeprefix("unix://")),
-        network_socket=network_socket.absolute(),
-        hostname=hostname or os.uname().nodename,
-        advertise_addr=advertise_addr,
-        data_path_addr=data_path_addr,
+        network_socket=options["network_socket"].absolute(),
+        hostname=options["hostname"] or os.uname().nodename,
+        advertise_addr=options["advertise_addr"],
+        data_path_addr=options["data_path_addr"],
         generic_resources=resources,
         forbidden=forbidden,
     )
@@ -235,8 +217,7 @@ def config_of(settings: Settings) -> DaemonConfig:
     Raises:
         click.UsageError: a value is invalid, or two contradict each other.
     """
-    options = _parse(command_arguments(settings)).params
-    return daemon_config(**{name: value for name, value in options.items() if name != "log_level"})
+    return daemon_config(_parse(command_arguments(settings)).params)
 
 
 def command_arguments(settings: Settings) -> list[str]:

@@ -24,7 +24,6 @@ from cluster.api.local_node import (
     JoinRequest,
     LeaderRequired,
     LocalNodeInfo,
-    LocalState,
     LogSource,
     NetworkAttachments,
     ReadBackup,
@@ -124,8 +123,8 @@ class NodeProcess:
         self._metrics = NodeMetrics(config, self._clock)
         self._rng = random.Random()  # noqa: S311 - jitter for retries, not for secrets
         self._changing = asyncio.Lock()  # one change of the membership at a time
-        self._group: TaskGroup | None = None
-        self._lock: NodeLock | None = None
+        self._group: TaskGroup  # `run` sets this and the lock
+        self._lock: NodeLock
         self._member: Member | None = None
         self._news = asyncio.Event()
         self._running: asyncio.Task[ClusterError] | None = None  # runs the member
@@ -191,10 +190,13 @@ class NodeProcess:
 
     # -- state -------------------------------------------------------------------------------
 
+    @property
+    def _manager(self) -> ManagerRole | None:
+        return self._member.manager if self._member is not None else None
+
     def now(self) -> Timestamp:
         """Return the time of the API's `Clock`: on a manager the cluster's, else the host's."""
-        manager = self._member.manager if self._member is not None else None
-        return self._clock.now() if manager is None else manager.clock.now()
+        return self._manager.clock.now() if self._manager else self._clock.now()
 
     def monotonic_s(self) -> float:
         """Return the host's monotonic time."""
@@ -210,29 +212,22 @@ class NodeProcess:
             node_id=member.membership.node_id,
             addr=member.membership.advertise_addr,
             is_translated=member.membership.is_translated,
-            local_state=self._local_state(),
+            local_state="error" if self._error else "pending" if self._is_joining else "active",
             control_available=member.manager is not None,
             error=self._error or member.note,
             remote_managers=tuple(member.worker.agent.managers),
         )
 
-    def _local_state(self) -> LocalState:
-        if self._error:
-            return "error"
-        return "pending" if self._is_joining else "active"
-
     async def add_metrics(self, page: MetricsPage) -> None:
         await self._metrics.add(page, self._member)
 
     def leader_id(self) -> NodeId | None:
-        member = self._member
-        return None if member is None or member.manager is None else member.manager.leader_id()
+        return self._manager.leader_id() if self._manager else None
 
     def manager(self) -> ManagerRole:
-        member = self._member
-        if member is None or member.manager is None:
+        if self._manager is None:
             raise not_manager(self.info())
-        return member.manager
+        return self._manager
 
     def store(self) -> ClusterStore:
         manager = self.manager()
@@ -251,10 +246,9 @@ class NodeProcess:
         self._news.clear()
 
     async def ensure_current(self) -> None:
-        member = self._member
-        if member is not None and member.manager is not None:
-            await member.manager.ensure_current()
-            member.manager.is_informed = True
+        if manager := self._manager:
+            await manager.ensure_current()
+            manager.is_informed = True
 
     def logs(self) -> LogSource:
         return self._leader().logs
@@ -381,10 +375,10 @@ class NodeProcess:
 
     async def unlock(self, unlock_key: str) -> None:
         async with self._changing:
-            membership, lock = self._locked, self._lock
-            if membership is None or lock is None:
+            membership = self._locked
+            if membership is None:
                 raise FailedPrecondition("swarm is not locked")
-            await asyncio.to_thread(lock.unlock, unlock_key)
+            await asyncio.to_thread(self._lock.unlock, unlock_key)
             member = await self._start(membership)
             self._locked = None  # only now: a node that is neither locked nor a member may join
             log.info("unlocked", cluster=membership.cluster_id)
@@ -407,13 +401,18 @@ class NodeProcess:
         self._is_joining = True
         try:
             await self._end_roles()
-            parts = self._state_dir, self._node_lock(), self._clock, membership, request
+            parts = self._state_dir, self._lock, self._clock, membership, request
             try:
                 membership = await asyncio.to_thread(write_alone, *parts)
             except (ClusterError, FatalStorageError, OSError):
                 await self._start(member.membership)  # as before
                 raise
-            await _wait_ready(await self._start(membership))
+            alone = await self._start(membership)
+            try:
+                async with asyncio.timeout(JOIN_TIMEOUT_S):
+                    await until_ready(alone)
+            except TimeoutError:
+                raise Unavailable(_JOIN_TIMEOUT_TEXT) from None
         finally:
             self._is_joining = False
         log.warning("this node is the only manager now", node=membership.node_id)
@@ -443,9 +442,8 @@ class NodeProcess:
         membership = msgspec.structs.replace(membership, is_translated=is_translated)
         self._is_joining = True
         try:
-            lock = self._node_lock()
             await asyncio.to_thread(
-                write_member, self._state_dir, lock, membership, credentials, initial
+                write_member, self._state_dir, self._lock, membership, credentials, initial
             )
             await self._start_new(membership)
         finally:
@@ -456,7 +454,6 @@ class NodeProcess:
 
     async def _start_new(self, membership: Membership) -> None:
         """Start a new membership and wait until it is ready; if it fails before that, end it."""
-        assert self._group is not None
         try:
             member = await self._start(membership, is_new=True)
         except BaseException:
@@ -481,7 +478,6 @@ class NodeProcess:
 
     async def _start(self, membership: Membership, *, is_new: bool = False) -> Member:
         """Start a member, which `_keep` runs from now on."""
-        assert self._group is not None
         member = self._member = await asyncio.to_thread(self._new_member, membership)
         self._running = self._group.create_task(self._keep(member, is_new=is_new), name="member")
         if self._is_stopping:  # a request has started it just now
@@ -511,22 +507,18 @@ class NodeProcess:
 
     def _new_member(self, membership: Membership) -> Member:
         if membership.next_raft_id:  # the process ended during --force-new-cluster
-            membership = settled(self._state_dir, self._node_lock())
+            membership = settled(self._state_dir, self._lock)
         context = RoleContext(
             features=self._features,
             config=self._config,
             state_dir=self._state_dir,
-            lock=self._node_lock(),
+            lock=self._lock,
             clock=self._clock,
             rng=self._rng,
             new_id=new_id,
             on_news=self._news.set,
         )
         return Member(membership, context)
-
-    def _node_lock(self) -> NodeLock:
-        assert self._lock is not None, "run() sets it"
-        return self._lock
 
     async def _end_roles(self) -> None:
         running, self._running = self._running, None
@@ -540,8 +532,7 @@ class NodeProcess:
     async def _end_membership(self) -> None:
         await self._end_roles()
         await asyncio.to_thread(self._state_dir.forget)
-        if self._lock is not None:
-            self._lock.forget()
+        self._lock.forget()
 
     # -- archived states ----------------------------------------------------------------------
 
@@ -575,14 +566,6 @@ class NodeProcess:
                 if self._member is None:
                     await asyncio.to_thread(self._former.sweep, self._clock.now())
             await asyncio.sleep(LOOK_EVERY_S)
-
-
-async def _wait_ready(member: Member) -> None:
-    try:
-        async with asyncio.timeout(JOIN_TIMEOUT_S):
-            await until_ready(member)
-    except TimeoutError:
-        raise Unavailable(_JOIN_TIMEOUT_TEXT) from None
 
 
 async def _holds_work(manager: ManagerRole) -> bool:

@@ -52,7 +52,7 @@ def stackd(ctx: click.Context, /, *, log_level: str, **options: Any) -> None:
     if ctx.invoked_subcommand is not None:
         _refuse_options(ctx, ctx.invoked_subcommand)
         return
-    config = daemon_config(**options)
+    config = daemon_config(options)
     configure_logging(log_level)
     raise_file_limit()
     share_heap()
@@ -83,5 +83,5 @@ async def _run(config: DaemonConfig) -> None:
         trimming.cancel()
 
 
-for _command in (install, uninstall):
-    stackd.add_command(_command)
+stackd.add_command(install)
+stackd.add_command(uninstall)

@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import random
 from collections.abc import Callable, Sequence
+from functools import partial
 
 import msgspec
 
@@ -49,7 +50,7 @@ from cluster.model.node import NETWORK_PLUGIN, Node, NodeDescription
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import SessionMessage
 from cluster.rpc.methods import REPORT_PATHS
-from cluster.rpc.settings import SESSION_OPTIONS
+from cluster.rpc.settings import CHANNEL_OPTIONS, SESSION_OPTIONS, Options
 from cluster.store.formats import FORMAT_FEATURES
 from cluster.task_group import TaskGroup
 from stack.version import package_version
@@ -98,8 +99,7 @@ class WorkerRole:
         `beat_without_rpc` is that of the `session`.
         """
         config, clock = context.config, context.clock
-        tasks_dir = context.state_dir.tasks
-        self._tasks_dir = tasks_dir
+        self._tasks_dir = tasks_dir = context.state_dir.tasks
         self._clock = clock
         self._membership = membership
         self.credentials = credentials
@@ -109,8 +109,10 @@ class WorkerRole:
         files = TaskDependencies()
         cluster_id = credentials.identity.cluster_id
         self._network_process = NetworkProcessClient(config.network_socket)
-        engine_networks = EngineNetworks(self._engine, cluster_id)
-        networks = NodeNetworks(self._network_process, engine_networks.remove_unused)
+        self._engine_networks = engine_networks = EngineNetworks(self._engine, cluster_id)
+        self.networks = networks = NodeNetworks(
+            self._network_process, engine_networks.remove_unused
+        )
         run_directory = config.run_dir / "tasks" / credentials.identity.node_id
         self._executor = DockerExecutor(
             self._engine,
@@ -123,9 +125,10 @@ class WorkerRole:
             config.forbidden,
         )
         self.agent = Worker(self._executor, LocalState(tasks_dir, sealer), clock, files, networks)
+        connect_patiently = partial(self.connect, options=SESSION_OPTIONS)
         self.session = Session(
             self.agent,
-            self._connect,
+            connect_patiently,
             self,
             clock,
             context.rng,
@@ -136,8 +139,6 @@ class WorkerRole:
             generation=membership.generation,
             beat_without_rpc=beat_without_rpc,
         )
-        self.networks = networks
-        self._engine_networks = engine_networks
         self._had_networks = networks.is_available()
         self._full_disks: tuple[str, ...] = ()
         self._network_mounts: tuple[str, ...] = ()
@@ -152,7 +153,7 @@ class WorkerRole:
         self.features = NodeContext(
             clock=clock,
             directories=context.state_dir,
-            connect=self._connect_plainly,
+            connect=self.connect,
             engine=self._engine,
             executor=self._executor,
             agent=self.agent,
@@ -174,15 +175,13 @@ class WorkerRole:
             feature.on_node(self.features)
         self._engine_client = EngineClient(config.engine_socket)
         self._lines = NodeLines(
-            self._connect,  # a transfer outlasts a stall of the link, as the session does
+            connect_patiently,  # a transfer outlasts a stall of the link, as the session does
             ContainerAccess(self._engine_client, cluster_id, config.forbidden).open,
             self.features.carry_out,
             self.features.step_kinds,
         )
         self.registered = asyncio.Event()
-        self.wanted_roots: tuple[str, str] | None = (
-            None  # PEM: the root to trust, the one that signs
-        )
+        self.wanted_roots: tuple[str, str] | None = None  # PEM of the trusted and the signing root
         self.roots_changed = asyncio.Event()
         self.node: Node | None = None  # this node as stored by the managers
         self.node_changed = asyncio.Event()
@@ -267,16 +266,10 @@ class WorkerRole:
             if self._had_networks or self.networks.is_available():  # it may have another key
                 self._description_changed.set()
 
-    def _connect(self, addr: str) -> NodeChannel:
-        return NodeChannel(
-            way_to(addr, self._membership),
-            self.credentials,
-            options=SESSION_OPTIONS,
-            clock=self._clock,
-        )
-
-    def _connect_plainly(self, addr: str) -> NodeChannel:
-        return NodeChannel(way_to(addr, self._membership), self.credentials, clock=self._clock)
+    def connect(self, addr: str, options: Options = CHANNEL_OPTIONS) -> NodeChannel:
+        """Make a connection to a manager as this node."""
+        way = way_to(addr, self._membership)
+        return NodeChannel(way, self.credentials, options=options, clock=self._clock)
 
     async def describe(self) -> NodeDescription:
         self._description_changed.clear()

@@ -95,11 +95,8 @@ def clock_problems(adjtimex: Callable[[object], int] | None = None) -> list[Prob
     settings = ctypes.create_string_buffer(256)  # struct timex; zeros only read
     if call(settings) != _UNSYNCHRONIZED:
         return []
-    return [
-        Problem(
-            "the clock is not synchronized: install chrony or systemd-timesyncd", is_error=False
-        )
-    ]
+    text = "the clock is not synchronized: install chrony or systemd-timesyncd"
+    return [Problem(text, is_error=False)]
 
 
 def program_problems(programs: Path) -> Iterator[Problem]:

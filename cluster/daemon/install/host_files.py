@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
-import os
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Final
@@ -77,17 +76,17 @@ class HostFiles:
             The paths that were changed. Foreign files stay.
         """
         wanted = list(wanted)
-        changed = [
-            file.path
-            for file in wanted
-            if not self._is_foreign(file) and not self._is_there(file) and self._write(file)
-        ]
+        changed = []
+        for file in wanted:
+            if not self._is_foreign(file) and not self._is_there(file):
+                self._write(file)
+                changed.append(file.path)
         kept = {str(file.path) for file in wanted}
         return changed + self._remove(path for path in self.record.files if path not in kept)
 
     def remember(self, version: str, options: Mapping[str, tuple[str, ...]]) -> None:
         """Record the version and the daemon's options."""
-        self._save(msgspec.structs.replace(self.record, version=version, options=options))
+        self._save(version=version, options=options)
 
     def remove(self) -> tuple[list[Path], list[Path]]:
         """Remove all files that were written, the record too.
@@ -116,7 +115,7 @@ class HostFiles:
         is_ours = found in self.record.files.get(str(file.path), ())
         return bool(found) and not is_ours and not self._is_there(file)
 
-    def _write(self, file: HostFile) -> bool:
+    def _write(self, file: HostFile) -> None:
         path, name = self._at(file.path), str(file.path)
         self._make_directory(file.path.parent)
         known = tuple(digest for digest in self.record.files.get(name, ()) if digest != file.digest)
@@ -130,7 +129,6 @@ class HostFiles:
             fresh.chmod(0o644)
         fresh.replace(path)
         self._note(name, (file.digest,))
-        return True
 
     def _remove(self, names: Iterable[str]) -> list[Path]:
         """Remove files that are as they were written, and forget all of them."""
@@ -148,19 +146,16 @@ class HostFiles:
         for one in reversed(missing):
             self._at(one).mkdir()
             self._at(one).chmod(0o755)  # whatever the umask
-            self._save(
-                msgspec.structs.replace(
-                    self.record, directories=(*self.record.directories, str(one))
-                )
-            )
+            self._save(directories=(*self.record.directories, str(one)))
 
     def _note(self, name: str, digests: tuple[str, ...]) -> None:
         files = {path: known for path, known in self.record.files.items() if path != name}
         if digests:
             files[name] = digests
-        self._save(msgspec.structs.replace(self.record, files=files))
+        self._save(files=files)
 
-    def _save(self, record: Record) -> None:
+    def _save(self, **changes: object) -> None:
+        record = msgspec.structs.replace(self.record, **changes)
         if not self._path.parent.exists():
             self._path.parent.mkdir(parents=True)
             self._path.parent.chmod(0o755)
@@ -186,7 +181,7 @@ class HostFiles:
 
 
 def _link_digest(target: Path) -> str:
-    return f"link to {os.fspath(target)}"
+    return f"link to {target}"
 
 
 def _text_digest(content: bytes) -> str:

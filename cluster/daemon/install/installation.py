@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import shlex
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
@@ -15,7 +15,7 @@ import click
 from cluster.daemon.config import DEFAULT_NETWORK_SOCKET, DEFAULT_SOCKET, DEFAULT_STATE_DIR
 from cluster.daemon.install import services
 from cluster.daemon.install.host_check import Problem, host_problems
-from cluster.daemon.install.host_files import HostFile, HostFiles
+from cluster.daemon.install.host_files import HostFiles
 from cluster.daemon.install.older_leader import time_to_restart
 from cluster.daemon.install.package_files import (
     network_settings,
@@ -73,7 +73,13 @@ class Installation:
         state_dir = StateDir(config.state_dir)
         has_systemd = services.has_systemd()
         units = unit_files(programs, settings) if has_systemd else []
-        self._refuse_foreign(units)
+        if paths := self._files.foreign(units):
+            names = " ".join(map(str, paths))
+            raise FailedPrecondition(
+                f"{names}: not written by 'stackd install', or changed since: remove it, and pass"
+                " the options in it to 'stackd install'; other settings belong into 'systemctl edit"
+                " stackd'"
+            )
         is_member = state_dir.load() is not None
         _report(asyncio.run(host_problems(config, programs, is_member=is_member)))
         if not (has_systemd and services.is_started("stackd")):
@@ -156,27 +162,17 @@ class Installation:
         package = above if (above / "release.json").exists() else sys.prefix
         click.echo(f"The package itself stays in {package}")
 
-    def _refuse_foreign(self, units: Iterable[HostFile]) -> None:
-        if paths := self._files.foreign(units):
-            names = " ".join(map(str, paths))
-            raise FailedPrecondition(
-                f"{names}: not written by 'stackd install', or changed since: remove it, and pass"
-                " the options in it to 'stackd install'; other settings belong into 'systemctl edit"
-                " stackd'"
-            )
-
     def _path(self, option: str, default: Path) -> Path:
         [path] = self._files.record.options.get(option, (str(default),))
         return Path(path)
 
 
-def _report(problems: Iterable[Problem]) -> None:
+def _report(problems: Sequence[Problem]) -> None:
     """Print the problems of the host.
 
     Raises:
         FailedPrecondition: one of them prevents the installation.
     """
-    problems = list(problems)
     for problem in problems:
         click.echo(f"{'error' if problem.is_error else 'warning'}: {problem.text}", err=True)
     if any(problem.is_error for problem in problems):

@@ -9,6 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from cluster.daemon.install.package_files import UNITS
 from cluster.engine.client import EngineClient
 from cluster.errors import ClusterError, FailedPrecondition
 from cluster.network.names.stand_in import answer_names_during
@@ -16,7 +17,6 @@ from cluster.network.names.stand_in import answer_names_during
 SERVICES: Final = ("stack-netd", "stackd")
 """In the order in which they start."""
 
-_UNITS: Final = Path("/etc/systemd/system")
 START_TIMEOUT_S: Final = 90.0
 _COMMAND_TIMEOUT_S: Final = 120.0
 _INTERVAL_S: Final = 0.2
@@ -65,7 +65,7 @@ def stop() -> None:
         if _systemctl("cat", service).returncode == 0:
             _checked("disable", "--quiet", service)
         else:  # systemd no longer disables it
-            for directory in _UNITS.glob("*.wants"):
+            for directory in UNITS.glob("*.wants"):
                 (directory / f"{service}.service").unlink(missing_ok=True)
 
 

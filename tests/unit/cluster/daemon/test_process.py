@@ -141,7 +141,7 @@ async def test_a_node_stops_after_a_cancelled_join(tmp_path: Path) -> None:
     node, stop = UnreadyNode(config), asyncio.Event()
     async with asyncio.timeout(20), asyncio.TaskGroup() as group:
         running = group.create_task(node.run(stop))
-        while node._group is None:
+        while not hasattr(node, "_group"):
             await asyncio.sleep(0.01)
         joining = group.create_task(node._start_new(MEMBERSHIP))
         while node.info().local_state != "active":
