@@ -44,11 +44,7 @@ _OF_PATHS = ("bind-absolute", "volume-device")
 
 
 def check(
-    source: Source,
-    stack: str = "",
-    *,
-    profiles: tuple[str, ...] = (),
-    nodes: int | None = None,
+    source: Source, stack: str = "", *, profiles: tuple[str, ...] = (), nodes: int | None = None
 ) -> list[Finding]:
     """Find problems that a project would have on several nodes.
 
@@ -67,11 +63,7 @@ def check(
     tree = tree or _tree(lambda: merged_tree(source, stack))
     project: Project | None = None
     if tree is not None:
-        project = Project(
-            tree,
-            nodes=nodes,
-            read_file=source.read_file,
-        )
+        project = Project(tree, nodes=nodes, read_file=source.read_file)
         findings += find(project)
     refusal: Finding | None = None
     try:

@@ -12,7 +12,7 @@ import contextlib
 import json
 import re
 from collections.abc import Callable, Iterator
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from stack.check.project import Place
 from stack.compose.http_routes import addresses_in
@@ -113,11 +113,11 @@ _WORD: Final = re.compile(r"\.(\w+)")
 _STEP: Final = re.compile(rf"{re.escape(_LABEL)}\.pre_start\[(\d+)\](?:: |\.|$)")
 
 
-class _At:
+class _At(NamedTuple):
     """A node of the tree with its place."""
 
-    def __init__(self, node: Node, place: Place) -> None:
-        self.node, self.place = node, place
+    node: Node
+    place: Place
 
     def below(self, *steps: str | int) -> _At | None:
         """The node at keys and indexes; None if there is none."""

@@ -71,8 +71,8 @@ class _Specification:
             {
                 "additionalProperties": self._unknown_keys,
                 "unevaluatedProperties": self._unknown_keys,
-                "required": _accept,
-                "uniqueItems": _accept,  # Compose removes duplicates before it validates
+                "required": lambda *_: (),
+                "uniqueItems": lambda *_: (),  # Compose removes duplicates before it validates
             },
         )
         self._validator = validator(self._schema)
@@ -136,10 +136,6 @@ class _Specification:
             more = self._keys(self._schema["$defs"][part["$ref"].removeprefix("#/$defs/")])
             names, patterns = names | more[0], patterns | more[1]
         return names, patterns
-
-
-def _accept(_validator: Any, _value: Any, _instance: Any, _schema: Any) -> Iterator[Any]:
-    return iter(())
 
 
 def _types(error: ValidationError) -> list[str]:

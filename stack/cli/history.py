@@ -25,7 +25,7 @@ from stack.deploy.rollout import follow_rollout
 from stack.deploy.way_back import add_way_back, harmless_rollbacks
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
-from stack.engine_api.archive_labels import shown_path
+from stack.engine_api.project_files import shown_path
 from stack.engine_api.wording import name_some
 from stack.errors import NotFound, StackError
 from stack.translate.object_names import stack_label

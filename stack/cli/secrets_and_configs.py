@@ -22,7 +22,7 @@ from stack.console.output.tables import (
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import FileKind, Json, Named
-from stack.engine_api.archive_labels import archived_paths, shown_path
+from stack.engine_api.project_files import archived_paths, shown_path
 from stack.engine_api.wording import name_some
 
 _COLUMNS = {"ID": "ID", "Name": "NAME", "CreatedAt": "CREATED", "UpdatedAt": "UPDATED"}

@@ -41,7 +41,7 @@ def status(client: EngineClient, stack: str, *, listing: Listing) -> None:
     state = stack_state(client, stack)
     note = describe_rollout(state)
     services = read_progress(client, stack, ())
-    found = [one.after_rollback().members for one in services]
+    found = [msgspec.structs.asdict(one.after_rollback().event) for one in services]
     if not found:
         raise StackError(f"nothing found in stack: {stack}{note and f': {note}'}")
     rows = [{**row, "counts": _counts(row)} for row in found]

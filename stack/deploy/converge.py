@@ -121,11 +121,7 @@ def read_progress(
     return judge()  # now without the dependencies that are met
 
 
-def notify_changes(
-    services: Iterable[Progress],
-    notified: Notified,
-    notify: Notify,
-) -> None:
+def notify_changes(services: Iterable[Progress], notified: Notified, notify: Notify) -> None:
     """Notify of the progress and the warnings of services, as far as `notified` lacks them."""
     for service in services:
         events: Notified = {text: WarningEvent(message=text) for text in service.warnings}

@@ -130,6 +130,8 @@ class Deployment:
         self._options = options
         self._waiting = None if options.waiting.is_detached else options.waiting
         self._poller = poller
+        self._prunes = options.plan.prune if options.plan is not None else options.stack.prune
+        self._managers_prune = options.stack.atomic and self._prunes  # once the rest has succeeded
 
     def run(self) -> None:
         """Deploy the described stack, and wait until it runs unless detached.
@@ -148,7 +150,10 @@ class Deployment:
                     self._remove_surplus(lease, found)
             return
         with self._lock() as lease:
-            found = self._compare_again(lease, found)
+            if lease.was_waited_for:
+                self._options.images.refresh()  # the other client may have pushed newer images
+            if lease.is_kept:
+                found = self._compare()  # another client may have deployed before it was granted
             if self._is_unchanged(found):
                 self._wait_for_unchanged(found, lease.token)
             else:
@@ -183,27 +188,11 @@ class Deployment:
             removals=[step for step in steps if step.action == "remove"],
         )
 
-    def _compare_again(self, lease: StackLease, before: Comparison) -> Comparison:
-        """Compare once more, as another client may have deployed before the lease was granted."""
-        if lease.was_waited_for:
-            self._options.images.refresh()  # that client may have pushed newer images
-        return self._compare() if lease.is_kept else before
-
     def _is_unchanged(self, found: Comparison) -> bool:
         """Whether nothing has to be sent; managers that prune need the list of surplus objects."""
         is_surplus = any(one.kind in _PRUNED_AT_ONCE for one in found.removals)
         is_same = all(step.action == "keep" for step in found.steps)
         return is_same and not (is_surplus and self._managers_prune) and not found.observed.unfilled
-
-    @property
-    def _prunes(self) -> bool:
-        plan = self._options.plan
-        return plan.prune if plan is not None else self._options.stack.prune
-
-    @property
-    def _managers_prune(self) -> bool:
-        """Whether the managers remove what is surplus once the rest has succeeded."""
-        return self._options.stack.atomic and self._prunes
 
     def _lock(self) -> StackLease:
         options = self._options.stack
@@ -431,13 +420,9 @@ class Deployment:
         """Add to the error of a first deployment how to remove what it has created."""
         name = self._wanted.name
         has_advice = bool(getattr(error, "__notes__", ()))
-        if not observed.services and not has_advice and _exists(self._client, name):
-            error.add_note(f"left as deployed; `stack rm {name}` removes it")
-
-
-def _exists(client: EngineClient, stack: str) -> bool:
-    label = {"label": stack_label(stack)}
-    try:
-        return bool(client.services(label) or client.networks(label))
-    except StackError:
-        return False
+        if observed.services or has_advice:
+            return
+        label = {"label": stack_label(name)}
+        with contextlib.suppress(StackError):
+            if self._client.services(label) or self._client.networks(label):
+                error.add_note(f"left as deployed; `stack rm {name}` removes it")

@@ -15,8 +15,7 @@ import msgspec
 from stack.deploy.events import Action, Kind
 from stack.deploy.plan import ObservedStack, Step, comparable
 from stack.engine.payloads import Json, Task
-from stack.engine_api.archive_labels import path_versions, shown_path
-from stack.engine_api.project_files import TARGETS
+from stack.engine_api.project_files import TARGETS, path_versions, shown_path
 from stack.engine_api.redaction import HIDDEN, redacted, redacted_option
 from stack.engine_api.well_known import EXTENSION_LABEL
 from stack.translate.json_members import member_at

@@ -10,7 +10,7 @@ from typing import Literal
 
 import msgspec
 
-from stack.engine_api.archive_labels import shown_path
+from stack.engine_api.project_files import shown_path
 from stack.engine_api.wording import format_size, name_some
 
 Action = Literal["create", "update", "keep", "remove"]
@@ -137,9 +137,7 @@ def line_of(event: ObjectEvent | FillEvent | ScaleEvent | ServiceEvent) -> str:
             return f"Copying {what} into volume {event.volume} on {event.node}: {event.percent}%"
         case ObjectEvent(paths=tuple(paths)):
             shown = name_some(map(shown_path, paths), 3)
-            removal = (
-                f"Removing the cluster's copy of {shown} ({event.name})"  # one of its versions
-            )
+            removal = f"Removing the cluster's copy of {shown} ({event.name})"  # one version
             return removal if event.action == "remove" else f"Sending {shown}"
         case ObjectEvent(action="keep"):
             return f"{event.kind.capitalize()} {event.name} is unchanged (id: {event.id})"

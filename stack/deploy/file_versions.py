@@ -15,9 +15,8 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 import msgspec
 
 from stack.engine.payloads import Json, Named, Service
-from stack.engine_api.archive_labels import PATH_DIGESTS_LABEL, archived_paths
 from stack.engine_api.content_digest import content_digest, versioned_name
-from stack.engine_api.project_files import pack, unpack
+from stack.engine_api.project_files import PATH_DIGESTS_LABEL, archived_paths, pack, unpack
 from stack.engine_api.well_known import CONTENT_LABEL, NAMESPACE_LABEL, VERSION_LABEL
 from stack.translate.json_members import plain
 from stack.translate.stack_spec import StackSpec

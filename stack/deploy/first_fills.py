@@ -26,7 +26,7 @@ from stack.deploy.volume_upload import (
 )
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
-from stack.engine_api.archive_labels import shown_path
+from stack.engine_api.project_files import shown_path
 from stack.engine_api.wording import format_size
 from stack.errors import ComposeError, EngineError, StackError
 from stack.translate.first_fill import FirstFill

@@ -14,13 +14,12 @@ import msgspec
 
 from stack.deploy.events import Action, Kind, ObjectEvent
 from stack.deploy.file_versions import base_of, is_version_of, rename_credential_spec, with_versions
-from stack.deploy.may_complete import keep_restarts
 from stack.deploy.step_images import with_running_images
 from stack.engine.payloads import FileKind, Json, Named, Service
-from stack.engine_api.archive_labels import archived_paths
 from stack.engine_api.extensions import dependencies_of, routes_of
 from stack.engine_api.host_paths import may_hold_data, normal_path
-from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
+from stack.engine_api.project_files import archived_paths
+from stack.engine_api.well_known import EXTENSION_LABEL, MAY_COMPLETE_LABEL, NAMESPACE_LABEL
 from stack.translate.first_fill import FirstFill
 from stack.translate.json_members import plain
 from stack.translate.object_names import full_image, pinned_image
@@ -260,7 +259,7 @@ def updated_spec(current: Service, spec: Json) -> Json:
     restart tasks.
     """
     spec = plain(spec)
-    keep_restarts(spec, current["Spec"])
+    _keep_restarts(spec, current["Spec"])
     template = current["Spec"].get("TaskTemplate", {})
     spec["TaskTemplate"]["ForceUpdate"] = template.get("ForceUpdate", 0)
     running = template.get("ContainerSpec", {}).get("Image", "")
@@ -275,6 +274,19 @@ def updated_spec(current: Service, spec: Json) -> Json:
             placement = spec["TaskTemplate"]["Placement"]
             placement.setdefault("Platforms", template["Placement"]["Platforms"])
     return with_running_images(spec, current["Spec"])
+
+
+def _keep_restarts(wanted: Json, running: Json) -> None:
+    """Drop `MAY_COMPLETE_LABEL` unless the running spec has it, or gives up its restart policy.
+
+    A service whose file says nothing of restarts gets the label. One that an earlier release or
+    Docker's client has created from such a file is restarted after every exit, and may rely on it.
+    """
+    had_policy, has_policy = (
+        bool(spec.get("TaskTemplate", {}).get("RestartPolicy")) for spec in (running, wanted)
+    )
+    if MAY_COMPLETE_LABEL not in (running.get("Labels") or {}) and (has_policy or not had_policy):
+        wanted.get("Labels", {}).pop(MAY_COMPLETE_LABEL, None)
 
 
 # Where false or zero says something else than absent does.

@@ -7,11 +7,11 @@ failed; `stack.deploy.converge` polls and applies the rules.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from stack.deploy.events import Phase, ServiceEvent, Wait, service_line
 from stack.deploy.schedule_status import is_scheduled, schedule_line
-from stack.engine.payloads import JobStatus, Json, Service, Task
+from stack.engine.payloads import JobStatus, Service, Task
 from stack.engine_api.extensions import dependencies_of
 from stack.engine_api.rollout_rules import (
     ENDED,
@@ -101,28 +101,23 @@ class Progress(NamedTuple):
 
     @property
     def event(self) -> ServiceEvent:
-        """The progress as an event."""
-        return ServiceEvent(**self.members)
-
-    @property
-    def members(self) -> dict[str, Any]:
-        """The members of the event, with a reason while the service is not done."""
+        """The progress as an event, with a reason while the service is not done."""
         facts = self.facts
         culprits = facts.recoverable or facts.hopeless or facts.failed
         errors = [task.error for task in culprits if task.error]
         ends = _ends(facts)
         reasons = (*ends, self.remark) if facts.is_done else errors or self.waiting or ends
-        return {
-            "name": self.name,
-            "phase": self.phase,
-            "running": facts.filled,
-            "wanted": facts.wanted,
-            "is_job": facts.is_job,
-            "reason": reasons[0] if reasons else "",
-            "former": facts.former,
-            "waits_for": self.waits_for[0],
-            "wait_s": self.waits_for[1],
-        }
+        return ServiceEvent(
+            name=self.name,
+            phase=self.phase,
+            running=facts.filled,
+            wanted=facts.wanted,
+            is_job=facts.is_job,
+            reason=reasons[0] if reasons else "",
+            former=facts.former,
+            waits_for=self.waits_for[0],
+            wait_s=self.waits_for[1],
+        )
 
     @property
     def line(self) -> str:
@@ -347,9 +342,7 @@ def _by_age(tasks: Iterable[Task]) -> list[Task]:
 
 def _iteration(owner: Task | JobStatus) -> int:
     """The run of a job that a task, or its service's status, belongs to."""
-    iteration: Json = owner.get("JobIteration") or {}
-    index: int = iteration.get("Index", 0)
-    return index
+    return int((owner.get("JobIteration") or {}).get("Index", 0))
 
 
 def _wanted(service: Service, everything: Collection[Task]) -> int | None:
@@ -406,9 +399,8 @@ def _waits_to_start(
         grace_ns = (template.get("ContainerSpec") or {}).get("StopGracePeriod")
         return "old task", _seconds(grace_ns, _STOP_GRACE_S)
     if any(_place(service, task) in held and _state(task) == "failed" for task in current):
-        return "next try", _seconds(
-            (template.get("RestartPolicy") or {}).get("Delay"), _RESTART_DELAY_S
-        )
+        delay_ns = (template.get("RestartPolicy") or {}).get("Delay")
+        return "next try", _seconds(delay_ns, _RESTART_DELAY_S)
     return "", 0
 
 

@@ -37,18 +37,10 @@ def remove_stack(
     Returns when nothing of it is left: whether there was anything to remove.
     """
     label = {"label": stack_label(stack)}
-    steps = [
-        *(
-            Step("remove", "service", one["Spec"]["Name"], {}, one)
-            for one in client.services(label)
-        ),
-        *_files(client, "secret", label),
-        *_files(client, "config", label),
-        *(
-            Step("remove", "network", n["Name"], {}, {"ID": n["Id"]})
-            for n in client.networks(label)
-        ),
-    ]
+    steps = [Step("remove", "service", s["Spec"]["Name"], {}, s) for s in client.services(label)]
+    steps += _files(client, "secret", label) + _files(client, "config", label)
+    networks = client.networks(label)
+    steps += [Step("remove", "network", one["Name"], {}, {"ID": one["Id"]}) for one in networks]
     remove_objects(
         client,
         stack,

@@ -87,8 +87,7 @@ def _notify_failure(
 
 
 def _culprits(client: EngineClient, rollout: Json) -> tuple[FailedTask, ...]:
-    task_id = rollout.get("Task", "")
-    if not task_id:
+    if not (task_id := rollout.get("Task")):
         return ()
     try:
         task = client.task(task_id)

@@ -47,6 +47,7 @@ _COMMANDS = {
     "node rm": "node rm",
     "node update": "node update",
 }
+"""Our commands for those of Docker's client, which the hints of an engine name."""
 _ADVICE = rf'"docker ({"|".join(_COMMANDS)})(?![\w-])'
 _GRPC_PREFIX = "(?s)^rpc error: code = .*? desc = "  # of some messages of Docker's managers
 
@@ -329,15 +330,11 @@ def _error(status: int, data: bytes) -> EngineError:
     except (ValueError, KeyError, TypeError):
         text = " ".join(data.decode(errors="replace").split())  # perhaps a page of a web server
         message = text[:_SHOWN] or f"HTTP status {status}"
-    message = _in_our_commands(re.sub(_GRPC_PREFIX, "", str(message)))
+    message = re.sub(_GRPC_PREFIX, "", str(message))
+    message = re.sub(_ADVICE, lambda found: f'"stack {_COMMANDS[found[1]]}', message)
     if message == "page not found":
         message += ": not supported by Docker Swarm, nor by older releases of stackd"
     if "out of sequence" in message:
         return OutOfSequence(status, message)
     kinds: dict[int, type[EngineError]] = {404: NotFound, 409: Conflict, 503: Unavailable}
     return kinds.get(status, EngineError)(status, message)
-
-
-def _in_our_commands(message: str) -> str:
-    """Replace commands of Docker's client by ours in the hints of an engine."""
-    return re.sub(_ADVICE, lambda found: f'"stack {_COMMANDS[found[1]]}', message)

@@ -9,7 +9,7 @@ import os.path
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
-from urllib.parse import SplitResult, urlsplit
+from urllib.parse import urlsplit
 
 from stack.engine.docker_contexts import DEFAULT, config_directory, current_context, read_context
 from stack.engine.own_cluster import own_cluster
@@ -231,7 +231,14 @@ def _parse(host: str) -> Endpoint:
     except ValueError:
         raise UsageError(f"invalid host {shown!r}: ports range from 0 to 65535") from None
     if parts.scheme == "ssh" and parts.hostname:
-        return _ssh_address(host, parts, port or 0)
+        if parts.password is not None:  # the message must not show it
+            raise UsageError(f"invalid host ssh://{parts.hostname}: use an SSH key, not a password")
+        if parts.query or parts.fragment:
+            raise UsageError(
+                f"invalid host {host!r}: expected ssh://user@address:port[/path/to/socket]"
+            )
+        path = parts.path if parts.path != "/" else ""
+        return Endpoint("ssh", parts.hostname, port or 0, user=parts.username or "", path=path)
     if parts.scheme not in ("tcp", "http", "https") or not _is_host(parts.hostname):
         raise UsageError(
             f"invalid host {shown!r}: expected unix:///path, tcp://address:port or ssh://user@address"
@@ -246,16 +253,3 @@ def _is_host(name: str | None) -> bool:
         return bool(name and name.encode("idna"))
     except UnicodeError:
         return False
-
-
-def _ssh_address(host: str, parts: SplitResult, port: int) -> Endpoint:
-    if parts.password is not None:
-        # the message must not show the password
-        raise UsageError(f"invalid host ssh://{parts.hostname}: use an SSH key, not a password")
-    if parts.query or parts.fragment:
-        raise UsageError(
-            f"invalid host {host!r}: expected ssh://user@address:port[/path/to/socket]"
-        )
-    path = parts.path if parts.path != "/" else ""
-    assert parts.hostname is not None
-    return Endpoint("ssh", parts.hostname, port, user=parts.username or "", path=path)

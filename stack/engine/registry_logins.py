@@ -10,6 +10,7 @@ import base64
 import functools
 import json
 from collections.abc import Callable, Mapping
+from pathlib import Path
 
 import msgspec
 
@@ -116,8 +117,7 @@ class RegistryLogins:
 
     def _read(self) -> _Config:
         try:
-            with open(self._path, "rb") as file:  # noqa: PTH123
-                return msgspec.json.decode(file.read().strip() or b"{}", type=_Config)
+            return msgspec.json.decode(Path(self._path).read_bytes().strip() or b"{}", type=_Config)
         except FileNotFoundError:
             return _Config()
         except (OSError, ValueError, RecursionError) as error:

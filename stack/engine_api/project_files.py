@@ -3,17 +3,21 @@
 An archive is the content of a secret. It has no times and no owners, so every checkout of a project
 gives the same bytes. Services refer to it by a target below `TARGETS`, which is not mounted; the
 settings `project_files` and `volume_fills` of `stack.engine_api.extensions` say what becomes of it.
+No client can read it back, so its labels say which paths it holds, and in which versions.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final, Literal
 
 import msgspec
 
 ARCHIVE_LABEL: Final = "com.stackyard.project-files"
 """On a secret that holds an archive: a JSON list of the paths at its top, such as ``conf.d``."""
+
+PATH_DIGESTS_LABEL: Final = "com.stackyard.path-digests"
+"""On an archive: the start of a `content_digest` for each of its paths, separated by spaces."""
 
 FEATURE: Final = "project files"
 """Nodes that list it in their description unpack archives; no others get such tasks."""
@@ -68,6 +72,25 @@ def unpack(archive: bytes) -> Sequence[Entry]:
     for problem in _problems(entries):
         raise ValueError(problem)
     return entries
+
+
+def archived_paths(labels: Mapping[str, str] | None) -> tuple[str, ...]:
+    """Return the paths that a secret holds; none unless it is an archive."""
+    try:
+        return msgspec.json.decode((labels or {})[ARCHIVE_LABEL], type=tuple[str, ...])
+    except (KeyError, msgspec.DecodeError):
+        return ()
+
+
+def path_versions(name: str, labels: Mapping[str, str] | None) -> dict[str, str]:
+    """Return for each path in the secret `name` a text that differs when its content does."""
+    paths, digests = archived_paths(labels), (labels or {}).get(PATH_DIGESTS_LABEL, "").split()
+    return dict.fromkeys(paths, name) | dict(zip(paths, digests, strict=False))
+
+
+def shown_path(path: str) -> str:
+    """Return a path of the project as a compose file writes it."""
+    return path if path.partition("/")[0] in {".", ".."} else f"./{path}"
 
 
 def _problems(entries: Iterable[Entry]) -> Iterator[str]:

@@ -146,18 +146,16 @@ def _read(path: Path) -> Package:
                     if name in names and (file := archive.extractfile(member)):
                         files[name] = file.read()
         release = json.loads(files["release.json"])
-        described = [str(release[name]) for name in ("version", "architecture", "glibc")]
-        if not re.fullmatch(r"[\w.+]+", described[0]):
-            raise ValueError(described[0])
+        version, machine, glibc = (str(release[k]) for k in ("version", "architecture", "glibc"))
+        if not re.fullmatch(r"[\w.+]+", version):
+            raise ValueError(version)
         stored_format = int(release.get("format", 1))
         digest = hashlib.sha256(files["CONTENTS"]).hexdigest()
     except OSError as error:
         raise UsageError(f"--package {path}: {error.strerror or error}") from None
     except (tarfile.TarError, EOFError, KeyError, TypeError, ValueError):
         raise UsageError(f"--package {path}: not a whole archive of scripts/package") from None
-    return Package(
-        path, described[0], described[1], described[2], digest, size_bytes, stored_format
-    )
+    return Package(path, version, machine, glibc, digest, size_bytes, stored_format)
 
 
 def _numbers(version: str) -> list[int]:

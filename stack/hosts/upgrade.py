@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import time
 from collections.abc import Callable, Collection, Iterator
+from dataclasses import dataclass, field
 from typing import Final
 
 from stack.engine.client import EngineClient
@@ -34,31 +35,22 @@ _GIVING_UP_S: Final = 15.0
 _AGAIN: Final = "the same command goes on from here"
 
 
+@dataclass
 class Upgrade:
     """One run: `survey`, which changes nothing, then `bring` and `restart_all`."""
 
-    def __init__(
-        self,
-        client: EngineClient,
-        fleet: Fleet,
-        packages: Packages,
-        *,
-        batch: int,
-        timeout_s: float,
-    ) -> None:
-        """Restart `batch` workers at a time, and wait `timeout_s` for each step."""
-        self._client = client
-        self._fleet = fleet
-        self._packages = packages
-        self._batch = batch
-        self._timeout_s = timeout_s
-        self._hosts: dict[str, Installed] = {}  # by node ID, like all that follows
-        self._due: dict[str, Member] = {}
-        self._managers: list[Member] = []  # those whose hosts are asked
-        self._broken: set[str] = set()  # managers that did not answer at the start
-        self._skipped: Collection[str] = ()
-        self._directories: dict[str, str] = {}
-        self._unlock_key = ""
+    _client: EngineClient
+    _fleet: Fleet
+    _packages: Packages
+    batch: int  # workers that restart at a time
+    timeout_s: float  # for each step
+    _hosts: dict[str, Installed] = field(default_factory=dict)  # by node ID, like all that follows
+    _due: dict[str, Member] = field(default_factory=dict)
+    _managers: Collection[Member] = ()  # those whose hosts are asked
+    _broken: set[str] = field(default_factory=set)  # managers that did not answer at the start
+    _skipped: Collection[str] = ()
+    _directories: dict[str, str] = field(default_factory=dict)
+    _unlock_key: str = field(default="", repr=False)
 
     def survey(self, nodes: list[Node], skipped: Collection[str], user: str) -> list[list[Member]]:
         """Log in to the hosts, and return the steps as they would be now.
@@ -102,7 +94,7 @@ class Upgrade:
                 f"nothing was changed, as {_names(failed)} cannot be upgraded: --skip leaves a node"
                 f" out; --user, or the node's label {SSH_LABEL}=USER@HOST, says how to log in"
             )
-        return steps(self._due.values(), self._batch, self._broken)
+        return steps(self._due.values(), self.batch, self._broken)
 
     def bring(self) -> None:
         """Unpack the package on all hosts that are due, beside what runs.
@@ -154,7 +146,7 @@ class Upgrade:
                 time.sleep(2 * usual_ns / _SECOND_NS)  # nodes learn it with a heartbeat
             yield
         except BaseException as error:  # also Ctrl-C
-            self._timeout_s = min(self._timeout_s, _GIVING_UP_S)
+            self.timeout_s = min(self.timeout_s, _GIVING_UP_S)
             try:
                 self._set_period(is_long=False)
             except StackError:
@@ -181,7 +173,7 @@ class Upgrade:
             members = [member_of(node) for node in self._client.nodes()]
             self._due = {one.id: one for one in members if one.id in self._due}  # some may be gone
             broken = self._broken.intersection(silent)
-            group[:] = next(iter(steps(self._due.values(), self._batch, broken)), [])
+            group[:] = next(iter(steps(self._due.values(), self.batch, broken)), [])
             if not group or not group[0].is_manager or group[0].id in broken:
                 return ""
             still = [silent[one.id] for one in members if one.is_manager and one.id in silent]
@@ -213,7 +205,7 @@ class Upgrade:
         if reason:
             logged = installed.last_log_line()
             raise HostError(
-                f"not back after {self._timeout_s:g} s: {reason}"
+                f"not back after {self.timeout_s:g} s: {reason}"
                 + (f"; its last log line: {logged}" if logged else "")
             )
         installed.remove_older_packages(self._directories[one.id])
@@ -258,7 +250,7 @@ class Upgrade:
 
     def _wait(self, why_not: Callable[[], str]) -> str:
         """Poll until there is no reason to wait; return the last one when the time is over."""
-        deadline = time.monotonic() + self._timeout_s
+        deadline = time.monotonic() + self.timeout_s
         while True:
             try:
                 reason = why_not()
@@ -272,7 +264,7 @@ class Upgrade:
         """Work on the hosts of some nodes at once; return those for which that failed."""
         of_host = {self._hosts[one.id].host: one for one in members}
         done = self._fleet.each(
-            of_host, lambda host: work(of_host[host]), at_once=max(8, self._batch)
+            of_host, lambda host: work(of_host[host]), at_once=max(8, self.batch)
         )
         succeeded = {of_host[host].id for host in done}  # of two nodes with one address, one is not
         return [one for one in members if one.id not in succeeded]

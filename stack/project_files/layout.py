@@ -13,9 +13,8 @@ import msgspec
 
 from stack.compose.tree import Mark
 from stack.compose.types import Compose, Volume
-from stack.engine_api.archive_labels import shown_path
 from stack.engine_api.host_paths import PATH_LABEL, is_within, overlap
-from stack.engine_api.project_files import Entry
+from stack.engine_api.project_files import Entry, shown_path
 from stack.project_files.content import Content, Disk
 from stack.project_files.facts import Facts
 from stack.project_files.names import relative_path, volume_key

@@ -16,9 +16,8 @@ import msgspec
 from stack.compose.render import escaped
 from stack.compose.volume_keys import keys_of_labels
 from stack.engine.payloads import Json, Named, Network
-from stack.engine_api.archive_labels import shown_path
 from stack.engine_api.host_paths import normal_path, same_paths_in
-from stack.engine_api.project_files import TARGETS
+from stack.engine_api.project_files import TARGETS, shown_path
 from stack.engine_api.well_known import IMAGE_LABEL, NAMESPACE_LABEL
 from stack.translate.json_members import without_empty
 from stack.translate.service_to_compose import beyond_the_api, mount_entry, service_entry

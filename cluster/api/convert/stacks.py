@@ -13,7 +13,7 @@ from cluster.model.service import ServiceSpec
 from cluster.model.stack import Rollout, StackRevision
 from cluster.model.units import Timestamp, after
 from cluster.store.state import ClusterState
-from stack.engine_api.archive_labels import path_versions
+from stack.engine_api.project_files import path_versions
 from stack.engine_api.redaction import without_values
 
 

@@ -23,7 +23,7 @@ from cluster.commands.lookup import find_file
 from cluster.commands.secrets_configs import create_file, remove_file, update_file
 from cluster.model.secrets_configs import ConfigSpec, Secret, SecretSpec
 from cluster.model.stack import stack_of
-from stack.engine_api.archive_labels import archived_paths
+from stack.engine_api.project_files import archived_paths
 
 ROUTES = Routes()
 _SPECS: Final[Mapping[FileKind, type[FileSpec]]] = {"secret": SecretSpec, "config": ConfigSpec}

@@ -20,7 +20,7 @@ def test_a_slot_that_ends_well_twice_is_told_how_to_be_a_job(slots, is_named) ->
         {"ID": str(n), "Slot": slot, "DesiredState": "shutdown", "Status": {"State": "complete"}}
         for n, slot in enumerate(slots)
     ]
-    reason = progress_of(service, tasks, tasks, ()).members["reason"]
+    reason = progress_of(service, tasks, tasks, ()).event.reason
     assert ('a job needs restart: "no"' in reason) == is_named
 
 
