@@ -106,7 +106,7 @@ def test_every_setting_reaches_the_container() -> None:
         if getattr(extensions.container, field.name)
         == (field.default if field.default is not msgspec.NODEFAULT else {})
     ]
-    assert unset == []
+    assert unset == ["project_files", "volume_fills"]  # no keys: they come from mounted paths
     task = Task(
         id=TaskId("t"),
         meta=Meta(),

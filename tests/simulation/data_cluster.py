@@ -403,6 +403,12 @@ class _Loop(asyncio.BaseEventLoop):
         self.now_s += timeout
         return ()
 
+    def run_in_executor(self, executor, func, *args):
+        """Run at once: beside a real thread, simulated time would pass at random."""
+        done = self.create_future()
+        done.set_result(func(*args))
+        return done
+
     def _process_events(self, events: object) -> None:
         pass
 

@@ -127,9 +127,11 @@ def test_volumes_and_tmpfs_become_mounts_in_order() -> None:
         volumes: {data: }
         """
     )
-    assert loaded.compose.services[0].mounts == (
+    mounts = loaded.compose.services[0].mounts
+    assert mounts[1].project.is_relative
+    assert mounts == (
         Mount(type="volume", source="data", target="/d", read_only=True),
-        Mount(type="bind", source="/srv/shop/x", target="/x"),
+        Mount(type="bind", source="/srv/shop/x", target="/x", project=mounts[1].project),
         Mount(type="bind", source="/home/u/y", target="/y"),
         Mount(type="volume", target="/anon"),
         Mount(type="tmpfs", target="/t", size=2**20),
