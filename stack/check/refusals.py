@@ -6,9 +6,8 @@ makes. `stack.check.compose_keys` finds the places.
 
 from __future__ import annotations
 
-import contextlib
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
 import msgspec
@@ -17,11 +16,9 @@ from stack.check.project import Place
 from stack.compose.loader import Loaded
 from stack.compose.tree import Mapping as Tree
 from stack.compose.tree import entries_at, items_at, text_at
-from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.well_known import EXTENSION_LABEL, PLAIN_IMAGE
-from stack.errors import ComposeError, EngineUnreachable
-from stack.translate.object_names import full_name, scoped
+from stack.errors import ComposeError
 from stack.translate.stack_spec import StackSpec, stack_spec
 
 _INSTEAD: Final = {
@@ -35,11 +32,6 @@ _OF_THE_API: Final = (
     "TaskTemplate.StackyardExtensions.container.",
 )
 """Places within the managers' messages, which the key stands for."""
-
-_NEWER_NAME: Final = (
-    "with the stack's prefix, Docker Swarm and managers of earlier releases allow a service 63 "
-    "characters without dots, and a secret or config 64: rename it, or run `stack cluster upgrade`"
-)
 
 
 class Refusal(msgspec.Struct, frozen=True):
@@ -122,22 +114,6 @@ def misnamed_images(root: Tree) -> Iterator[str]:
 
                 for problem in image_problems(f"services.{name}{path}.image", image):
                     yield _with_line(root, f"{problem.place}: {problem.text}")
-
-
-def refuse_newer_names(loaded: Loaded, connect: Callable[[], EngineClient]) -> None:
-    """Raise a `ComposeError` for names that only upgraded managers take, if the server is older."""
-    compose = loaded.compose
-    found = [
-        f"services.{one.name}"
-        for one in compose.services
-        if "." in one.name or len(scoped(compose.name, one.name)) > 63
-    ]
-    for section, files in (("secrets", compose.secrets), ("configs", compose.configs)):
-        found += (f"{section}.{k}" for k in files if len(full_name(compose.name, files[k])) > 64)
-    with contextlib.suppress(EngineUnreachable):  # that is reported after slips in the files
-        if found and not connect().has_project_files(compose.name):  # of the same release
-            lines = (_with_line(loaded.root, f"{key}: {_NEWER_NAME}") for key in found)
-            raise ComposeError("\n".join(lines))
 
 
 def refusal_of(wanted: StackSpec, kind: str, name: str, member: str, text: str) -> str:

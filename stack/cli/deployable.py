@@ -8,7 +8,8 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable
 
-from stack.check.refusals import Refusal, refusals, refuse_newer_names, translated
+from stack.check.newer_names import refuse_newer_names
+from stack.check.refusals import Refusal, refusals, translated
 from stack.compose.loader import Loaded
 from stack.console.project import report
 from stack.engine.client import EngineClient
