@@ -103,12 +103,6 @@ def show_differences(
     if not is_tried:
         steps = make_plan(pinned, observed, prune=prune)
         print_warnings(foreseen(client, wanted, steps, prune=prune))
-    elif observed.unfilled:
-        from stack.deploy.first_fills import check_fills  # few projects need it
-
-        check_fills(
-            client, wanted, observed.unfilled, make_plan(pinned, observed, prune=prune), prune=prune
-        )
     if form == "json":
         say(json.dumps([msgspec.to_builtins(change) for change in changes], indent=2))
     else:

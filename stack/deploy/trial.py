@@ -43,12 +43,17 @@ def try_stack(
     """Have the managers try the deployment of a stack; return its steps and their verdict.
 
     Raises:
-        StackError: they would refuse it, or an external object is missing.
+        StackError: they would refuse it or a first fill, or an external object is missing.
     """
-    steps = make_plan(wanted, read_stack(client, wanted), prune=prune)
+    observed = read_stack(client, wanted)
+    steps = make_plan(wanted, observed, prune=prune)
     verdict = try_steps(client, wanted, steps, prune=prune)
     if verdict.refusals:
         raise StackError("\n".join(verdict.refusals))
+    if observed.unfilled:
+        from stack.deploy.first_fills import check_fills  # few projects need it
+
+        check_fills(client, wanted, observed.unfilled, steps, prune=prune)
     return steps, verdict
 
 

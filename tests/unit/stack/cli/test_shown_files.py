@@ -211,3 +211,7 @@ def test_a_deploy_token_is_told_how_a_large_path_gets_into_the_cluster(
     stack(*DEPLOY, code=2)
     assert "volumes[1]: ./data cannot be copied into volume shop_dir-data, as a deploy" in stack.err
     assert len(stack("service", "ls", "-q")) == 1
+    with Path("compose.yml").open("w") as file:  # it is said before anything is built
+        yaml.safe_dump({"services": {"app": {"build": ".", "volumes": ["./data:/data"]}}}, file)
+    stack(*DEPLOY, "--build", code=2)
+    assert "as a deploy token cannot send large" in stack.err
