@@ -109,7 +109,7 @@ def _replaced_storage(state: ClusterState, service: Service, old: Service) -> It
         gets = f"starts with an empty {new}" if is_empty and not is_filled else f"gets {new}"
         owner = "" if old.id == service.id else f" of service {old.spec.name}"
         text = f"service {service.spec.name} {gets} at {target}; the data{owner} stays in {former}"
-        if is_empty and former.kind == "volume":
+        if is_empty and not is_filled and former.kind == "volume":  # a path takes no `name`
             use = next(use for use in had.values() if use.storage == former)
             source = use.mount.source if use.is_of_slot else former.name
             if ".Service." not in source:  # else the same template gives another name

@@ -9,6 +9,8 @@ from cluster.commands.services import create_service, roll_back_service, update_
 from cluster.model.container import Mount
 from cluster.model.placement import Placement
 from cluster.model.service import GlobalMode, ServiceMode, UpdateConfig
+from stack.engine_api.extensions import ContainerExtensions, Extensions, VolumeFill, label_text
+from stack.engine_api.well_known import EXTENSION_LABEL
 from tests.support.builders import counting_ids
 from tests.unit.cluster.commands.storage_steps import Shop, bind, mounting, volume
 
@@ -69,6 +71,15 @@ def test_a_renamed_volume_starts_empty(new) -> None:
     said = shop.files(new, prunes=True)
     assert f"service {new.name} starts with an empty volume" in said
     assert "stays in volume data. To go on with that, set `name: data` at the volume" in said
+
+
+def test_a_path_of_the_project_in_place_of_a_volume_is_not_told_to_take_its_name() -> None:
+    shop, new = Shop(), mounting("db", volume("rows"))
+    shop.files(mounting("db", volume()))
+    fills = ContainerExtensions(volume_fills=(VolumeFill(volume="rows", path="rows"),))
+    labels = {**new.labels, EXTENSION_LABEL: label_text(Extensions(container=fills))}
+    said = shop.files(replace(new, labels=labels))
+    assert said.endswith("gets volume rows at /data; the data stays in volume data")
 
 
 def test_a_volume_that_is_named_after_its_service_is_renamed_with_it() -> None:
