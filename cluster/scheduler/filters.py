@@ -34,8 +34,6 @@ _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 class Allowance:
     """Resources that a task may use although others hold them, as these end before it starts."""
 
-    __slots__ = ("cpu_nano", "generic", "memory_bytes", "slot")
-
     def __init__(self, slot: SlotId | None = None, replaced: Iterable[Task] = ()) -> None:
         """Allow what `replaced`, the unfinished tasks of `slot` on a node, hold there."""
         self.slot = slot
@@ -59,49 +57,72 @@ def allowance_on(node_id: NodeId, task: Task, replaced: Iterable[Task]) -> Allow
     return Allowance(slot_id_of(task), there) if there else NO_ALLOWANCE
 
 
+Condition = Callable[[NodeLoad, Requirements, Allowance], bool]
+
+
 class Filter(NamedTuple):
     """A condition that a node must meet; the docstring of `accepts` says it in the documents."""
 
     name: str
     applies: Callable[[Requirements], object]
     """Whether the filter can refuse a node for some requirements."""
-    accepts: Callable[[NodeLoad, Requirements, Allowance], bool]
+    accepts: Condition
     """Whether one more task of the group may run on the node."""
     refusal: str
     """The reason, with `{}` for the number of refused nodes."""
-    is_static: bool = True
+    is_static: bool
     """Whether the result depends on the node alone, and not on the tasks that run there."""
 
 
+FILTERS: list[Filter] = []
+"""In the order of their definitions: the first filter that refuses a node gives the reason."""
+
+
+def _filter(
+    name: str, applies: Callable[[Requirements], object], refusal: str, *, is_static: bool = True
+) -> Callable[[Condition], None]:
+    return lambda accepts: FILTERS.append(Filter(name, applies, accepts, refusal, is_static))
+
+
+@_filter("ready", lambda _: True, "{} not available for new tasks")
 def _is_ready(load: NodeLoad, _: Requirements, __: Allowance) -> bool:
     """The node is ready and active."""
     return load.is_ready
 
 
+@_filter(  # before "resources", whose reason is less specific
+    "devices",
+    lambda r: r.devices or r.shared_devices,
+    "requested devices not available on {}",
+    is_static=False,
+)
 def _has_devices(load: NodeLoad, requirements: Requirements, allowance: Allowance) -> bool:
     """The devices of `gpus` and `reservations.devices` are free."""
     if requirements.shared_devices:
         description = load.node.description
         has = amounts_of(description.resources.generic_resources) if description else NO_GENERIC
-        if not all(
-            kind in has.numbers or kind in has.names for kind in requirements.shared_devices
-        ):
+        if not {*requirements.shared_devices} <= {*has.numbers, *has.names}:
             return False
     return load.generic.covers(requirements.devices, allowance.generic)
 
 
+@_filter(
+    "resources",
+    lambda r: r.cpu_nano or r.memory_bytes or r.generic,
+    "insufficient resources on {}",
+    is_static=False,
+)
 def _has_resources(load: NodeLoad, requirements: Requirements, allowance: Allowance) -> bool:
     """The reservations fit."""
-    if requirements.cpu_nano and requirements.cpu_nano > load.cpu_nano + allowance.cpu_nano:
+    cpu_nano, memory_bytes = requirements.cpu_nano, requirements.memory_bytes
+    if cpu_nano and cpu_nano > load.cpu_nano + allowance.cpu_nano:
         return False
-    if (
-        requirements.memory_bytes
-        and requirements.memory_bytes > load.memory_bytes + allowance.memory_bytes
-    ):
+    if memory_bytes and memory_bytes > load.memory_bytes + allowance.memory_bytes:
         return False
     return not requirements.generic or load.generic.covers(requirements.generic, allowance.generic)
 
 
+@_filter("plugins", lambda r: r.node.plugins, "missing plugin on {}")
 def _has_plugins(load: NodeLoad, requirements: Requirements, _: Allowance) -> bool:
     """The engine has the named drivers of volumes, networks and logs."""
     description = load.node.description
@@ -118,42 +139,63 @@ def _has_plugins(load: NodeLoad, requirements: Requirements, _: Allowance) -> bo
     )
 
 
+@_filter("networks", lambda r: r.node.needs_networks, "stack-netd does not run on {}")
 def _has_networks(load: NodeLoad, _: Requirements, __: Allowance) -> bool:
     """The node can join the task to cluster networks."""
     description = load.node.description
     return description is not None and NETWORK_PLUGIN in description.engine.plugins
 
 
+@_filter(
+    "encryption",
+    lambda r: r.node.needs_encryption,
+    "encrypted networks need a current stackd and the kernel module wireguard or wireguard-go,"
+    " missing on {}",
+)
 def _encrypts(load: NodeLoad, _: Requirements, __: Allowance) -> bool:
     """The node can join encrypted networks."""
     return load.node.encrypts
 
 
+@_filter(
+    "hooks",
+    lambda r: r.node.needs_hooks,
+    "stackd is too old for pre_start, post_start and pre_stop on {}",
+)
 def _has_hooks(load: NodeLoad, _: Requirements, __: Allowance) -> bool:
     """The node runs the hooks; `stackd` of the first release would start the task without them."""
     return load.node.supports(FEATURE)
 
 
+@_filter("IPv6", lambda r: r.node.needs_ipv6, "stackd is too old for IPv6 on {}")
 def _has_ipv6(load: NodeLoad, _: Requirements, __: Allowance) -> bool:
     """The node gives the task its addresses in networks with IPv6."""
     return load.node.supports(IPV6)
 
 
+@_filter(
+    "project files",
+    lambda r: r.node.needs_project_files,
+    "stackd is too old for mounts from the project's directory on {}",
+)
 def _has_project_files(load: NodeLoad, _: Requirements, __: Allowance) -> bool:
     """The node unpacks the files that come from the project's directory."""
     return load.node.supports(PROJECT_FILES)
 
 
+@_filter("entry", lambda r: r.node.is_proxy, "stackd is too old or forbids exec on {}")
 def _takes_entry(load: NodeLoad, _: Requirements, __: Allowance) -> bool:
     """The node lets the leader into the proxy's container, and the proxy to the services."""
     return load.node.supports(ENTRY)
 
 
+@_filter("constraints", lambda r: r.constraints, "scheduling constraints not satisfied on {}")
 def _meets_constraints(load: NodeLoad, requirements: Requirements, _: Allowance) -> bool:
     """The node meets the placement constraints."""
     return all(constraint.matches(load.node) for constraint in requirements.constraints)
 
 
+@_filter("platform", lambda r: r.node.platforms, "unsupported platform on {}")
 def _has_platform(load: NodeLoad, requirements: Requirements, _: Allowance) -> bool:
     """The image supports the node's operating system and architecture."""
     description = load.node.description
@@ -162,11 +204,7 @@ def _has_platform(load: NodeLoad, requirements: Requirements, _: Allowance) -> b
     )
 
 
-def _has_disk(load: NodeLoad, _: Requirements, __: Allowance) -> bool:
-    """No disk of the node is nearly full, or the task belongs there."""
-    return not load.node.full_disks
-
-
+@_filter("host ports", lambda r: r.ports, "host-mode port already in use on {}", is_static=False)
 def _has_host_ports(load: NodeLoad, requirements: Requirements, allowance: Allowance) -> bool:
     """The host-mode ports are free."""
     return all(
@@ -175,81 +213,18 @@ def _has_host_ports(load: NodeLoad, requirements: Requirements, allowance: Allow
     )
 
 
+@_filter(  # the typo is Docker Swarm's
+    "max replicas", lambda r: r.max_replicas, "max replicas per node limit exceed", is_static=False
+)
 def _is_below_maximum(load: NodeLoad, requirements: Requirements, _: Allowance) -> bool:
     """The service is below its maximum on the node."""
     return load.tasks_of_service.get(requirements.service_id, 0) < requirements.max_replicas
 
 
-FILTERS = (
-    Filter("ready", lambda _: True, _is_ready, "{} not available for new tasks"),
-    Filter(  # before "resources", whose reason is less specific
-        "devices",
-        lambda r: r.devices or r.shared_devices,
-        _has_devices,
-        "requested devices not available on {}",
-        is_static=False,
-    ),
-    Filter(
-        "resources",
-        lambda r: r.cpu_nano or r.memory_bytes or r.generic,
-        _has_resources,
-        "insufficient resources on {}",
-        is_static=False,
-    ),
-    Filter("plugins", lambda r: r.node.plugins, _has_plugins, "missing plugin on {}"),
-    Filter(
-        "networks",
-        lambda r: r.node.needs_networks,
-        _has_networks,
-        "stack-netd does not run on {}",
-    ),
-    Filter(
-        "encryption",
-        lambda r: r.node.needs_encryption,
-        _encrypts,
-        "encrypted networks need a current stackd and the kernel module wireguard or wireguard-go,"
-        " missing on {}",
-    ),
-    Filter(
-        "hooks",
-        lambda r: r.node.needs_hooks,
-        _has_hooks,
-        "stackd is too old for pre_start, post_start and pre_stop on {}",
-    ),
-    Filter("IPv6", lambda r: r.node.needs_ipv6, _has_ipv6, "stackd is too old for IPv6 on {}"),
-    Filter(
-        "project files",
-        lambda r: r.node.needs_project_files,
-        _has_project_files,
-        "stackd is too old for mounts from the project's directory on {}",
-    ),
-    Filter(
-        "entry", lambda r: r.node.is_proxy, _takes_entry, "stackd is too old or forbids exec on {}"
-    ),
-    Filter(
-        "constraints",
-        lambda r: r.constraints,
-        _meets_constraints,
-        "scheduling constraints not satisfied on {}",
-    ),
-    Filter("platform", lambda r: r.node.platforms, _has_platform, "unsupported platform on {}"),
-    Filter(
-        "host ports",
-        lambda r: r.ports,
-        _has_host_ports,
-        "host-mode port already in use on {}",
-        is_static=False,
-    ),
-    Filter(
-        "max replicas",
-        lambda r: r.max_replicas,
-        _is_below_maximum,
-        "max replicas per node limit exceed",  # the typo is Docker Swarm's
-        is_static=False,
-    ),
-    Filter("disk", lambda r: r.node.needs_disk, _has_disk, "disk nearly full on {}"),
-)
-"""In this order: the first filter that refuses a node gives the reason."""
+@_filter("disk", lambda r: r.node.needs_disk, "disk nearly full on {}")
+def _has_disk(load: NodeLoad, _: Requirements, __: Allowance) -> bool:
+    """No disk of the node is nearly full, or the task belongs there."""
+    return not load.node.full_disks
 
 
 class Pipeline:
@@ -291,27 +266,23 @@ class Pipeline:
 
     def explain(self, loads: Iterable[NodeLoad]) -> str:
         """Return why all the nodes were refused, the most frequent reason first."""
-        refusals: Counter[int] = Counter()
+        refusals = dict.fromkeys((rule.refusal for rule in self._filters), 0)
         for load in loads:
-            for number, rule in enumerate(self._filters):
+            for rule in self._filters:
                 if not rule.accepts(load, self.requirements, NO_ALLOWANCE):
-                    refusals[number] += 1
+                    refusals[rule.refusal] += 1
                     break
-        ordered = sorted(refusals.items(), key=lambda item: (-item[1], item[0]))
         reasons = "; ".join(
-            self._filters[number].refusal.format(
-                f"{count} node" if count == 1 else f"{count} nodes"
-            )
-            for number, count in ordered
+            refusal.format("1 node" if count == 1 else f"{count} nodes")
+            for refusal, count in Counter(refusals).most_common()
+            if count
         )
         return f"{NO_SUITABLE_NODE} ({reasons})" if reasons else NO_SUITABLE_NODE
 
 
 def _fits(wanted: Platform, has: Platform) -> bool:
-    return wanted.os.lower() in ("", has.os.lower()) and _architecture(wanted) in (
-        "",
-        _architecture(has),
-    )
+    has_os = wanted.os.lower() in ("", has.os.lower())
+    return has_os and _architecture(wanted) in ("", _architecture(has))
 
 
 def _architecture(platform: Platform) -> str:

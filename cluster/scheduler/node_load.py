@@ -26,18 +26,6 @@ class NodeLoad:
     not ended.
     """
 
-    __slots__ = (
-        "cpu_nano",
-        "generic",
-        "id",
-        "is_ready",
-        "memory_bytes",
-        "node",
-        "ports",
-        "tasks",
-        "tasks_of_service",
-    )
-
     def __init__(self, node: Node) -> None:
         resources = node.description.resources if node.description else NO_RESOURCES
         self.node = node
@@ -53,11 +41,9 @@ class NodeLoad:
     def hold(self, task: Task) -> None:
         """Count the reservations and host-mode ports of a task that runs here."""
         reserved = reservations_of(task)
-        if reserved is not NO_RESOURCES:
-            self.cpu_nano -= reserved.nano_cpus
-            self.memory_bytes -= reserved.memory_bytes
-        held = task.assigned_generic_resources or reserved.generic_resources
-        if held:
+        self.cpu_nano -= reserved.nano_cpus
+        self.memory_bytes -= reserved.memory_bytes
+        if held := task.assigned_generic_resources or reserved.generic_resources:
             self.generic.hold(held)
         for port in host_ports(task):
             self.ports.setdefault(port, set()).add(slot_id_of(task))
@@ -72,20 +58,10 @@ class NodeLoad:
         self.cpu_nano -= requirements.cpu_nano
         self.memory_bytes -= requirements.memory_bytes
         for port in requirements.ports:
-            users = self.ports.get(port)
-            self.ports[port] = {slot} if users is None else users | {slot}
+            self.ports.setdefault(port, set()).add(slot)
         return self.generic.take(requirements.generic, allowed) if requirements.generic else ()
 
-    def count(self, service_id: ServiceId) -> None:
-        """Count one more task for ranking."""
-        self.tasks += 1
-        self.tasks_of_service[service_id] = self.tasks_of_service.get(service_id, 0) + 1
-
-    def discount(self, service_id: ServiceId) -> None:
-        """Count one task less for ranking."""
-        self.tasks -= 1
-        left = self.tasks_of_service[service_id] - 1
-        if left:
-            self.tasks_of_service[service_id] = left
-        else:
-            del self.tasks_of_service[service_id]
+    def count(self, service_id: ServiceId, change: int = 1) -> None:
+        """Count more or fewer tasks for ranking."""
+        self.tasks += change
+        self.tasks_of_service[service_id] = self.tasks_of_service.get(service_id, 0) + change

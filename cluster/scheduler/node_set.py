@@ -20,19 +20,11 @@ from cluster.model.task_state import TaskState
 from cluster.scheduler.filters import Pipeline
 from cluster.scheduler.node_load import NodeLoad
 from cluster.scheduler.requirements import NodeRequirements, Requirements, SlotId, slot_id_of
-from cluster.store.state import (
-    PREPARED,
-    ClusterState,
-    carried_key,
-    place_key,
-    wanted_key,
-)
+from cluster.store.state import PREPARED, ClusterState, carried_key, place_key, wanted_key
 
 
 class _KnownLoad:
     """A node's load, and what it was computed from."""
-
-    __slots__ = ("carried", "carried_key", "load", "node", "wanted", "wanted_key")
 
     def __init__(self, node: Node) -> None:
         self.node = node
@@ -83,11 +75,9 @@ class LoadCache:
     def eligible(self, pipeline: Pipeline) -> list[NodeLoad]:
         """Return the nodes that pass the static filters."""
         wanted = pipeline.requirements.node
-        found = self._eligible.get(wanted)
-        if found is None:
-            found = [n for n, load in self._loads.items() if pipeline.is_eligible(load)]
-            self._eligible[wanted] = found
-        return [self._loads[node_id] for node_id in found]
+        if wanted not in self._eligible:
+            self._eligible[wanted] = [n.id for n in self._loads.values() if pipeline.is_eligible(n)]
+        return [self._loads[node_id] for node_id in self._eligible[wanted]]
 
     def _adopt(self, state: ClusterState) -> None:
         """Keep what is known of unchanged nodes."""
@@ -120,11 +110,7 @@ class NodeSet:
                 load = self.nodes.get(task.node_id)
                 if load is not None and task.is_wanted:
                     self._cache.spoil(load)
-                    load.discount(task.service_id)
-
-    def eligible(self, pipeline: Pipeline) -> list[NodeLoad]:
-        """Return the nodes that pass the static filters."""
-        return self._cache.eligible(pipeline)
+                    load.count(task.service_id, -1)
 
     def assign(
         self, task: Task, load: NodeLoad, requirements: Requirements, allowed: GenericPool | None

@@ -42,8 +42,6 @@ class Tree:
     def counts(self, service_id: ServiceId, loads: Iterable[NodeLoad]) -> Mapping[Path, int]:
         """Count the tasks of a service in each branch; `loads` are the nodes that run any."""
         counts: Counter[Path] = Counter()
-        if not self.spread_over:
-            return counts
         for load in loads:
             number = load.tasks_of_service.get(service_id, 0)
             path: Path = ()
@@ -105,11 +103,10 @@ class BranchPicker:
         chosen: NodeLoad | None = None
         while self._heap:
             tasks, value = self._heap[0]
-            child = self._entered.get(value)
-            if child is None:
+            if value not in self._entered:
                 path = (*self._path, value)
-                child = self._group.enter(self._tree.branches[value], path)
-                self._entered[value] = child
+                self._entered[value] = self._group.enter(self._tree.branches[value], path)
+            child = self._entered[value]
             chosen = child.pick(accepts)
             if chosen is not None:
                 heapq.heapreplace(self._heap, (tasks + 1, value))

@@ -169,7 +169,5 @@ class RecentFailures:
 
     def of(self, service_id: ServiceId, spec_version: int) -> Failures:
         """Return the nodes to avoid for a service's tasks."""
-        counts = self._counts.get((service_id, spec_version))
-        if not counts:
-            return {}
+        counts = self._counts[service_id, spec_version]
         return {node_id: n for node_id, n in counts.items() if n >= MANY_FAILURES}

@@ -22,7 +22,7 @@ from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.scheduler.node_set import LoadCache
-from cluster.scheduler.task_moves import is_settled, slots_of, task_to_move
+from cluster.scheduler.task_moves import is_settled, task_to_move
 from cluster.store.change import NOTHING, Change, Plan, StoredObject
 from cluster.store.state import ClusterState
 from stack.engine_api.well_known import REBALANCE_LABEL
@@ -102,10 +102,7 @@ class Rebalancer:
 def _is_requested(cluster: Cluster) -> bool:
     """Whether there is a request that has not been completed."""
     request = cluster.spec.labels.get(REBALANCE_LABEL, "")
-    last = cluster.rebalancing
-    if not request:
-        return False
-    return last is None or last.request != request or last.state == "moving"
+    return bool(request) and _progress(cluster).state == "moving"
 
 
 def _progress(cluster: Cluster) -> Rebalancing:
@@ -123,22 +120,18 @@ def _progress_plan(cluster: Cluster, progress: Rebalancing, tasks: Iterable[Task
 
 def _awaits_replacement(state: ClusterState, moved: Task) -> bool:
     """Whether the replacement of a task that moved does not run yet."""
-    slot = slots_of(state.tasks_of_service(moved.service_id))[moved.slot]
-    wanted = [task for task in slot if task.is_active]
-    return any(task.status.state is not TaskState.RUNNING for task in wanted)
+    slot = (task for task in state.tasks_of_service(moved.service_id) if task.slot == moved.slot)
+    return any(task.is_active and task.status.state is not TaskState.RUNNING for task in slot)
 
 
 def _failure(state: ClusterState, moving: Task) -> str:
     """Return why the replacement of a task failed, "" if it has not."""
-    slot = slots_of(state.tasks_of_service(moving.service_id))[moving.slot]
-    replacements = slot[[task.id for task in slot].index(moving.id) + 1 :]
-    for replacement in replacements:
-        why = replacement.status.error or replacement.status.message
-        if (
-            replacement.status.state > TaskState.COMPLETE
-            and replacement.status.state is not TaskState.SHUTDOWN
-        ):
+    slot = [task for task in state.tasks_of_service(moving.service_id) if task.slot == moving.slot]
+    slot.sort(key=lambda task: (task.meta.created_at, task.id))
+    for status in (task.status for task in slot[slot.index(moving) + 1 :]):
+        why = status.error or status.message
+        if status.state > TaskState.COMPLETE and status.state is not TaskState.SHUTDOWN:
             return f"a task of {moving.service_name} failed on its new node: {why}"
-        if replacement.status.state is TaskState.PENDING and replacement.status.error:
+        if status.state is TaskState.PENDING and status.error:
             return f"a task of {moving.service_name} found no new node: {why}"
     return ""

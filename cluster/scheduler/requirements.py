@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from cluster.model.constraint import Constraint, parse
-from cluster.model.endpoint import EndpointSpec
 from cluster.model.generic_resources import (
     NO_GENERIC,
     GenericAmounts,
@@ -34,8 +33,6 @@ OWN_NETWORK_DRIVERS = frozenset({"", "overlay"})
 """Drivers that need no engine plugin: `stack-netd` provides these networks."""
 
 NO_RESOURCES = Resources()
-_NO_ENDPOINT = EndpointSpec()
-_NO_PLACEMENT = Placement()
 
 
 class NodeRequirements(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -76,9 +73,10 @@ def requirements_of(task: Task, state: ClusterState) -> Requirements:
     Raises:
         InvalidArgument: a constraint cannot be parsed.
     """
-    placement = task.spec.placement or _NO_PLACEMENT
+    placement = task.spec.placement or Placement()
     reserved = reservations_of(task)
     claims = tuple(claims_of(task.spec))
+    networks = [found for one in task.networks if (found := state.network(one.network_id))]
     return Requirements(
         service_id=task.service_id,
         spec_version=task.spec_version,
@@ -93,17 +91,11 @@ def requirements_of(task: Task, state: ClusterState) -> Requirements:
             platforms=placement.platforms,
             plugins=_plugins(task, state),
             needs_networks=bool(task.networks),
-            needs_encryption=any(
-                (network := state.network(one.network_id)) and network.is_encrypted
-                for one in task.networks
-            ),
+            needs_encryption=any(network.is_encrypted for network in networks),
             is_proxy=(entry := proxy_service(state)) is not None and entry.id == task.service_id,
             needs_hooks=has_hooks(task.spec),
             needs_project_files=has_project_files(task.spec),
-            needs_ipv6=any(
-                (network := state.network(one.network_id)) and has_ipv6(network)
-                for one in task.networks
-            ),
+            needs_ipv6=any(map(has_ipv6, networks)),
         ),
         constraints=tuple(map(parse, placement.constraints)),
         spread_over=placement.spread_over,
@@ -124,12 +116,9 @@ def reservations_of(task: Task) -> Resources:
 
 def host_ports(task: Task) -> tuple[Port, ...]:
     """Return the host-mode ports of the task."""
-    spec = task.endpoint_spec or _NO_ENDPOINT
-    if not spec.ports:
-        return ()
     return tuple(
         (p.protocol or "tcp", p.published_port)
-        for p in spec.ports
+        for p in (task.endpoint_spec.ports if task.endpoint_spec else ())
         if p.publish_mode == "host" and p.published_port
     )
 

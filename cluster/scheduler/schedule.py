@@ -54,13 +54,7 @@ from cluster.model.task import Task, TaskStatus
 from cluster.model.task_state import TaskState, Writer, may_move
 from cluster.model.units import Timestamp
 from cluster.model.volume_mounts import all_mounts
-from cluster.scheduler.filters import (
-    NO_ALLOWANCE,
-    NO_SUITABLE_NODE,
-    Allowance,
-    Pipeline,
-    allowance_on,
-)
+from cluster.scheduler.filters import NO_SUITABLE_NODE, Allowance, Pipeline, allowance_on
 from cluster.scheduler.group_room import nodes_with_room
 from cluster.scheduler.node_load import NodeLoad
 from cluster.scheduler.node_set import LoadCache, NodeSet
@@ -117,32 +111,10 @@ class Scheduler:
     def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:
         waiting = state.tasks.find("state", TaskState.PENDING.name)
         pending = [task for task in waiting if task.is_wanted]
-        if not pending:
-            return NOTHING
-        scheduling = _Pass(state, pending, now, self._cache, self._offers)
-        places = TaskPlaces(state, now)
-        pending = [task for task in pending if not scheduling.must_wait(task, places)]
-        preassigned = [task for task in pending if task.node_id]
-        for tasks in (
-            [t for t in preassigned if t.desired_state is not TaskState.READY],
-            [t for t in preassigned if t.desired_state is TaskState.READY],  # these replace others
-        ):
-            for group, pipeline in scheduling.groups(tasks):
-                scheduling.confirm(group, pipeline.at_home)
-        for group, pipeline in scheduling.groups(t for t in pending if not t.node_id):
-            if all_mounts(group[0].spec):
-                scheduling.assign_to_data(group, pipeline, places)
-            else:
-                scheduling.assign(group, pipeline)
-        scheduling.explain_refusals()
-        placed = [task for task in scheduling.updated if task.status.state is TaskState.ASSIGNED]
-        claims = filter(None, [with_claims(state, placed, places)])
-        wake_at = min(scheduling.ages, default=None)
-        stopped = scheduling.stopped.values()
-        return Plan(update=(*scheduling.updated, *stopped, *claims), wake_at=wake_at)
+        return _Pass(state, pending, now, self._cache, self._offers).plan() if pending else NOTHING
 
 
-def _groups(tasks: Iterable[Task]) -> list[list[Task]]:
+def _by_version(tasks: Iterable[Task]) -> list[list[Task]]:
     groups: defaultdict[tuple[ServiceId, int], list[Task]] = defaultdict(list)
     for task in tasks:
         groups[task.service_id, task.spec_version].append(task)
@@ -162,32 +134,57 @@ class _Pass:
         cache: LoadCache,
         offers: Sequence[FindOffer],
     ) -> None:
+        self._pending = pending
+        self._cache = cache
+        self._places = TaskPlaces(state, now)
         self._offers = offers
-        self.updated: list[Task] = []
-        self.stopped: dict[str, Task] = {}  # former writers, by ID
+        self._updated: list[Task] = []
+        self._stopped: dict[str, Task] = {}  # former writers, by ID
         self._former_writers = FormerWriters(state)
         self._roomy: dict[frozenset[Storage], frozenset[NodeId]] = {}  # by storage group
-        self.ages: list[Timestamp] = []  # when a reason names another age of a backup
+        self._ages: list[Timestamp] = []  # when a reason names another age of a backup
         self._state = state
         self._now = now
         self._nodes = NodeSet(state, pending, cache)
         self._failures = RecentFailures(state, now)
-        self._refused: list[tuple[list[Task], Pipeline, list[NodeLoad] | None]] = []
+        self._refused: list[tuple[list[Task], Pipeline, Iterable[NodeLoad]]] = []
         self._trees: dict[tuple[NodeRequirements, tuple[str, ...]], Tree] = {}
         self._assigned = TaskStatus(
             state=TaskState.ASSIGNED, timestamp=now, message=ASSIGNED_MESSAGE
         )
         self._confirmed = replace(self._assigned, message=CONFIRMED_MESSAGE)
 
-    def must_wait(self, task: Task, places: TaskPlaces) -> bool:
+    def plan(self) -> Plan:
+        """Decide on all tasks, in the order that the module's docstring gives."""
+        pending = [task for task in self._pending if not self._must_wait(task)]
+        preassigned = [task for task in pending if task.node_id]
+        for tasks in (
+            [t for t in preassigned if t.desired_state is not TaskState.READY],
+            [t for t in preassigned if t.desired_state is TaskState.READY],  # these replace others
+        ):
+            for group, pipeline in self._groups(tasks):
+                self._confirm(group, pipeline.at_home)
+        for group, pipeline in self._groups(t for t in pending if not t.node_id):
+            if all_mounts(group[0].spec):
+                self._assign_to_data(group, pipeline)
+            else:
+                self._assign(group, pipeline)
+        for tasks, pipeline, loads in self._refused:  # last, with all assignments counted
+            self._refuse(tasks, pipeline.explain(loads))
+        placed = [task for task in self._updated if task.status.state is TaskState.ASSIGNED]
+        claims = filter(None, [with_claims(self._state, placed, self._places)])
+        wake_at = min(self._ages, default=None)
+        return Plan(update=(*self._updated, *self._stopped.values(), *claims), wake_at=wake_at)
+
+    def _must_wait(self, task: Task) -> bool:
         """Whether a volume of a task is being transferred; then the task says so."""
-        if why := places.volumes.hold_on(task):
+        if why := self._places.volumes.hold_on(task):
             self._refuse([task], f"waiting: {why}")
         return bool(why)
 
-    def groups(self, tasks: Iterable[Task]) -> Iterator[tuple[list[Task], Pipeline]]:
+    def _groups(self, tasks: Iterable[Task]) -> Iterator[tuple[list[Task], Pipeline]]:
         """Yield the tasks of each service and spec version, with the filters for them."""
-        for group in _groups(tasks):
+        for group in _by_version(tasks):
             try:
                 pipeline = Pipeline(requirements_of(group[0], self._state))
             except InvalidArgument as error:  # a constraint cannot be parsed
@@ -195,7 +192,7 @@ class _Pass:
             else:
                 yield group, pipeline
 
-    def confirm(self, tasks: list[Task], pipeline: Pipeline) -> None:
+    def _confirm(self, tasks: list[Task], pipeline: Pipeline) -> None:
         """Decide on tasks of one service and spec version that have a node."""
         for task in tasks:
             load = self._nodes.nodes.get(task.node_id)
@@ -205,7 +202,7 @@ class _Pass:
             else:
                 self._refused.append(([task], pipeline, [load] if load else []))
 
-    def assign(self, group: list[Task], pipeline: Pipeline) -> None:
+    def _assign(self, group: list[Task], pipeline: Pipeline) -> None:
         """Find nodes for tasks of one service and spec version."""
         requirements = pipeline.requirements
         ranked = Group(
@@ -216,10 +213,8 @@ class _Pass:
             ),
         )
         tree = self._tree(pipeline)
-        counts = tree.counts(
-            requirements.service_id,
-            self._nodes.nodes_with(requirements.service_id) if tree.branches else (),
-        )
+        running = self._nodes.nodes_with(requirements.service_id) if tree.branches else ()
+        counts = tree.counts(requirements.service_id, running)
         refused: list[Task] = []
         with GroupPicker(ranked, tree, counts) as picker:
             for task in group:
@@ -231,12 +226,12 @@ class _Pass:
                 if load is None:
                     refused.append(task)
                     continue
-                allowance = allowance_on(load.id, task, replaced) if replaced else NO_ALLOWANCE
+                allowance = allowance_on(load.id, task, replaced)
                 self._place(task, load, requirements, allowance, self._assigned)
         if refused and any(node.full_disks for node in self._state.nodes):
             refused = self._restart_on_full_nodes(refused, pipeline)
         if refused:
-            self._refused.append((refused, pipeline, None))
+            self._refused.append((refused, pipeline, self._nodes.nodes.values()))
 
     def _restart_on_full_nodes(self, tasks: list[Task], pipeline: Pipeline) -> list[Task]:
         """Assign tasks whose slot has run to nodes that have run their image; return the others."""
@@ -250,41 +245,45 @@ class _Pass:
         nodes = full & {one.node_id for one in ran if _image(one) == _image(tasks[0])}
         return [t for t in tasks if t.slot not in had or not self._assign_among(t, nodes, pipeline)]
 
-    def assign_to_data(self, group: list[Task], pipeline: Pipeline, places: TaskPlaces) -> None:
+    def _assign_to_data(self, group: list[Task], pipeline: Pipeline) -> None:
         """Assign tasks with mounts to the nodes that have their data."""
         free: list[Task] = []
-        others = places.volumes.nodes_with_volumes(group[0])  # each is tried once
+        others = self._places.volumes.nodes_with_volumes(group[0])  # each is tried once
         for task in group:
-            first = len(self.updated)
-            is_bound = bool(places.volumes.bound_volumes(task))
-            place = self._after_former_writers(task, places.place_of(task))
+            first = len(self._updated)
+            is_bound = bool(self._places.volumes.bound_volumes(task))
+            place = self._after_former_writers(task, self._places.place_of(task))
             if not place.refusal and len(place.nodes) != 1:
-                place = self._with_room_for_group(task, place, places)
+                place = self._with_room_for_group(task, place)
             if place.refusal:
-                # clients count a missing node as a failed deployment, but not a short wait
-                why = place.refusal
-                for find in self._offers:
-                    if place.lost and (offer := find(self._state, place.lost, self._now)):
-                        why += f"; {offer[0]}"
-                        self.ages.append(offer[1])
-                self._refuse(
-                    [task], f"waiting: {why}" if place.is_brief else f"{NO_SUITABLE_NODE} ({why})"
-                )
+                self._refuse([task], self._why_refused(place))
             elif place.nodes:
                 if not self._assign_among(task, place.nodes, pipeline):
-                    self._explain_place(task, place, pipeline)
-            elif is_bound or not any(
-                self._assign_among(task, (node_id,), pipeline, is_alone=True)
-                for node_id in chain(filter(None, (places.volumes.former_node(task),)), others)
-            ):
-                if places.needs_of(task):  # the next task may need the same storage
-                    self.assign([task], pipeline)
+                    loads = [self._nodes.nodes[node_id] for node_id in place.nodes]
+                    reason = place.reason or "it shares storage with other services"
+                    self._refuse([task], f"{pipeline.at_home.explain(loads)[:-1]}; {reason})")
+            elif is_bound or not self._assign_to_volumes(task, others, pipeline):
+                if self._places.needs_of(task):  # the next task may need the same storage
+                    self._assign([task], pipeline)
                 else:
                     free.append(task)
-            for placed in (one for one in self.updated[first:] if one.node_id):
-                places.note(placed)
+            for placed in (one for one in self._updated[first:] if one.node_id):
+                self._places.note(placed)
         if free:
-            self.assign(free, pipeline)
+            self._assign(free, pipeline)
+
+    def _assign_to_volumes(self, task: Task, others: Iterator[NodeId], pipeline: Pipeline) -> bool:
+        nodes = chain(filter(None, [self._places.volumes.former_node(task)]), others)
+        return any(self._assign_among(task, (one,), pipeline, is_alone=True) for one in nodes)
+
+    def _why_refused(self, place: Place) -> str:
+        why = place.refusal
+        for find in self._offers:
+            if place.lost and (offer := find(self._state, place.lost, self._now)):
+                why += f"; {offer[0]}"
+                self._ages.append(offer[1])
+        # clients count a missing node as a failed deployment, but not a short wait
+        return f"waiting: {why}" if place.is_brief else f"{NO_SUITABLE_NODE} ({why})"
 
     def _after_former_writers(self, task: Task, place: Place) -> Place:
         """Refuse a place while there are former writers, and stop them.
@@ -297,16 +296,16 @@ class _Pass:
             return Place(refusal=f"{service.spec.name} has taken over {storage}", is_brief=True)
         found = None
         for other, storage in self._former_writers.of(task):
-            if other.is_wanted and other.id not in self.stopped:
-                self.stopped[other.id] = replace(other, desired_state=TaskState.SHUTDOWN)
+            if other.is_wanted and other.id not in self._stopped:
+                self._stopped[other.id] = replace(other, desired_state=TaskState.SHUTDOWN)
             found = other, storage
         if found is None:
             return place
         return Place(refusal=f"{found[0].name} still writes to {found[1]}", is_brief=True)
 
-    def _with_room_for_group(self, task: Task, place: Place, places: TaskPlaces) -> Place:
+    def _with_room_for_group(self, task: Task, place: Place) -> Place:
         """Narrow a place down to the nodes that take the task's whole group, if there are such."""
-        group = places.group_of(task)
+        group = self._places.group_of(task)
         if group is None:
             return place
         ready = [load for load in self._nodes.nodes.values() if load.is_ready]
@@ -339,27 +338,13 @@ class _Pass:
                 return True
         return False
 
-    def _explain_place(self, task: Task, place: Place, pipeline: Pipeline) -> None:
-        loads = [self._nodes.nodes[node_id] for node_id in sorted(place.nodes)]
-        reason = place.reason or "it shares storage with other services"
-        self._refuse([task], f"{pipeline.at_home.explain(loads)[:-1]}; {reason})")
-
-    def explain_refusals(self) -> None:
-        """Write why tasks got no node, with all assignments of the pass counted."""
-        for tasks, pipeline, nodes in self._refused:
-            self._refuse(
-                tasks, pipeline.explain(self._nodes.nodes.values() if nodes is None else nodes)
-            )
-
     def _tree(self, pipeline: Pipeline) -> Tree:
         """Return the eligible nodes, divided by the spread preferences."""
         requirements = pipeline.requirements
         key = (requirements.node, requirements.spread_over)
-        tree = self._trees.get(key)
-        if tree is None:
-            eligible = self._nodes.eligible(pipeline)
-            tree = self._trees[key] = Tree(eligible, requirements.spread_over)
-        return tree
+        if key not in self._trees:
+            self._trees[key] = Tree(self._cache.eligible(pipeline), requirements.spread_over)
+        return self._trees[key]
 
     def _place(
         self,
@@ -371,13 +356,13 @@ class _Pass:
     ) -> None:
         assert may_move(Writer.SCHEDULER, task.status.state, TaskState.ASSIGNED)
         given = self._nodes.assign(task, load, requirements, allowance.generic)
-        self.updated.append(
+        self._updated.append(
             replace(task, node_id=load.id, status=status, assigned_generic_resources=given)
         )
 
     def _refuse(self, tasks: list[Task], reason: str) -> None:
         """Write the reason to tasks that have another one."""
-        self.updated.extend(
+        self._updated.extend(
             replace(task, status=replace(task.status, error=reason))
             for task in tasks
             if task.status.error != reason
@@ -389,7 +374,4 @@ def _image(task: Task) -> str:
 
 
 def _with_allowance(pipeline: Pipeline, task: Task, replaced: list[Task]) -> Accepts:
-    def accepts(load: NodeLoad) -> bool:
-        return pipeline.has_room(load, allowance_on(load.id, task, replaced))
-
-    return accepts
+    return lambda load: pipeline.has_room(load, allowance_on(load.id, task, replaced))

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import heapq
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from cluster.errors import InvalidArgument
 from cluster.model.constraint import attribute
@@ -105,14 +105,6 @@ def is_settled(state: ClusterState, service: Service) -> bool:
         all(_is_movable(task) for task in wanted)
         and len(wanted) == len({task.slot for task in wanted}) == service.spec.replicas
     )
-
-
-def slots_of(tasks: Iterable[Task]) -> Mapping[int, list[Task]]:
-    """Group the tasks of a replicated service by slot, oldest first."""
-    slots: defaultdict[int, list[Task]] = defaultdict(list)
-    for task in sorted(tasks, key=lambda t: (t.meta.created_at, t.id)):
-        slots[task.slot].append(task)
-    return slots
 
 
 def _is_movable(task: Task) -> bool:
