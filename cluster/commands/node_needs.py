@@ -22,7 +22,6 @@ from cluster.model.placement import Placement
 from cluster.model.service import Service, ServiceSpec
 from cluster.model.stack import stack_of
 from cluster.model.task import Task
-from cluster.model.task_state import TaskState
 from cluster.model.timetable import schedule_of
 from cluster.model.units import Timestamp
 from cluster.model.volume_mounts import all_mounts, is_single, mounts_of
@@ -106,8 +105,7 @@ class NodeNeeds:
         return _Need(service, nodes, reason, paths, not is_kept and not schedule_of(spec.labels))
 
     def _task(self, service: Service) -> Task:
-        state, now = TaskState.RUNNING, self._now
-        return new_task(service, 1, "", desired_state=state, start_after=now, restarts=0, now=now)
+        return new_task(service, 1, "", now=self._now)
 
     def _of_devices(self, need: _Need) -> Iterator[Lack]:
         member = _device_member(need.service.spec)

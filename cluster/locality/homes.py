@@ -20,12 +20,10 @@ from cluster.locality.places import VolumePlaces
 from cluster.locality.restored import settle_homes
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.model.volume import FEATURE, NodeVolume, VolumeHold, VolumeHome
 from cluster.model.volume_recovery import LeftVolume
-from cluster.store.state import ClusterState
+from cluster.store.state import ClusterState, wanted_key
 from cluster.store.transaction import Transaction
 
 
@@ -83,8 +81,8 @@ def _follow_tasks(
     that use one name on several nodes, each with data of its own, get no home.
     """
     places = VolumePlaces(tx.state, tx.now)
-    for task in tx.state.tasks_of_node(node.id):
-        for name in places.bound_volumes(task) if task.is_wanted and _is_placed(task) else ():
+    for task in tx.state.tasks.find("load", wanted_key(node.id)):
+        for name in places.bound_volumes(task):
             if name in reported and name not in homes and places.nodes_in_use(name) == {node.id}:
                 homes[name] = _home(node)
 
@@ -98,20 +96,22 @@ def use_volume(tx: Transaction, name: str, node: Node) -> None:
     check_homes(tx.state)
     check_free(tx.state, name)
     places = VolumePlaces(tx.state, tx.now)
-    user = next((t for t in _live_tasks(tx.state, node) if name in places.bound_volumes(t)), None)
-    if user is not None:
-        raise FailedPrecondition(
-            f"{user.name} uses volume {name}: move it with `stack volume move`"
-        )
+    others = (one for one in tx.state.nodes if one.status.state == "ready" and one.id != node.id)
+    for other in others:
+        for task in tx.state.tasks.find("load", wanted_key(other.id)):
+            if name in places.bound_volumes(task):
+                raise FailedPrecondition(
+                    f"{task.name} uses volume {name}: move it with `stack volume move`"
+                )
     home = replace(_home(node), may_create=True)  # other nodes' data of this name is no old copy
-    _write(tx, {**homes_of(tx.state), name: home})
+    set_home(tx, name, home)
 
 
 def claim_home(tx: Transaction, name: str) -> None:
     """Record the home of a volume that only one node has, before there is a second one."""
     having = [one for one in tx.state.nodes if any(v.name == name for v in one.volumes or ())]
     if name not in homes_of(tx.state) and len(having) == 1:
-        _write(tx, {**homes_of(tx.state), name: _home(having[0])})
+        set_home(tx, name, _home(having[0]))
 
 
 def begin_transfer(
@@ -120,7 +120,7 @@ def begin_transfer(
     """Record that a volume's data is on `source` and that `target` receives it, and hold it."""
     home = homes_of(tx.state).get(name) or _home(source)
     former_nodes = (*_without(home.former_nodes, target.id), target.id)
-    _write(tx, {**homes_of(tx.state), name: replace(home, former_nodes=former_nodes, hold=hold)})
+    set_home(tx, name, replace(home, former_nodes=former_nodes, hold=hold))
 
 
 def load_target(state: ClusterState, name: str, node: Node | None) -> Node:
@@ -186,7 +186,7 @@ def hold_volume(tx: Transaction, name: str, node: Node, hold: VolumeHold) -> Non
     check_free(tx.state, name)
     home = homes_of(tx.state).get(name)
     hold = replace(hold, node_id=node.id, is_new=home is None)
-    _write(tx, {**homes_of(tx.state), name: replace(home or _home(node), hold=hold)})
+    set_home(tx, name, replace(home or _home(node), hold=hold))
 
 
 def close_hold(tx: Transaction, name: str, node: Node, hold_id: str) -> None:
@@ -199,7 +199,7 @@ def close_hold(tx: Transaction, name: str, node: Node, hold_id: str) -> None:
     if home is None or home.hold is None or home.hold.id != hold_id:
         raise Unavailable("another leader has ended the move: run it again")
     closed = replace(home, hold=replace(home.hold, node_id=node.id))
-    _write(tx, {**homes_of(tx.state), name: closed})
+    set_home(tx, name, closed)
 
 
 def release_volume(tx: Transaction, name: str, hold_id: str, node: Node | None = None) -> bool:
@@ -210,15 +210,13 @@ def release_volume(tx: Transaction, name: str, hold_id: str, node: Node | None =
     home = homes_of(tx.state).get(name)
     if home is None or home.hold is None or home.hold.id != hold_id:
         return False
-    homes = {**homes_of(tx.state), name: home}
     if node is None:
-        _end_hold(homes, name)
+        _end_holds(tx, {name})
     else:
         is_loaded_off_home = home.hold.node_id == node.id != home.node_id
-        homes[name] = _home(node, None if home.hold.is_new or is_loaded_off_home else home)
-        if home.hold.node_id != node.id:  # moved
-            homes[name] = _same_data(homes[name], home)
-    _write(tx, homes)
+        new = _home(node, None if home.hold.is_new or is_loaded_off_home else home)
+        is_moved = home.hold.node_id != node.id
+        set_home(tx, name, _same_data(new, home) if is_moved else new)
     return True
 
 
@@ -229,19 +227,17 @@ def set_home(tx: Transaction, name: str, home: VolumeHome) -> None:
 
 def release_all(tx: Transaction) -> None:
     """End all holds: the leader that made the transfers is gone, and their data is where it was."""
+    _end_holds(tx, homes_of(tx.state).keys())
+
+
+def _end_holds(tx: Transaction, names: Set[str]) -> None:
     homes = dict(homes_of(tx.state))
-    for name, home in homes_of(tx.state).items():
-        if home.hold is not None:
-            _end_hold(homes, name)
+    for name in names:
+        if (hold := homes[name].hold) is not None and hold.is_new:
+            del homes[name]
+        else:
+            homes[name] = replace(homes[name], hold=None)
     _write(tx, homes)
-
-
-def _end_hold(homes: dict[str, VolumeHome], name: str) -> None:
-    home = homes[name]
-    if home.hold is not None and home.hold.is_new:
-        del homes[name]
-    else:
-        homes[name] = replace(home, hold=None)
 
 
 def has_homes(state: ClusterState) -> bool:
@@ -279,15 +275,6 @@ def _managers_without_homes(state: ClusterState) -> list[Node]:
     return [node for node in managers if node.volumes is None and not node.supports(FEATURE)]
 
 
-def _live_tasks(state: ClusterState, but: Node) -> Iterator[Task]:
-    """Yield the tasks that run on other nodes, as far as these are ready."""
-    for node in state.nodes:
-        if node.status.state == "ready" and node.id != but.id:
-            for task in state.tasks_of_node(node.id):
-                if task.is_wanted and _is_placed(task):
-                    yield task
-
-
 def _forget(state: ClusterState, homes: dict[str, VolumeHome], name: str) -> None:
     """Forget the home of a volume that was removed there.
 
@@ -300,10 +287,6 @@ def _forget(state: ClusterState, homes: dict[str, VolumeHome], name: str) -> Non
         )
     else:
         del homes[name]
-
-
-def _is_placed(task: Task) -> bool:
-    return TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
 
 
 def _has_come_back(state: ClusterState, home: VolumeHome, node: Node) -> bool:

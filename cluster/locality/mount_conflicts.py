@@ -11,11 +11,12 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from cluster.model.constraint import node_fits
-from cluster.model.container import Mount
+from cluster.model.container import Driver, Mount, VolumeOptions
 from cluster.model.node import Node
 from cluster.model.service import ServiceSpec
 from cluster.model.stack import stack_of
 from cluster.model.volume import NodeVolume
+from cluster.model.volume_mounts import mounts_of
 from cluster.store.state import ClusterState
 from stack.engine_api.volume_options import VolumeSettings, difference, is_other_data
 
@@ -61,18 +62,16 @@ def other_writers(state: ClusterState, spec: ServiceSpec) -> Iterator[tuple[Node
 
 def asked_by(mount: Mount) -> VolumeSettings:
     """Return the settings with which a mount would make its volume."""
-    options = mount.volume_options
-    driver = options.driver_config if options is not None else None
-    labels = (options.labels if options is not None else None) or {}
-    if driver is None:
-        return VolumeSettings("", {}, labels)
-    return VolumeSettings(driver.name, driver.options or {}, labels)
+    options = mount.volume_options or VolumeOptions()
+    driver = options.driver_config or Driver()
+    return VolumeSettings(driver.name, driver.options or {}, options.labels or {})
 
 
 def _volumes_of(state: ClusterState, spec: ServiceSpec) -> Iterator[tuple[Mount, Node, NodeVolume]]:
     template = spec.task_template
-    mounts = template.container_spec.mounts if template.container_spec is not None else ()
-    by_name = {one.source: one for one in mounts if one.type == "volume" and one.source}
+    by_name = {
+        one.source: one for one in mounts_of(template) if one.type == "volume" and one.source
+    }
     constraints = template.placement.constraints if template.placement is not None else ()
     for node in sorted(state.nodes, key=lambda node: node.shown_name) if by_name else ():
         found = [volume for volume in node.volumes or () if volume.name in by_name]

@@ -92,11 +92,8 @@ class VolumePlaces:
 
     def former_node(self, task: Task) -> NodeId | None:
         """Return the node where an unbound task's slot ran last with its volumes."""
-        for volume in volumes_of(task):
-            last = self._last_run(task, volume.name)
-            if last is not None:
-                return last.node_id
-        return None
+        runs = (self._last_run(task, volume.name) for volume in volumes_of(task))
+        return next((last.node_id for last in runs if last is not None), None)
 
     def nodes_with_volumes(self, task: Task) -> Iterator[NodeId]:
         """Yield the nodes that have a volume of an unbound task."""
@@ -177,12 +174,7 @@ class VolumePlaces:
         node = self._state.node(home.node_id)
         if node is None:
             return Place(refusal=_removed(name, home.node_name), lost=name)
-        if (
-            not home.may_create
-            and node.status.state == "ready"
-            and node.volumes is not None
-            and all(volume.name != name for volume in node.volumes)
-        ):
+        if not home.may_create and node.status.state == "ready" and _lacks(node, name):
             return Place(
                 refusal=f"volume {name} was on {node.shown_name} and is missing there: restore it, "
                 f"or begin with an empty one: `stack volume use {name} NODE`",
@@ -194,10 +186,8 @@ class VolumePlaces:
         """Return the node where the slot ran before volumes had homes; None if it is unknown."""
         node = self._state.node(last.node_id)
         if node is None:
-            return (
-                Place(refusal=_removed(name, last.node_id)) if not self._nodes_with(name) else None
-            )
-        is_gone = node.volumes is not None and all(v.name != name for v in node.volumes)
+            return None if self._nodes_with(name) else Place(refusal=_removed(name, last.node_id))
+        is_gone = _lacks(node, name)
         # the report may be older than the volume, so the task leaves only for a reason
         may_stay = node.spec.availability == "active" and suits(task.spec, node)
         if is_gone and last.status.state.is_terminal and (self._nodes_with(name) or not may_stay):
@@ -232,11 +222,7 @@ class VolumePlaces:
             for other in self._state.tasks_of_service(task.service_id):
                 if other.node_id and other.running_since:
                     runs[other.slot].append(other)
-        ran = (
-            other
-            for other in runs.get(task.slot, ())
-            if any(volume.name == name for volume in volumes_of(other))
-        )
+        ran = (one for one in runs[task.slot] if name in {v.name for v in volumes_of(one)})
         return max(ran, key=lambda t: (t.running_since, t.id), default=None)
 
     def _node_in_use(self, name: str) -> NodeId | None:
@@ -305,6 +291,11 @@ def _nodes_by_volume(nodes: Table[Node]) -> Mapping[str, list[Node]]:
         for volume in node.volumes or ():
             found[volume.name].append(node)
     return found
+
+
+def _lacks(node: Node, name: str) -> bool:
+    """Whether a node has reported its volumes, and this one is not among them."""
+    return node.volumes is not None and all(volume.name != name for volume in node.volumes)
 
 
 def _shares(task: Task, name: str) -> bool:

@@ -36,11 +36,10 @@ class ServiceKeys:
                 candidates = _dependents(state, service.spec.name)
                 if not isinstance(change, Deleted):
                     candidates.add(service.id)
-            case Task() as task:
-                is_idle = task.status.state in _TRANSIENT and not isinstance(change, Deleted)
-                candidates = set()
-                if not is_idle:
-                    candidates = {task.service_id, *_dependents(state, task.service_name)}
+            case Task() as task if (
+                isinstance(change, Deleted) or task.status.state not in _TRANSIENT
+            ):
+                candidates = {task.service_id, *_dependents(state, task.service_name)}
             case Node() as node:
                 candidates = {task.service_id for task in state.tasks_of_node(node.id)}
                 # the node may now need a task of any global service

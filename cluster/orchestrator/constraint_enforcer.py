@@ -26,13 +26,13 @@ from cluster.model.generic_resources import GenericPool, amounts_of
 from cluster.model.ids import NewId, NodeId, ServiceId
 from cluster.model.node import Node
 from cluster.model.placement import Placement
-from cluster.model.resources import Resources
+from cluster.model.resources import ResourceRequirements, Resources
 from cluster.model.service import Service
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState, Writer, may_move
 from cluster.model.units import Timestamp
 from cluster.store.change import NOTHING, Change, Deleted, Plan
-from cluster.store.state import ClusterState
+from cluster.store.state import ClusterState, wanted_key
 from stack.engine_api.rollout_rules import REJECTED_BY_ENFORCER
 
 NO_LONGER_FITS = "assigned node no longer meets constraints"
@@ -65,14 +65,8 @@ class ConstraintEnforcer:
         node = state.node(NodeId(key))
         if node is None or not node.accepts_tasks:
             return NOTHING
-        tasks = sorted(
-            (
-                task
-                for task in state.tasks_of_node(node.id)
-                if task.is_wanted and TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
-            ),
-            key=lambda t: (t.meta.created_at, t.id),
-        )
+        wanted = state.tasks.find("load", wanted_key(node.id))
+        tasks = sorted(wanted, key=lambda t: (t.meta.created_at, t.id))
         misplaced = [t for t in tasks if _breaks_constraints(t, node, state)]
         gone = {t.id for t in misplaced}
         misplaced += _beyond_resources((t for t in tasks if t.id not in gone), node)
@@ -115,25 +109,16 @@ def _beyond_resources(tasks: Iterable[Task], node: Node) -> list[Task]:
     for task in tasks:
         if task.desired_state is TaskState.READY:
             continue
-        reserved = _reservations(task)
+        reserved = (task.spec.resources or ResourceRequirements()).reservations or Resources()
         held = amounts_of(task.assigned_generic_resources or reserved.generic_resources)
-        is_beyond = _exceeds(reserved.nano_cpus, free_cpus)
-        if is_beyond or _exceeds(reserved.memory_bytes, free_bytes) or not pool.covers(held):
+        lacks_cpus = reserved.nano_cpus > max(0, free_cpus)
+        if lacks_cpus or reserved.memory_bytes > max(0, free_bytes) or not pool.covers(held):
             beyond.append(task)
         else:
             free_cpus -= reserved.nano_cpus
             free_bytes -= reserved.memory_bytes
             pool.take(held)
     return beyond
-
-
-def _exceeds(reserved: int, free: int) -> bool:
-    return reserved > 0 and reserved > free
-
-
-def _reservations(task: Task) -> Resources:
-    resources = task.spec.resources
-    return (resources.reservations if resources else None) or Resources()
 
 
 def _rejected(task: Task, now: Timestamp, error: str) -> Task:

@@ -11,6 +11,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from cluster.model.ids import NewId
 from cluster.model.service import Service
 from cluster.model.task import Task
@@ -45,32 +47,14 @@ def plan_first_task(
     superseded = Slot(0, filter(is_first_task, former))
     ids |= {task.id for task in superseded.stored}
     others = plan_running_spec(state, stored, plan, now, new_id, ids)
-    old = {task.place for task in former if task.is_wanted and task.id not in ids}
-    places = sorted(old, key=str)
-    first = _plan_attempt(state, stored, attempts, superseded, places, nodes, now, new_id)
-    wakes = [plan.wake_at for plan in (others, first) if plan.wake_at is not None]
-    return Plan(
-        create=others.create + first.create,
-        update=others.update + first.update,
-        wake_at=min(wakes, default=None),
-    )
+    old = sorted({task.place for task in former if task.is_wanted and task.id not in ids}, key=str)
 
-
-def _plan_attempt(
-    state: ClusterState,
-    stored: Service,
-    attempts: Sequence[Task],
-    superseded: Slot,
-    old: Sequence[SlotKey],
-    nodes: Sequence[SlotKey],
-    now: Timestamp,
-    new_id: NewId,
-) -> Plan:
-    """Keep one task that runs the steps, after those of earlier versions have stopped theirs."""
     slots = group(attempts)
     service = with_failure_action(state, stored, slots.values(), now)
     if service.spec_version != stored.spec_version:  # rolled back
-        return Plan(update=(service,))
+        return replace(others, update=(*others.update, service))
+
+    # One task runs the steps, after those of earlier versions have stopped theirs.
     reconciler = SlotReconciler(state, service, now, new_id, only_prepares=True)
     superseded.set_all_desired(TaskState.SHUTDOWN, now)
     place = place_of_first_task(attempts, old, nodes)
@@ -85,7 +69,11 @@ def _plan_attempt(
         if old:
             service = RollingUpdate(service, reconciler, now).begin(len(old))
     changed = () if service == stored else (service,)
-    return plan_of((superseded, *slots.values()), reconciler.wake_times, now, *changed)
+    own = plan_of((superseded, *slots.values()), reconciler.wake_times, now, *changed)
+    wake_at = min((one.wake_at for one in (others, own) if one.wake_at is not None), default=None)
+    return Plan(
+        create=others.create + own.create, update=others.update + own.update, wake_at=wake_at
+    )
 
 
 def place_of_first_task(

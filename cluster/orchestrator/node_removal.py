@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-import msgspec
+from msgspec.structs import replace
 
 from cluster.locality.homes import inherit_homes
 from cluster.model.audit import Author
@@ -36,7 +36,7 @@ def drop_node(tx: Transaction, node: Node) -> None:
                 container=task.status.container,
                 hooks_done=task.status.hooks_done,
             )
-            tx.update(msgspec.structs.replace(task, status=status))
+            tx.update(replace(task, status=status))
     for attachment in tx.state.attachments.find("node", node.id):
         tx.delete(attachment)
     tx.delete(node)
@@ -61,13 +61,10 @@ def drop_former_nodes(tx: Transaction, node: Node, hostname: str) -> Node:
         if (former.status.has_left or is_unheard) and former.manager_status is None:
             inherit_homes(tx, former, node, hostname)
             drop_node(tx, former)
-            node = msgspec.structs.replace(
-                node, is_unreported=node.is_unreported or former.is_unreported
-            )
+            node = replace(node, is_unreported=node.is_unreported or former.is_unreported)
             if former.is_unreported and node.role == "manager":  # a worker must not get labels so
                 labels = {**former.spec.labels, **node.spec.labels}
-                spec = msgspec.structs.replace(node.spec, labels=labels)
-                node = msgspec.structs.replace(node, spec=spec)
+                node = replace(node, spec=replace(node.spec, labels=labels))
     record(tx, before, Author(name=f"node {hostname}", node_id=node.id), "cluster join")
     return node
 
@@ -81,4 +78,4 @@ def _revoke_certificates(tx: Transaction, node: Node) -> None:
     until = max((*ends, tx.now + cluster.node_cert_expiry_ns)) + GRACE_NS
     remembered = (removed for removed in cluster.removed_nodes if removed.until > tx.now)
     removed_nodes = (*remembered, RemovedNode(id=node.id, until=Timestamp(until)))
-    tx.update(msgspec.structs.replace(cluster, removed_nodes=removed_nodes))
+    tx.update(replace(cluster, removed_nodes=removed_nodes))

@@ -48,10 +48,9 @@ class OutdatedCheck:
             return False
         if task.status.message == COMPLETED_FOR_GOOD and not self._may_complete:
             return True
-        difference = self._by_version.get(task.spec_version)
-        if difference is None:
-            difference = _difference(task, self._service)
-            self._by_version[task.spec_version] = difference
+        if task.spec_version not in self._by_version:
+            self._by_version[task.spec_version] = _difference(task, self._service)
+        difference = self._by_version[task.spec_version]
         if difference == "placement":
             return not self._node_still_fits(task)
         return difference == "material"
@@ -87,10 +86,7 @@ _Difference = Literal["none", "placement", "material"]
 
 def _difference(task: Task, service: Service) -> _Difference:
     old, new = task.spec, service.spec.task_template
-    before, after = (
-        _of_tasks(endpoint) for endpoint in (task.endpoint_spec, service.spec.endpoint_spec)
-    )
-    if not _is_same(before, after):
+    if not _is_same(_of_tasks(task.endpoint_spec), _of_tasks(service.spec.endpoint_spec)):
         return "material"
     if _is_same(old, new):
         return "none"

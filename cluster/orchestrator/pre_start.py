@@ -32,18 +32,13 @@ from cluster.store.state import ClusterState
 def steps_of_next_task(state: ClusterState, service: Service) -> tuple[int, ...]:
     """Return the numbers of the steps that the next task of a service runs, in their order."""
     steps = extensions_of(service.spec.task_template).pre_start
-    if not steps:
-        return ()
     left = _steps_left(state, service)
     return tuple(n for n, step in enumerate(steps) if step.per_replica or n in left)
 
 
 def has_steps_left(state: ClusterState, service: Service) -> bool:
     """Whether a step that runs once for the service has not succeeded yet."""
-    extensions = service.spec.task_template.extensions
-    return (
-        extensions is not None and bool(extensions.pre_start) and bool(_steps_left(state, service))
-    )
+    return bool(_steps_left(state, service))
 
 
 def may_run_steps(node: Node, begun: Collection[NodeId]) -> bool:

@@ -85,11 +85,8 @@ class RollingUpdate:
         outdated_slots = sum(map(self._reconciler.is_all_outdated, slots))
         for slot in slots:
             self._reconciler.reconcile(slot)
-        if (
-            self._status is not None
-            and self._status.state in {"completed", "rollback_completed"}
-            and not any(map(self._reconciler.needs_update, slots))
-        ):
+        is_over = self._status is not None and self._status.state.endswith("completed")
+        if is_over and not any(map(self._reconciler.needs_update, slots)):
             outdated_slots = 0  # a node has returned that was down during the update
         status = self._started(outdated_slots)
         if status is not None and is_in_progress(status):
@@ -216,11 +213,7 @@ class RollingUpdate:
 
 def _is_stuck_alone(slot: Slot) -> bool:
     """Whether the slot's only live task finds no node."""
-    living = [
-        t
-        for t in (*slot.tasks, *slot.removing)
-        if t.status.state >= TaskState.ASSIGNED and not t.status.state.is_terminal
-    ]
-    return not living and any(
-        t.status.state is TaskState.PENDING and t.status.error for t in slot.active
-    )
+    states = (task.status.state for task in (*slot.tasks, *slot.removing))
+    if any(state >= TaskState.ASSIGNED and not state.is_terminal for state in states):
+        return False
+    return any(t.status.state is TaskState.PENDING and t.status.error for t in slot.active)

@@ -60,8 +60,7 @@ def evaluate_rollout(state: ClusterState, stack: str, rollout: Rollout, now: Tim
         for service in sorted(mine, key=lambda service: service.spec.name)
     ]
     for service in services:
-        failure = find_failure(service)
-        if failure is not None:
+        if (failure := find_failure(service)) is not None:
             return failure
     left = [service for service in services if not service.is_done]
     if not left:
@@ -147,11 +146,7 @@ def _steady(
     state: ClusterState, services: list[ServiceFacts], rollout: Rollout, now: Timestamp
 ) -> Outcome:
     failed = [state.task(TaskId(task.id)) for service in services for task in service.failed]
-    since = max(
-        rollout.steady_since or now,
-        *(task.status.timestamp for task in failed if task is not None),
-        Timestamp(0),
-    )
+    since = max([rollout.steady_since or now, *(t.status.timestamp for t in failed if t)])
     required_s = required_steady_s(rollout.stable_ns / SECOND_NS, services)
     steady_at = after(since, round(required_s * SECOND_NS))
     return Succeeded() if now >= steady_at else Undecided(steady_since=since, wake_at=steady_at)
@@ -168,7 +163,7 @@ def _line(service: ServiceFacts) -> str:
 def _wanted(state: ClusterState, service: Service, present: list[Task]) -> int | None:
     """Return how many slots or nodes are to have a task; None if a global service has none yet."""
     spec = service.spec
-    if not spec.is_global and spec.mode_name != "global-job":
+    if not spec.is_global:
         return spec.total_completions if spec.is_job else spec.replicas
     every = present if spec.is_job else state.tasks_of_service(service.id)
     return len({task.place for task in every if task.is_wanted}) or None

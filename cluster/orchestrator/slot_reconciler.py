@@ -55,6 +55,9 @@ stopped.
 """
 
 
+_AT_ONCE = Timestamp(0)
+
+
 class SlotReconciler:
     """Reconciles the slots of one service; `wake_times` are the times to reconcile again."""
 
@@ -278,7 +281,7 @@ class SlotReconciler:
                 slot.key,
                 self._new_id(),
                 desired_state=self._goal if may_run else TaskState.READY,
-                start_after=decision.start_after if waits else Timestamp(0),
+                start_after=decision.start_after if waits else _AT_ONCE,
                 restarts=decision.restarts,
                 now=self._now,
                 steps=self._steps,
@@ -333,10 +336,10 @@ def new_task(
     key: SlotKey,
     task_id: str,
     *,
-    desired_state: TaskState,
-    start_after: Timestamp,
-    restarts: int,
     now: Timestamp,
+    desired_state: TaskState = TaskState.RUNNING,
+    start_after: Timestamp = _AT_ONCE,
+    restarts: int = 0,
     steps: tuple[int, ...] = (),
 ) -> Task:
     """Create a task of a slot; the service's current spec becomes the task's, for good.

@@ -31,8 +31,6 @@ class Slot:
     deleted.
     """
 
-    __slots__ = ("_changed", "_created", "key", "removing", "stored", "tasks")
-
     def __init__(self, key: SlotKey, tasks: Iterable[Task]) -> None:
         """Take stored tasks, which must all be of this slot."""
         self.key = key

@@ -35,7 +35,7 @@ from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from cluster.orchestrator.restart_policy import is_attempt, policy_of
 from cluster.orchestrator.slot_reconciler import stop_deadline
 from cluster.orchestrator.slots import TASK_WRITES, Slot, group, with_desired_state
-from cluster.store.change import Change, Created, Deleted, Plan, StoredObject
+from cluster.store.change import Change, Created, Deleted, Plan
 from cluster.store.state import ClusterState
 
 ORPHANED_AFTER_NS = 24 * 3600 * SECOND_NS
@@ -115,11 +115,8 @@ class _Reaping:
         self.is_present = functools.cache(self._is_present)
 
     def plan(self) -> Plan:
-        updated: list[StoredObject] = [
-            t for task_id, t in self._updated.items() if task_id not in self._deleted
-        ]
         return Plan(
-            update=tuple(updated),
+            update=tuple(t for t in self._updated.values() if t.id not in self._deleted),
             delete=tuple(self._deleted.values()),
             wake_at=min(self._wakes, default=None),
         )
@@ -154,18 +151,14 @@ class _Reaping:
     def remove_together(self, tasks: list[Task]) -> None:
         """Desire REMOVE for all tasks, and delete them shortly after the last has ended."""
         staying = next((task for task in tasks if task.is_active), None)
-        if staying is not None and self._is_needed(staying):
+        is_needed = staying is not None and self._is_needed(staying)
+        for task in tasks:
+            if task.desired_state is not TaskState.REMOVE and not (is_needed and task.is_active):
+                self._update(with_desired_state(task, TaskState.REMOVE, self._now))
+        if is_needed:
             self._wakes.append(after(self._now, REMOVAL_PAUSE_NS))  # no key leads here from those
-            for task in tasks:
-                if not task.is_active and task.desired_state is not TaskState.REMOVE:
-                    self._update(with_desired_state(task, TaskState.REMOVE, self._now))
             return
-        removed = [
-            task
-            if task.desired_state is TaskState.REMOVE
-            else self._update(with_desired_state(task, TaskState.REMOVE, self._now))
-            for task in tasks
-        ]
+        removed = [self._updated.get(task.id, task) for task in tasks]
         if not removed or not all(map(self._is_over, removed)):
             return
         last = max(

@@ -92,8 +92,6 @@ def with_failure_action(
     if status is None or not is_in_progress(status):
         return service
     failures = _new_failures(service, status, slots)
-    if not failures:
-        return service
     config = policy_in_force(service)
     failed = status.failed_slots
     for task in failures:
@@ -109,17 +107,12 @@ def _new_failures(service: Service, status: UpdateStatus, slots: Iterable[Slot])
     known = {slot.place for slot in status.failed_slots}
     longest_ns = monitor_ns(policy_in_force(service))
     found = []
-    for slot in slots:
-        if str(slot.key) in known:
-            continue
-        tasks = (
-            task
-            for task in slot.tasks
-            if task.spec_version == service.spec_version
-            and task.meta.created_at >= status.since
-            and _failed_early(task, longest_ns)
-        )
-        found.extend(list(tasks)[:1])
+    for slot in (one for one in slots if str(one.key) not in known):
+        for task in slot.tasks:
+            is_new = task.spec_version == service.spec_version
+            if is_new and task.meta.created_at >= status.since and _failed_early(task, longest_ns):
+                found.append(task)
+                break
     return found
 
 

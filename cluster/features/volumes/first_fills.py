@@ -24,7 +24,6 @@ from cluster.model.node import Node
 from cluster.model.service import Service
 from cluster.model.spec_struct import Labels
 from cluster.model.task import Task
-from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.model.volume import VolumeHold
 from cluster.orchestrator.slot_reconciler import new_task
@@ -139,14 +138,6 @@ def _renew_tasks(tx: Transaction, service: Service, new_id: NewId) -> Task:
     known = filter(None, map(tx.state.network, targets))
     networks = [NetworkAttachment(network_id=one.id, address="") for one in known]
     for slot in range(1, max(1, service.spec.replicas) + 1):
-        task = new_task(
-            service,
-            slot,
-            new_id(),
-            desired_state=TaskState.RUNNING,
-            start_after=Timestamp(0),
-            restarts=0,
-            now=tx.now,
-        )
+        task = new_task(service, slot, new_id(), now=tx.now)
         tx.create(replace(task, networks=tuple(networks)))
     return task

@@ -20,7 +20,6 @@ from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.service import Service
 from cluster.model.task import Task
-from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.model.volume import PathHome
 from cluster.orchestrator.slot_reconciler import new_task
@@ -119,10 +118,7 @@ def forget_path(tx: Transaction, name: str, node_id: str, stack: str) -> None:
 
 def next_task(service: Service, slot: int, task_id: str = "") -> Task:
     """Return a task that stands for the one which a slot would get next."""
-    never, running = Timestamp(0), TaskState.RUNNING
-    return new_task(
-        service, slot, task_id, desired_state=running, start_after=never, restarts=0, now=never
-    )
+    return new_task(service, slot, task_id, now=Timestamp(0))
 
 
 def _needs(

@@ -25,6 +25,7 @@ from cluster.features.backups.rules.health import backed_up_group, max_age_ns
 from cluster.features.backups.rules.restore_tests import due_restore_test, note_restore_test
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S
 from cluster.features.volumes.leader.transfers import Report
+from cluster.features.volumes.paths import next_task
 from cluster.locality.places import suits
 from cluster.locality.storage import storage_map
 from cluster.log import log
@@ -34,11 +35,8 @@ from cluster.model.ids import ConfigId, NewId, SecretId
 from cluster.model.node import Node
 from cluster.model.restore_test import START_TIMEOUT_S, RestoreTestOrder, RestoreTestResult
 from cluster.model.service import Service
-from cluster.model.task_state import TaskState
-from cluster.model.units import Timestamp
 from cluster.model.volume import RestoreTest
 from cluster.model.volume_mounts import volumes_of_slot
-from cluster.orchestrator.slot_reconciler import new_task
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
 from stack.engine_api.project_files import FEATURE as FILES
@@ -201,18 +199,8 @@ def _order(
     if not all((*secrets, *configs)):
         raise Unavailable(f"service {service.spec.name} has changed meanwhile")
     mounted = {volume.name for volume in volumes_of_slot(service, slot)}
-    never = Timestamp(0)
-    task = new_task(
-        service,
-        slot,
-        task_id,
-        desired_state=TaskState.RUNNING,
-        start_after=never,
-        restarts=0,
-        now=never,
-    )
     return RestoreTestOrder(
-        task=replace(task, node_id=chosen.node.id),
+        task=replace(next_task(service, slot, task_id), node_id=chosen.node.id),
         generations={one.volume: one.generation for one in chosen.backups if one.volume in mounted},
         taken_at=chosen.taken_at,
         restore={
