@@ -1,7 +1,7 @@
 """Balances connections to the virtual addresses of one network, with nftables and conntrack.
 
-`cluster.network.node_network` has one `Balancer` for each network; the rules themselves come from
-`cluster.network.balancer_rules`. A change replaces rules in one transaction. Existing connections
+`cluster.network.node_network` has one `Balancer` for each IP version of a network; the rules come
+from `balancer_rules`. A change replaces rules in one transaction. Existing connections
 do not depend on the rules, since the kernel remembers their backend: a draining task keeps its
 connections, and those to a removed task are deleted from conntrack.
 """
@@ -9,10 +9,9 @@ connections, and those to a removed task are deleted from conntrack.
 from __future__ import annotations
 
 import socket
-from collections import Counter
 from collections.abc import Collection
 
-from cluster.model.network_view import NetworkView, by_family
+from cluster.model.network_view import NetworkView
 from cluster.network import namespaces
 from cluster.network.balancer_rules import (
     SERVICE,
@@ -29,43 +28,7 @@ from cluster.network.nftables import Nftables
 
 
 class Balancer:
-    """The balancing of one network, for the network thread only."""
-
-    def __init__(self, namespace: str) -> None:
-        self._namespace = namespace
-        self._tables: dict[str, _Table] = {}  # by family
-
-    def apply(self, network: NetworkView, own_index: int) -> None:
-        """Apply a network's view to the rules, then delete connections to removed tasks."""
-        for one in by_family(network):
-            family = "ip6" if ":" in one.gateway else "ip"
-            if family not in self._tables:
-                self._tables[family] = _Table(self._namespace, family)
-            self._tables[family].apply(one, own_index)
-
-    def poll_half_open(self) -> set[str]:
-        """Return the addresses of withdrawn tasks with half-open connections."""
-        return {address for table in self._tables.values() for address in table.half_open.poll()}
-
-    def verify(self) -> bool:
-        """Return whether the rules still exist; if not, the next `apply` loads them again."""
-        return False not in [table.verify() for table in self._tables.values()]
-
-    def connections(self) -> dict[str, int]:
-        """Return the number of connections to each service with tasks, by its ID."""
-        counted: Counter[str] = Counter()
-        for table in self._tables.values():
-            counted.update(table.connections())
-        return dict(counted)
-
-    def close(self) -> None:
-        """Close all sockets and leave the rules in place."""
-        for table in self._tables.values():
-            table.close()
-
-
-class _Table:
-    """The balancing of one IP version."""
+    """The balancing of one IP version of a network, for the network thread only."""
 
     def __init__(self, namespace: str, family: str) -> None:
         self._family = family
@@ -77,6 +40,7 @@ class _Table:
         self._changes = 0
 
     def apply(self, network: NetworkView, own_index: int) -> None:
+        """Apply a view of `by_family` to the rules, then delete connections to removed tasks."""
         wanted = plan_balancing(network, own_index)
         added = vips_of(wanted) - vips_of(self._applied or Balancing())
         self._changes += 1
@@ -99,6 +63,7 @@ class _Table:
             self._conntrack.delete_if(self._is_stale)
 
     def verify(self) -> bool:
+        """Return whether the rules still exist; if not, the next `apply` loads them again."""
         self._nftables.drop_cache()
         if self._applied is None or self._nftables.has_table(self._family, TABLE):
             return True
@@ -106,11 +71,13 @@ class _Table:
         return False
 
     def connections(self) -> dict[str, int]:
+        """Return the number of connections to each service with tasks, by its ID."""
         counted = self._nftables.counters(self._family, TABLE)
         chains = self._applied.chains if self._applied is not None else {}
         return {name.removeprefix(SERVICE): counted.get(name, 0) for name in chains}
 
     def close(self) -> None:
+        """Close all sockets and leave the rules in place."""
         self._nftables.close()
         self._conntrack.close()
 

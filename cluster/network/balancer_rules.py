@@ -60,10 +60,7 @@ class Balancing(msgspec.Struct, frozen=True, kw_only=True):
 
 def plan_balancing(network: NetworkView, own_index: int) -> Balancing:
     """Return the backends of each virtual address: the tasks that are serving."""
-    serving: dict[str, list[str]] = {}
-    for task in network.tasks:
-        if task.state == "serving" and task.service_id:
-            serving.setdefault(task.service_id, []).append(task.address)
+    serving = serving_addresses(network)
     return Balancing(
         chains={
             SERVICE + service.service_id: Chain(
@@ -75,6 +72,15 @@ def plan_balancing(network: NetworkView, own_index: int) -> Balancing:
         },
         own=frozenset(task.address for task in network.tasks if task.node_index == own_index),
     )
+
+
+def serving_addresses(network: NetworkView) -> dict[str, list[str]]:
+    """Return the addresses of the tasks that get new connections, by service ID."""
+    serving: dict[str, list[str]] = {}
+    for task in network.tasks:
+        if task.state == "serving" and task.service_id:
+            serving.setdefault(task.service_id, []).append(task.address)
+    return serving
 
 
 def render_table(wanted: Balancing, gateway: str, turn: str) -> str:
@@ -109,15 +115,15 @@ def render_change(have: Balancing, wanted: Balancing, turn: str, family: str = "
     return "".join(f"{line}\n" for line in lines)
 
 
-def new_table(family: str, *lines: str) -> str:
+def new_table(family: str, *lines: str, name: str = TABLE) -> str:
     """Return the commands that replace the table of a family in one transaction."""
     content = "\n".join(lines)
-    return f"{without_table(family)}table {family} {TABLE} {{\n{content}\n}}\n"
+    return f"{without_table(family, name)}table {family} {name} {{\n{content}\n}}\n"
 
 
-def without_table(family: str) -> str:
+def without_table(family: str, name: str = TABLE) -> str:
     """Return the commands that delete the table of a family if it exists."""
-    return f"add table {family} {TABLE}\ndelete table {family} {TABLE}\n"
+    return f"add table {family} {name}\ndelete table {family} {name}\n"
 
 
 def change_chains(have: Chains, wanted: Chains, turn: str, family: str = "ip") -> list[str]:

@@ -87,8 +87,7 @@ class Conntrack:
 
     def _listing(self, filters: bytes) -> list[Connection]:
         dumped = self._socket.dump(GET, self._header + filters)
-        listed = (_connection(body, self._family) for body in dumped)
-        return [connection for connection in listed if connection is not None]
+        return [found for body in dumped if (found := _connection(body, self._family))]
 
     def count(self) -> int:
         """Return how many connections this namespace has, of all families."""

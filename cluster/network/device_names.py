@@ -82,6 +82,11 @@ def router_link(endpoint_id: str) -> str:
     return "v" + endpoint_id[:ENDPOINT_ID_CHARACTERS]
 
 
+def is_router_link(name: str) -> bool:
+    """Return whether a device in a network's namespace is the end of a container's link."""
+    return name.startswith("v") and name != TUNNEL
+
+
 def _check(index: int) -> None:
     if not 0 < index <= MAX_NODE_INDEX:
         raise InvalidArgument(f"node index {index}: want 1 to {MAX_NODE_INDEX}")

@@ -87,13 +87,9 @@ class HalfOpenConnections:
             self._withdrawn = {}
             return frozenset()
         found = [c for c in self._conntrack.half_open() if c.reply_source in self._withdrawn]
-        unanswered = {_key(c) for c in found if c.state == SYN_SENT}
-        lost = {
-            _key(c)
-            for c in found
-            if c.state == SYN_SENT and (_key(c) in before or c.reply_source in overdue)
-        }
-        self._unanswered = unanswered - lost
+        unanswered = {_key(c): c.reply_source for c in found if c.state == SYN_SENT}
+        lost = {key for key, task in unanswered.items() if key in before or task in overdue}
+        self._unanswered = unanswered.keys() - lost
         for connection in found:
             if _key(connection) in lost:
                 self._conntrack.delete(connection)

@@ -114,7 +114,7 @@ class Ingress:
         inside.add_address(UPLINK_INSIDE, UPLINK_INSIDE_ADDRESS, UPLINK_PREFIX)
         inside.set_up(UPLINK_INSIDE, mtu=UPLINK_MTU_BYTES)
         namespaces.write_sysctls(name, {("net", "ipv4", "conf", UPLINK_INSIDE, "rp_filter"): 0})
-        namespaces.write_own_sysctls({("net", "ipv4", "conf", UPLINK_HOST, "route_localnet"): 1})
+        namespaces.write_sysctls("", {("net", "ipv4", "conf", UPLINK_HOST, "route_localnet"): 1})
         self.firewall.ensure_forwarding()
 
     def apply(

@@ -19,7 +19,14 @@ from collections.abc import Iterable, Mapping
 import msgspec
 
 from cluster.model.network_view import IngressView, NodeView
-from cluster.network.balancer_rules import Chain, Chains, change_chains, element, new_table
+from cluster.network.balancer_rules import (
+    Chain,
+    Chains,
+    change_chains,
+    element,
+    new_table,
+    serving_addresses,
+)
 from cluster.network.device_names import (
     TUNNEL,
     UPLINK_HOST,
@@ -90,7 +97,7 @@ class IngressRules(msgspec.Struct, frozen=True, kw_only=True):
 
 def plan_ports(ingress: IngressView) -> dict[str, PortRule]:
     """Return the published ports with their serving tasks; of equal ports the first is used."""
-    serving = _serving(ingress)
+    serving = serving_addresses(ingress.network)
     rules: dict[str, PortRule] = {}
     for port in ingress.ports:
         if port.protocol not in {"tcp", "udp"}:
@@ -124,7 +131,7 @@ def unserved_ports(ingress: IngressView) -> list[str]:
 def plan_rules(ingress: IngressView, view: NodeView, ports: Mapping[str, PortRule]) -> IngressRules:
     """Return the input of the rules in the ingress namespace."""
     vips = {one.service_id: one.vip for one in ingress.network.services if one.vip}
-    serving = _serving(ingress) if ingress.behind_proxy else {}
+    serving = serving_addresses(ingress.network) if ingress.behind_proxy else {}
     tasks = ingress.network.tasks if ingress.proxy_id else ()
     return IngressRules(
         own_address=ingress.own_address,
@@ -350,14 +357,6 @@ def _chains(rules: IngressRules) -> Chains:
         **{chain_name(k): _chain(rule) for k, rule in rules.ports.items()},
         **rules.behind_proxy,
     }
-
-
-def _serving(ingress: IngressView) -> dict[str, list[str]]:
-    serving: dict[str, list[str]] = {}
-    for task in ingress.network.tasks:
-        if task.state == "serving":
-            serving.setdefault(task.service_id, []).append(task.address)
-    return serving
 
 
 def _chain(rule: PortRule) -> Chain:

@@ -11,6 +11,7 @@ for each container.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Final
@@ -19,30 +20,27 @@ from cluster.model.network_counters import NetworkCounters, Traffic
 from cluster.model.network_view import NetworkView
 from cluster.network import namespaces, source_guard
 from cluster.network.balancer import Balancer
-from cluster.network.device_names import TUNNEL
-from cluster.network.orphans import ROUTER_LINK_PREFIX
+from cluster.network.device_names import TUNNEL, is_router_link
 from cluster.network.overlay import Overlay
 
 _NET: Final = Path("/proc/thread-self/net")
 
 
 def network_counters(
-    network: NetworkView, overlay: Overlay, balancer: Balancer | None
+    network: NetworkView, overlay: Overlay, balancers: Iterable[Balancer]
 ) -> NetworkCounters:
     """Return the counters of one network."""
     with namespaces.inside(overlay.name):
         links = parse_links((_NET / "dev").read_text())
         netstat = (_NET / "netstat").read_text()
-    counted = balancer.connections() if balancer is not None else {}
+    counted = Counter[str]()
+    for balancer in balancers:
+        counted.update(balancer.connections())
     forged6 = source_guard.dropped(overlay.name) if network.ipv6 is not None else 0
     return NetworkCounters(
         id=network.id,
         name=network.name,
-        traffic=traffic_of(
-            link
-            for name, link in links.items()
-            if name.startswith(ROUTER_LINK_PREFIX) and name != TUNNEL
-        ),
+        traffic=traffic_of(link for name, link in links.items() if is_router_link(name)),
         tunnel=links.get(TUNNEL, Traffic()),
         connections={
             service.name: counted[service.service_id]

@@ -85,34 +85,26 @@ def remove(name: str) -> None:
 
 @contextmanager
 def inside(name: str) -> Iterator[None]:
-    """Run the context with the calling thread in a namespace."""
-    back = os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        target = os.open(NAMESPACES / name, os.O_RDONLY | os.O_CLOEXEC)
-        try:
-            _check(_libc.setns(target, CLONE_NEWNET))
-        finally:
-            os.close(target)
+    """Run the context with the calling thread in a namespace; "" is the one that it is in."""
+    if not name:
+        yield
+        return
+    with Path("/proc/thread-self/ns/net").open("rb", buffering=0) as back:
+        with (NAMESPACES / name).open("rb", buffering=0) as target:
+            _check(_libc.setns(target.fileno(), CLONE_NEWNET))
         try:
             yield
         finally:
-            _check(_libc.setns(back, CLONE_NEWNET))
-    finally:
-        os.close(back)
+            _check(_libc.setns(back.fileno(), CLONE_NEWNET))
 
 
 def write_sysctls(name: str, values: dict[tuple[str, ...], int]) -> None:
-    """Set kernel parameters in a namespace; a key is the path below /proc/sys."""
+    """Set kernel parameters in a namespace, if they differ; a key is the path below /proc/sys."""
     with inside(name):
-        write_own_sysctls(values)
-
-
-def write_own_sysctls(values: dict[tuple[str, ...], int]) -> None:
-    """Set kernel parameters in the caller's own namespace, if they differ."""
-    for key, value in values.items():
-        path = Path("/proc/sys", *key)
-        if path.read_text().strip() != str(value):
-            path.write_text(str(value))
+        for key, value in values.items():
+            path = Path("/proc/sys", *key)
+            if path.read_text().strip() != str(value):
+                path.write_text(str(value))
 
 
 def write_device_setting(name: str, device: str, setting: str, value: int) -> None:

@@ -95,8 +95,7 @@ class NetworkProcess:
         await self._update_names(network, dns)  # first: after a restart the namespaces still exist
         restored = tasks.create_task(self._restore(network, dns))
 
-        async def control(request: Request) -> Response:
-            return await self._control(request, network, dns)
+        control = functools.partial(self._control, network=network, dns=dns)
 
         async def drive(request: Request) -> Response:
             try:

@@ -12,7 +12,7 @@ import socket
 import struct
 import sys
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager
 from socket import AF_BRIDGE, AF_INET, AF_INET6
 from typing import Final
 
@@ -83,7 +83,7 @@ class Netlink:
     def __init__(self, namespace: str = "") -> None:
         """Open the socket; "" is the namespace of the calling thread."""
         self.namespace = namespace
-        with namespaces.inside(namespace) if namespace else nullcontext():
+        with namespaces.inside(namespace):
             self._socket = NetlinkSocket(socket.NETLINK_ROUTE)
 
     def close(self) -> None:

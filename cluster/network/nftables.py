@@ -10,7 +10,7 @@ import ctypes
 import functools
 import json
 import re
-from contextlib import AbstractContextManager, closing, nullcontext
+from contextlib import closing
 from ctypes.util import find_library
 from typing import Any, Final
 
@@ -49,15 +49,12 @@ class Nftables:
         self._open()
 
     def _open(self) -> None:
-        with self._inside():
+        with inside(self._namespace):
             self.close()
             self._context = self._library.nft_ctx_new(0)
         self._has_cache = False
         self._library.nft_ctx_buffer_error(self._context)
         self._library.nft_ctx_buffer_output(self._context)
-
-    def _inside(self) -> AbstractContextManager[None]:
-        return inside(self._namespace) if self._namespace else nullcontext()
 
     def _is_namespace_gone(self) -> bool:
         return bool(self._namespace) and identity(self._namespace) != self._identity
@@ -101,7 +98,7 @@ class Nftables:
         if self._is_namespace_gone():
             return False
         named = netfilter_header(_FAMILIES[family]) + attribute(_TABLE_NAME, f"{name}\0".encode())
-        with self._inside(), closing(NetlinkSocket(NETLINK_NETFILTER)) as kernel:
+        with inside(self._namespace), closing(NetlinkSocket(NETLINK_NETFILTER)) as kernel:
             try:
                 return bool(kernel.request(_GET_TABLE, named))
             except OSError:

@@ -38,6 +38,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import msgspec
+from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
 from cluster.log import log
@@ -51,7 +52,7 @@ from cluster.model.encryption import (
 )
 from cluster.model.ipv6 import Ipv6Subnet
 from cluster.model.network_counters import NodeCounters
-from cluster.model.network_view import IngressView, NetworkView, NodeView
+from cluster.model.network_view import IngressView, NetworkView, NodeView, by_family
 from cluster.network import namespaces, stored_state
 from cluster.network.balancer import Balancer
 from cluster.network.balancer_rules import without_table
@@ -71,6 +72,7 @@ from cluster.network.probe import ProbeNetwork
 from cluster.network.stored_state import EngineEndpoint, StoredState
 from cluster.network.underlay import Underlay
 from cluster.network.underlay_plan import (
+    all_networks,
     encrypted_networks,
     inner_order,
     inner_view,
@@ -100,7 +102,7 @@ class NodeNetwork:
         self._underlay = Underlay(self._host, directory)
         self.guards = PortGuards(directory, self._host_rules)
         self._overlays: dict[str, Overlay] = {}
-        self._balancers: dict[str, Balancer] = {}
+        self._balancers: dict[tuple[str, str], Balancer] = {}  # by network ID and family
         self._ingress: Ingress | None = None
         self._tunnel_filter: str | None = None  # None: not known yet, as after a restart
         self._probes: list[ProbeNetwork] = []
@@ -151,10 +153,10 @@ class NodeNetwork:
 
     def poll_half_open(self) -> frozenset[tuple[str, str]]:
         """Return network and address of withdrawn tasks with half-open connections."""
-        half_open = {key: balancer.poll_half_open() for key, balancer in self._balancers.items()}
+        trackers = [(key, balancer.half_open) for (key, _), balancer in self._balancers.items()]
         if self._ingress is not None:
-            half_open[self._ingress.network_id] = set(self._ingress.half_open.poll())
-        return frozenset((key, a) for key, addresses in half_open.items() for a in addresses)
+            trackers.append((self._ingress.network_id, self._ingress.half_open))
+        return frozenset((key, address) for key, one in trackers for address in one.poll())
 
     def reconcile(self) -> dict[str, str]:
         """Apply the stored view and return the problems as `set_view` does."""
@@ -164,8 +166,8 @@ class NodeNetwork:
         self._problems = {}
         self._attempt(HOST, lambda: self._apply_tunnel_filter(view))
         source, mtu = tunnel_end(self._host, view.own_address)
-        view = msgspec.structs.replace(view, own_address=source)
-        surroundings = msgspec.structs.replace(view, networks=(), ingress=None, revision=0), mtu
+        view = replace(view, own_address=source)
+        surroundings = replace(view, networks=(), ingress=None, revision=0), mtu
         if surroundings != self._surroundings:
             self._surroundings = surroundings
             self._settled.clear()
@@ -174,20 +176,18 @@ class NodeNetwork:
         if encrypted or self._probes_encryption:
             ends[True] = inner_view(view), mtu - ENCRYPTION_OVERHEAD_BYTES
             self._attempt(_UNDERLAY, lambda: self._underlay.apply(plan_underlay(view, mtu)))
-        wanted = {network.id: network for network in view.networks}
-        for network in wanted.values():
+        for network in view.networks:
             if self._settled.get(network.id) != network:
                 end = ends[is_encrypted(network.vni)]
                 self._attempt(network.id, lambda n=network, e=end: self._apply_network(n, *e))
         if (ingress := view.ingress) is not None:
-            wanted[ingress.network.id] = ingress.network
             end = ends[is_encrypted(ingress.network.vni)]
             self._attempt(ingress.network.id, lambda: self._apply_ingress(ingress, *end))
         elif self._ingress is not None:
             self._ingress.remove()
             self._ingress = None
         self._attempt(HOST, lambda: self.guards.follow(view, None if ingress else ()))
-        for network_id in self._overlays.keys() - wanted.keys():
+        for network_id in self._overlays.keys() - {network.id for network in all_networks(view)}:
             self._attempt(network_id, lambda i=network_id: self._remove_network(i))
         if problem := self._problems.pop(_UNDERLAY, ""):
             self._problems.update(dict.fromkeys(encrypted or [HOST], problem))
@@ -206,7 +206,7 @@ class NodeNetwork:
             for network_id, overlay in self._overlays.items():
                 if not overlay.verify():
                     self._settled.pop(network_id, None)
-        for network_id, balancer in self._balancers.items():
+        for (network_id, _), balancer in self._balancers.items():
             if not balancer.verify():
                 self._settled.pop(network_id, None)
         if self._tunnel_filter and not self._host_rules.has_table("inet", TABLE):
@@ -235,7 +235,7 @@ class NodeNetwork:
         """Return all counters since the rules were loaded and the links were created."""
         return NodeCounters(
             networks=tuple(
-                network_counters(self._network(i), overlay, self._balancers.get(i))
+                network_counters(self._network(i), overlay, self._balancers_of(i).values())
                 for i, overlay in sorted(self._overlays.items())
             ),
             ports=self._ingress.connections() if self._ingress else {},
@@ -276,12 +276,10 @@ class NodeNetwork:
         The engine does that only when it is empty. An endpoint that remains here is one that the
         engine has lost, for example when it was killed.
         """
-        remaining = [
-            k for k, e in self._state.endpoints.items() if e.engine_network == engine_network
-        ]
-        for endpoint_id in remaining:
-            log.info("removed an orphaned endpoint", endpoint=endpoint_id[:12])
-            self._delete_endpoint(endpoint_id)
+        for endpoint_id, its_network in self.endpoints().items():
+            if its_network == engine_network:
+                log.info("removed an orphaned endpoint", endpoint=endpoint_id[:12])
+                self._delete_endpoint(endpoint_id)
         kept = {k: v for k, v in self._state.engine_networks.items() if k != engine_network}
         self._save(engine_networks=kept)
         self._remove_unused()
@@ -351,7 +349,7 @@ class NodeNetwork:
         name = self._overlay(endpoint.network_id).attach(
             endpoint_id, endpoint.address, endpoint.mac, endpoint.address6.partition("/")[0]
         )
-        joined = msgspec.structs.replace(endpoint, sandbox=sandbox)
+        joined = replace(endpoint, sandbox=sandbox)
         self._save(endpoints={**self._state.endpoints, endpoint_id: joined})
         host_mode_ports(self._state.endpoints)  # raises for invalid ports
         gateway = self._network(endpoint.network_id).gateway if endpoint.is_gateway else ""
@@ -375,7 +373,7 @@ class NodeNetwork:
             return
         if (overlay := self._overlays.get(endpoint.network_id)) is not None:
             overlay.detach(endpoint_id)
-        left = msgspec.structs.replace(endpoint, sandbox="")
+        left = replace(endpoint, sandbox="")
         self._save(endpoints={**self._state.endpoints, endpoint_id: left})
 
     def remove_endpoint(self, endpoint_id: str) -> None:
@@ -406,7 +404,7 @@ class NodeNetwork:
                 "a diagnosis of this node is already running: try again in a few seconds"
             )
         source, mtu = tunnel_end(self._host, order.own_address)
-        order = msgspec.structs.replace(order, own_address=source)
+        order = replace(order, own_address=source)
         try:
             self._probes.append(ProbeNetwork(self._host, order, mtu))
             if order.has_encryption:
@@ -435,12 +433,7 @@ class NodeNetwork:
         """Describe orphaned links, namespaces and connections."""
         if not self._is_complete:
             return ()
-        return describe_orphans(
-            self._overlays,
-            self._state.endpoints,
-            is_probing=bool(self._probes),
-            has_uplink=self._ingress is not None,
-        )
+        return describe_orphans(*self._find_orphans(), has_uplink=self._ingress is not None)
 
     @property
     def _is_complete(self) -> bool:
@@ -452,15 +445,13 @@ class NodeNetwork:
     def _apply_network(self, network: NetworkView, view: NodeView, mtu: int) -> None:
         self._settled.pop(network.id, None)
         overlay = self._ensure_overlay(network)
-        overlay.apply(
-            plan_overlay(network, view),
-            plan_tunnel(network, view, mtu),
-            strict=True,
-            ipv6=network.ipv6,
-        )
-        if network.id not in self._balancers:
-            self._balancers[network.id] = Balancer(overlay.name)
-        self._balancers[network.id].apply(network, view.own_index)
+        tunnel = plan_tunnel(network, view, mtu)
+        overlay.apply(plan_overlay(network, view), tunnel, strict=True, ipv6=network.ipv6)
+        for one in by_family(network):
+            family = "ip6" if ":" in one.gateway else "ip"
+            if (network.id, family) not in self._balancers:
+                self._balancers[network.id, family] = Balancer(overlay.name, family)
+            self._balancers[network.id, family].apply(one, view.own_index)
         self._settled[network.id] = network
 
     def _apply_ingress(self, ingress: IngressView, view: NodeView, mtu: int) -> None:
@@ -481,12 +472,8 @@ class NodeNetwork:
             self._ingress = Ingress(self._host, self._host_rules, overlay, ingress.network.id)
             self._ingress.ensure_uplink()
             self._ingress.verify()
-        overlay.apply(
-            plan_ingress(ingress, view),
-            plan_tunnel(ingress.network, view, mtu),
-            strict=False,
-            ipv6=ingress.network.ipv6,
-        )
+        tunnel = plan_tunnel(ingress.network, view, mtu)
+        overlay.apply(plan_ingress(ingress, view), tunnel, strict=False, ipv6=ingress.network.ipv6)
         self._ingress.apply(ingress, view, host_mode, self.guards)
 
     def _ensure_overlay(self, network: NetworkView) -> Overlay:
@@ -516,15 +503,19 @@ class NodeNetwork:
     def _remove_network(self, network_id: str) -> None:
         overlay = self._overlays.pop(network_id)
         self._settled.pop(network_id, None)
-        if (balancer := self._balancers.pop(network_id, None)) is not None:
-            balancer.close()
+        for key in self._balancers_of(network_id):
+            self._balancers.pop(key).close()
         overlay.remove()
+
+    def _balancers_of(self, network_id: str) -> dict[tuple[str, str], Balancer]:
+        return {key: one for key, one in self._balancers.items() if key[0] == network_id}
+
+    def _find_orphans(self) -> tuple[list[tuple[Overlay, str]], list[str]]:
+        return find_orphans(self._overlays, self._state.endpoints, is_probing=bool(self._probes))
 
     def _remove_orphans(self) -> None:
         """Remove orphaned links and namespaces, as after calls that the engine has lost."""
-        links, spaces = find_orphans(
-            self._overlays, self._state.endpoints, is_probing=bool(self._probes)
-        )
+        links, spaces = self._find_orphans()
         for overlay, name in links:
             log.info("removed an orphaned link", link=name, namespace=overlay.name)
             overlay.netlink.delete_link(name)
@@ -551,7 +542,7 @@ class NodeNetwork:
             ingress = None
         networks = tuple(n for n in view.networks if n.id not in unused)
         self._save(
-            view=msgspec.structs.replace(view, networks=networks, ingress=ingress),
+            view=replace(view, networks=networks, ingress=ingress),
             retained=tuple(i for i in self._state.retained if i in used),
         )
         self.reconcile()
@@ -598,11 +589,7 @@ class NodeNetwork:
         return found
 
     def _network(self, network_id: str) -> NetworkView:
-        view = self._state.view
-        candidates: list[NetworkView] = [*view.networks] if view else []
-        if view and view.ingress:
-            candidates.append(view.ingress.network)
-        for network in candidates:
+        for network in all_networks(self._state.view) if self._state.view else ():
             if network.id == network_id:
                 return network
         raise NotFound(f"network {network_id} is not on this node")
@@ -614,7 +601,7 @@ class NodeNetwork:
         return found
 
     def _save(self, **changes: Any) -> None:
-        state: StoredState = msgspec.structs.replace(self._state, **changes)
+        state: StoredState = replace(self._state, **changes)
         if state != self._state:
             stored_state.save(self._directory, state)
             self._state = state
@@ -629,17 +616,17 @@ def retain_used_networks(
     """
     present = {network.id for network in new.networks}
     kept = [
-        msgspec.structs.replace(network, services=(), tasks=())
+        replace(network, services=(), tasks=())
         for network in old.networks
         if network.id in used and network.id not in present
     ]
     retained = [network.id for network in kept]
     if new.ingress is None and old.ingress is not None and old.ingress.network.id in used:
-        network = msgspec.structs.replace(old.ingress.network, services=(), tasks=())
-        ingress = msgspec.structs.replace(old.ingress, network=network, ports=())
-        new = msgspec.structs.replace(new, ingress=ingress)
+        network = replace(old.ingress.network, services=(), tasks=())
+        ingress = replace(old.ingress, network=network, ports=())
+        new = replace(new, ingress=ingress)
         retained.append(network.id)
     if retained and not new.own_index:
-        new = msgspec.structs.replace(new, own_index=old.own_index, own_address=old.own_address)
+        new = replace(new, own_index=old.own_index, own_address=old.own_address)
     networks = sorted((*new.networks, *kept), key=lambda network: network.id)
-    return msgspec.structs.replace(new, networks=tuple(networks)), tuple(retained)
+    return replace(new, networks=tuple(networks)), tuple(retained)

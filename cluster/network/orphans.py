@@ -9,17 +9,19 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import closing
-from typing import Final
 
 from cluster.network import namespaces
 from cluster.network.conntrack import Conntrack
-from cluster.network.device_names import NAMESPACE_PREFIX, TUNNEL, namespace_name, router_link
+from cluster.network.device_names import (
+    NAMESPACE_PREFIX,
+    is_router_link,
+    namespace_name,
+    router_link,
+)
 from cluster.network.ingress import is_to_uplink
 from cluster.network.overlay import Overlay
 from cluster.network.probe import PROBE_NETWORKS
 from cluster.network.stored_state import EngineEndpoint
-
-ROUTER_LINK_PREFIX: Final = "v"
 
 
 def find_orphans(
@@ -33,9 +35,7 @@ def find_orphans(
         (overlay, name)
         for network_id, overlay in overlays.items()
         for name in overlay.netlink.links()
-        if name.startswith(ROUTER_LINK_PREFIX)
-        and name != TUNNEL
-        and name not in links_of[network_id]
+        if is_router_link(name) and name not in links_of[network_id]
     ]
     wanted = {namespace_name(network_id) for network_id in links_of}
     if is_probing:
@@ -44,14 +44,9 @@ def find_orphans(
 
 
 def describe_orphans(
-    overlays: Mapping[str, Overlay],
-    endpoints: Mapping[str, EngineEndpoint],
-    *,
-    is_probing: bool,
-    has_uplink: bool,
+    links: list[tuple[Overlay, str]], spaces: list[str], *, has_uplink: bool
 ) -> tuple[str, ...]:
-    """Describe each orphaned link and namespace, and connections to ports published before."""
-    links, spaces = find_orphans(overlays, endpoints, is_probing=is_probing)
+    """Describe what `find_orphans` has found, and connections to ports published before."""
     count = 0 if has_uplink else _uplink_connections()
     return (
         *(f"link {name} in {overlay.name}" for overlay, name in links),

@@ -119,34 +119,20 @@ def plan_overlay(network: NetworkView, view: NodeView) -> OverlayPlan:
 def plan_ingress(ingress: IngressView, view: NodeView) -> OverlayPlan:
     """Return the plan of the ingress network, with routes to other nodes and out of this one."""
     peers = {node.index for node in view.nodes if node.index != view.own_index}
-    plan: OverlayPlan = plan_overlay(ingress.network, view) | {
-        Address("lo", ingress.own_address),
-        Route("0.0.0.0/0", UPLINK_HOST_ADDRESS, UPLINK_INSIDE),
-        *(
-            _to_node(address, index)
-            for index, address in ingress.node_addresses.items()
-            if index in peers
-        ),
-        *(
-            Route("0.0.0.0/0", tunnel_address(index), TUNNEL, RETURN_TABLE_BASE + index)
-            for index in peers
-        ),
-        *(ReturnRule(index, RETURN_TABLE_BASE + index) for index in peers),
-    }
-    if (ipv6 := ingress.network.ipv6) is None:
-        return plan
-    more: set[Setting] = {
-        Address("lo", ipv6.address_of(ingress.own_address)),
-        Route("::/0", device="lo"),  # `port_relay` has the addresses of its clients
-        *(
-            _to_node(ipv6.address_of(address), index)
-            for index, address in ingress.node_addresses.items()
-            if index in peers
-        ),
-        *(Route("::/0", tunnel_address6(i), TUNNEL, RETURN_TABLE_BASE + i) for i in peers),
-        *(ReturnRule(index, RETURN_TABLE_BASE + index, is_ipv6=True) for index in peers),
-    }
-    return plan | more
+    others = [(address, i) for i, address in ingress.node_addresses.items() if i in peers]
+    tables = {index: RETURN_TABLE_BASE + index for index in peers}
+    plan = {*plan_overlay(ingress.network, view), Address("lo", ingress.own_address)}
+    plan.add(Route("0.0.0.0/0", UPLINK_HOST_ADDRESS, UPLINK_INSIDE))
+    plan.update(_to_node(address, index) for address, index in others)
+    plan.update(Route("0.0.0.0/0", tunnel_address(i), TUNNEL, tables[i]) for i in peers)
+    plan.update(ReturnRule(index, tables[index]) for index in peers)
+    if (ipv6 := ingress.network.ipv6) is not None:
+        plan.add(Address("lo", ipv6.address_of(ingress.own_address)))
+        plan.add(Route("::/0", device="lo"))  # `port_relay` has the addresses of its clients
+        plan.update(_to_node(ipv6.address_of(address), index) for address, index in others)
+        plan.update(Route("::/0", tunnel_address6(i), TUNNEL, tables[i]) for i in peers)
+        plan.update(ReturnRule(index, tables[index], is_ipv6=True) for index in peers)
+    return OverlayPlan(plan)
 
 
 def tunnel_ends(own_index: int, peers: Mapping[int, str]) -> OverlayPlan:

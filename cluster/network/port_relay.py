@@ -23,6 +23,8 @@ from collections.abc import Coroutine, Iterator, Mapping
 from concurrent.futures import Future
 from typing import Any, Final, NamedTuple
 
+import msgspec
+
 from cluster.log import log
 from cluster.network import namespaces
 from cluster.network.device_names import UPLINK_INSIDE_ADDRESS
@@ -111,7 +113,7 @@ class PortRelay:
             try:
                 stack.enter_context(namespaces.inside(namespace))
                 # Else a busy port soon has all source ports waiting for their reuse.
-                namespaces.write_own_sysctls({("net", "ipv4", "tcp_tw_reuse"): 1})
+                namespaces.write_sysctls("", {("net", "ipv4", "tcp_tw_reuse"): 1})
             except OSError as error:
                 self._loop.close()
                 entered.set_exception(error)
@@ -310,7 +312,7 @@ class PortRelay:
             if is_reserved(inner.fileno()):
                 raise OSError("no descriptor is left")
             inner.connect(place)
-        flow = self._flows[key] = _Flow(key, inner, task)
+        flow = self._flows[key] = _Flow(key, inner, task, [] if task else None)
         self._loop.add_reader(inner, self._from_task, flow)
         return flow
 
@@ -362,17 +364,14 @@ class PortRelay:
         flow.inner.close()
 
 
-class _Flow:
+class _Flow(msgspec.Struct, eq=False):
     """The datagrams of one client to one address and port of the host."""
 
-    def __init__(
-        self, key: tuple[socket.socket, Address, bytes], inner: socket.socket, task: str
-    ) -> None:
-        self.key = key
-        self.inner = inner
-        self.task = task
-        self.used_at = time.monotonic()
-        self.unanswered: list[bytes] | None = [] if task else None  # the first ones, over IPv6
+    key: tuple[socket.socket, Address, bytes]
+    inner: socket.socket
+    task: str
+    unanswered: list[bytes] | None  # the first ones, over IPv6
+    used_at: float = msgspec.field(default_factory=time.monotonic)
 
 
 @contextlib.contextmanager

@@ -9,6 +9,7 @@ from __future__ import annotations
 from contextlib import closing
 from typing import Final
 
+from cluster.network.balancer_rules import new_table
 from cluster.network.device_names import TABLE, TUNNEL, UPLINK_INSIDE
 from cluster.network.nftables import Nftables
 
@@ -19,10 +20,8 @@ _FORGED: Final = "forged"
 def load(namespace: str, *, strict: bool) -> None:
     """Replace the table; without `strict`, other nodes and the host may send from any address."""
     trusted = '"lo"' if strict else f'"lo", "{TUNNEL}", "{UPLINK_INSIDE}"'
-    lines = (
-        f"add table ip6 {_TABLE}",
-        f"delete table ip6 {_TABLE}",
-        f"table ip6 {_TABLE} {{",
+    table = new_table(
+        "ip6",
         f"  counter {_FORGED} {{ }}",
         "  chain prerouting {",
         "    type filter hook prerouting priority raw - 1;",
@@ -33,10 +32,10 @@ def load(namespace: str, *, strict: bool) -> None:
         "    ip6 daddr ff00::/8 drop",  # what every interface sends when it comes up
         f'    counter name "{_FORGED}" drop',
         "  }",
-        "}",
+        name=_TABLE,
     )
     with closing(Nftables(namespace)) as rules:
-        rules.run("".join(f"{line}\n" for line in lines))
+        rules.run(table)
 
 
 def exists(namespace: str) -> bool:

@@ -95,16 +95,15 @@ def address_response(query: Query, addresses: Sequence[bytes], limit: int) -> by
     """Return a response with the addresses in this order, truncated (TC) if they do not all fit."""
     room = limit - HEADER_BYTES - len(query.question) - (11 if query.has_edns else 0)
     fitting = addresses[: room // (12 + max(map(len, addresses), default=0))]
-    records = b"".join(_RECORD_STARTS[len(address)] + address for address in fitting)
-    flags = TRUNCATED if len(fitting) < len(addresses) else 0
-    return _message(query, NOERROR, len(fitting), records, 0, b"", flags)
+    records = [_RECORD_STARTS[len(address)] + address for address in fitting]
+    return _message(query, TRUNCATED if len(fitting) < len(addresses) else NOERROR, records)
 
 
 def pointer_response(query: Query, name: bytes) -> bytes:
     """Return a response with the name of an address."""
     target = encode_name(name)
     record = POINTER_TO_QUESTION + struct.pack("!HHIH", PTR, IN, TTL_S, len(target)) + target
-    return _message(query, NOERROR, 1, record, 0, b"", 0)
+    return _message(query, NOERROR, [record])
 
 
 def negative_response(query: Query, code: int, serial: int) -> bytes:
@@ -112,12 +111,12 @@ def negative_response(query: Query, code: int, serial: int) -> bytes:
     values = struct.pack("!5I", serial & 0xFFFFFFFF, 60, 60, 3600, TTL_S)
     data = OWNER + OWNER + values
     record = b"\x00" + struct.pack("!HHIH", SOA, IN, TTL_S, len(data)) + data
-    return _message(query, code, 0, b"", 1, record, 0)
+    return _message(query, code, (), record)
 
 
 def error_response(query: Query, code: int) -> bytes:
     """Return a response with an error code."""
-    return _message(query, code, 0, b"", 0, b"", 0)
+    return _message(query, code, ())
 
 
 def can_be_encoded(name: bytes) -> bool:
@@ -130,18 +129,11 @@ def encode_name(name: bytes) -> bytes:
     return b"".join(bytes([len(part)]) + part for part in name.split(b".")) + b"\x00"
 
 
-def _message(
-    query: Query,
-    code: int,
-    answers: int,
-    records: bytes,
-    authorities: int,
-    authority: bytes,
-    more_flags: int,
-) -> bytes:
+def _message(query: Query, result: int, answers: Sequence[bytes], authority: bytes = b"") -> bytes:
+    """Return a response; `result` is its code, or `TRUNCATED`."""
     kept = query.flags & (OPCODE_MASK | RECURSION_DESIRED | CHECKING_DISABLED)
-    flags = RESPONSE | RECURSION_AVAILABLE | kept | more_flags | code
-    counts = (1, answers, authorities, int(query.has_edns))
+    flags = RESPONSE | RECURSION_AVAILABLE | kept | result
+    counts = (1, len(answers), bool(authority), query.has_edns)
     header = struct.pack("!6H", query.identifier, flags, *counts)
     options = b"\x00" + struct.pack("!HHIH", OPT, EDNS_LIMIT_BYTES, 0, 0) if query.has_edns else b""
-    return header + query.question + records + authority + options
+    return header + query.question + b"".join(answers) + authority + options
