@@ -118,7 +118,7 @@ class ContainerController:
 
         With `has_login` the login of the service is for the registry of the image.
         """
-        self._task = task
+        self.task = task
         self._node = node
         self._engine = node.engine
         self._monitor = node.monitor
@@ -131,14 +131,9 @@ class ContainerController:
         self._monitor.listen(task.id, self._on_container_change)
 
     @property
-    def task(self) -> Task:
-        """The task as assigned."""
-        return self._task
-
-    @property
     def container(self) -> ObservedContainer | None:
-        found = self._monitor.container(self._task.id)
-        if found and found.exit_code and (cause := self._node.hooks.why_ended(self._task)):
+        found = self._monitor.container(self.task.id)
+        if found and found.exit_code and (cause := self._node.hooks.why_ended(self.task)):
             return msgspec.structs.replace(found, cause=cause)
         return found
 
@@ -150,39 +145,39 @@ class ContainerController:
 
     async def examine(self) -> None:
         await self._monitor.wait_synced()
-        self._node.hooks.follow(self._task, self.container)
+        self._node.hooks.follow(self.task, self.container)
         if self.container is None or self.container.phase in _WITHOUT_FILES:
             self._discard_files()
         elif self._runs():
-            self._node.fills.follow(self._task, self._node.source)
+            self._node.fills.follow(self.task, self._node.source)
 
     async def prepare(self) -> None:
         if not self._exists():
-            await self._node.hooks.prepare(self._task)
+            await self._node.hooks.prepare(self.task)
         await self._make()
         # last, so that the image is there when the wait ends
-        await check_former_writers(self._engine, self._task, self._id())
+        await check_former_writers(self._engine, self.task, self._id())
 
     async def _make(self) -> None:
         joined = await self._joined_networks()
-        endpoints = further_endpoints(self._task, joined)
+        endpoints = further_endpoints(self.task, joined)
         if self._exists():
             await self._node.engine_networks.join(self._id(), endpoints)
             return
         node = await self._node.describe()
         api_version = (await self._engine.running()).newest
-        payload = create_payload(self._task, node, self._node.cluster_id, api_version)
+        payload = create_payload(self.task, node, self._node.cluster_id, api_version)
         if joined:
             join_first(payload, joined, read_engine_resolver())
         names = [network.engine_name for network in joined]
         check_policy(payload, self._node.forbidden, networks=names, further=endpoints)
-        check_hooks(self._task, self._node.forbidden)
-        stack = stack_of(self._task.service_labels)
+        check_hooks(self.task, self._node.forbidden)
+        stack = stack_of(self.task.service_labels)
         await check_volumes(self._engine, payload, self._node.compared_since_s, stack)
         try:
-            host, templates = payload["HostConfig"], TemplateContext(self._task, node)
+            host, templates = payload["HostConfig"], TemplateContext(self.task, node)
             has_subpaths = api_version >= HAS_SUBPATHS
-            self._node.fills.mount_parts(self._task, templates, host, has_subpaths=has_subpaths)
+            self._node.fills.mount_parts(self.task, templates, host, has_subpaths=has_subpaths)
             host.setdefault("Mounts", []).extend(self._write_files(node))
             await self._create_with_image(payload, api_version)
             await self._node.engine_networks.join(self._id(), endpoints)
@@ -198,37 +193,37 @@ class ContainerController:
         Raises:
             FailedPrecondition: ``stack-netd`` does not run on this node.
         """
-        if not self._task.networks:
+        if not self.task.networks:
             return []
         if not self._node.networks.is_available():
             raise FailedPrecondition(
                 "this node cannot join the task to its networks: stack-netd does not run here; "
                 "start it, then the Docker Engine, then stackd"
             )
-        await self._node.networks.wait_task_networks(self._task)
+        await self._node.networks.wait_task_networks(self.task)
         joined = []
-        for attachment in self._task.networks:
+        for attachment in self.task.networks:
             network = self._node.networks.network(attachment.network_id)
             if network is None:
                 raise Unavailable(f"network {attachment.network_id} has just been removed")
             engine_name = await self._node.engine_networks.ensure(network)
             is_ingress = self._node.networks.is_ingress(network.id)
-            options = driver_options(self._task, network.id)
+            options = driver_options(self.task, network.id)
             one = JoinedNetwork(attachment, network, is_ingress, engine_name, options)
             if network.ipv6 is not None:
                 version = (await self._engine.running()).newest
-                named = named_by(self._task.spec, network.name)
+                named = named_by(self.task.spec, network.name)
                 one = one._replace(address6=named, api_version=version)
             joined.append(one)
         return joined
 
     async def _create_with_image(self, payload: dict[str, Any], api_version: ApiVersion) -> None:
         image = str(payload["Image"])
-        pull_policy = extensions_of(self._task.spec).pull_policy
+        pull_policy = extensions_of(self.task.spec).pull_policy
         if pull_policy == "always":
-            payload["Image"] = await self._pull(image)
+            payload["Image"] = await self._node.images.pull(image, self._login())
         elif not pull_policy:
-            user, version = image_user(self._task), self._task.spec_version
+            user, version = image_user(self.task), self.task.spec_version
             await self._node.images.refresh(image, self._login(), user, version)
         try:
             container_id = await self._create(payload, api_version)
@@ -243,17 +238,14 @@ class ContainerController:
                     f"No such image: {image} (its pull_policy is never: load it on this node, or "
                     "allow pulling)"
                 ) from error
-            payload["Image"] = await self._pull(image)
+            payload["Image"] = await self._node.images.pull(image, self._login())
             container_id = await self._create(payload, api_version)
-        self._monitor.record_created(self._task.id, container_id)
-
-    async def _pull(self, image: str) -> str:
-        return await self._node.images.pull(image, self._login())
+        self._monitor.record_created(self.task.id, container_id)
 
     def _login(self) -> RegistryAuth | None:
         if not self._has_login:
             return None
-        return self._node.source.registry_auth(self._task.service_id)
+        return self._node.source.registry_auth(self.task.service_id)
 
     async def run_step(self, number: int) -> HookResult:
         step = self._step(number)
@@ -270,7 +262,7 @@ class ContainerController:
         return ended.exit_code, await last_lines(self._engine, step.task)
 
     async def stop_steps(self) -> None:
-        for number in self._task.steps:
+        for number in self.task.steps:
             step = self._step(number)
             if step.container is not None and step.container.phase == "created":
                 # a cancelled `run_step` may just have started it
@@ -282,22 +274,22 @@ class ContainerController:
         try:
             code, output = await self._engine.execute(container_id, exec_payload(hook))
         except ClusterError:
-            await self._monitor.refresh(self._task.id, container_id)
+            await self._monitor.refresh(self.task.id, container_id)
             raise
-        await self._monitor.refresh(self._task.id, container_id)
+        await self._monitor.refresh(self.task.id, container_id)
         return code, shown_lines(output) if code else ""
 
     async def restore(self, on_begin: Callable[[], None]) -> HookResult:
-        if not await self._node.hooks.has_dump(self._task):
+        if not await self._node.hooks.has_dump(self.task):
             return 0, ""
         on_begin()
         while self._runs() and self.container is not None and self.container.health == "starting":
             self._changed.clear()
             await self._changed.wait()
-        return await self._node.hooks.restore(self._task, self._id())
+        return await self._node.hooks.restore(self.task, self._id())
 
     async def check_output(self) -> str:
-        spec = self._task.spec.container_spec
+        spec = self.task.spec.container_spec
         try:
             inspected = await self._engine.inspect(self._id())
             secrets = [
@@ -318,38 +310,38 @@ class ContainerController:
     async def start(self) -> None:
         container_id = self._id()
         node = await self._node.describe()
-        if not self._files.has(self._task.id):  # the machine has been restarted since `prepare`
+        if not self._files.has(self.task.id):  # the machine has been restarted since `prepare`
             self._write_files(node)
-        if self._files.rules.has_labels and self._files.has(self._task.id):
+        if self._files.rules.has_labels and self._files.has(self.task.id):
             label = (await self._engine.inspect(container_id)).get("MountLabel")
             if label:
-                self._files.label(self._task.id, label)
-        if guards := port_guards(self._task):
-            await self._node.networks.wait_task_networks(self._task)  # and for the list of nodes
+                self._files.label(self.task.id, label)
+        if guards := port_guards(self.task):
+            await self._node.networks.wait_task_networks(self.task)  # and for the list of nodes
             order = ContainerGuards(container_id=container_id, guards=guards)
             await self._node.networks.guard_ports(order)
         self.unapplied = await self._node.fills.make_ready(
-            self._task, TemplateContext(self._task, node), container_id, self._node.source
+            self.task, TemplateContext(self.task, node), container_id, self._node.source
         )
-        await self._node.hooks.arm(self._task, container_id)
+        await self._node.hooks.arm(self.task, container_id)
         try:
             await self._engine.start(container_id)
         except ClusterError as error:
             if not isinstance(error, Unavailable):  # then it may start yet
                 await self._drop_guards(container_id)
-                self._node.hooks.end(self._task.id)
+                self._node.hooks.end(self.task.id)
             with contextlib.suppress(ClusterError):  # the engine may have set an exit code
-                await self._monitor.refresh(self._task.id, container_id)
+                await self._monitor.refresh(self.task.id, container_id)
             raise
-        await self._monitor.refresh(self._task.id, container_id)
+        await self._monitor.refresh(self.task.id, container_id)
 
     async def take_back(self) -> None:
         try:
-            for task in (self._task, *(step.task for step in self._steps.values())):
+            for task in (self.task, *(step.task for step in self._steps.values())):
                 await self._node.fills.take_back(task)
         except ClusterError as error:
-            log.warning("cannot take files back", task=self._task.id, error=str(error))
-        self._node.fills.discard(self._task)
+            log.warning("cannot take files back", task=self.task.id, error=str(error))
+        self._node.fills.discard(self.task)
 
     async def shutdown(self) -> None:
         # The engine's own stop call would hold a thread of the docker SDK for the whole grace
@@ -358,36 +350,35 @@ class ContainerController:
         if container is None or container.phase != "running":
             return
         await self._signal(container.stop_signal or DEFAULT_STOP_SIGNAL)
-        if not await self._ends_within(stop_grace_s(self._task)):
+        if not await self._ends_within(stop_grace_s(self.task)):
             await self._signal("SIGKILL")
             if not await self._ends_within(KILL_GRACE_S):
-                await self._monitor.refresh(self._task.id, container.container_id)
+                await self._monitor.refresh(self.task.id, container.container_id)
         if self._runs():
             raise Unavailable(f"container {container.container_id[:12]} does not stop")
         await self._drop_guards(container.container_id)
 
     async def _drop_guards(self, container_id: str) -> None:
         """Free the ports for the next task at once; ``stack-netd`` would notice it later."""
-        if port_guards(self._task):
+        if port_guards(self.task):
             with contextlib.suppress(ClusterError):
                 await self._node.networks.guard_ports(ContainerGuards(container_id=container_id))
 
     async def remove(self) -> None:
         await self.stop_steps()
-        for number in self._task.steps:
+        for number in self.task.steps:
             await self._step(number).remove()
-        container = self.container
-        if container is not None and container.phase != "removed":
-            await remove_container(self._engine, container.container_id)
-        self._monitor.record_removed(self._task.id)
+        if self._exists():
+            await remove_container(self._engine, self._id())
+        self._monitor.record_removed(self.task.id)
         self._discard_files()
 
     def close(self) -> None:
         for step in self._steps.values():
             step.close()
         self._discard_files()
-        self._node.hooks.forget(lambda one: one == self._task.id)
-        self._monitor.forget(self._task.id, self._on_container_change)
+        self._node.hooks.forget(lambda one: one == self.task.id)
+        self._monitor.forget(self.task.id, self._on_container_change)
 
     def _step(self, number: int) -> ContainerController:
         """Return the controller of a step's container.
@@ -396,34 +387,31 @@ class ContainerController:
             InvalidArgument: the step's settings are invalid.
         """
         if number not in self._steps:
-            task = step_task(self._task, number)
-            self._steps[number] = ContainerController(
-                task,
-                self._node,
-                lambda: None,
-                has_login=has_same_registry(self._task, task),
-            )
+            task = step_task(self.task, number)
+            has_login = has_same_registry(self.task, task)
+            step = ContainerController(task, self._node, lambda: None, has_login=has_login)
+            self._steps[number] = step
         return self._steps[number]
 
     def _on_container_change(self) -> None:
         self._changed.set()
-        self._node.hooks.follow(self._task, self.container)
+        self._node.hooks.follow(self.task, self.container)
         if self.container is not None and self.container.phase in _WITHOUT_FILES:
             self._discard_files()
         self._on_change()
 
     def _write_files(self, node: NodeDescription) -> list[dict[str, Any]]:
         """Write the task's secrets, configs and project files to memory; return their mounts."""
-        plain = mounted_files(self._task, node, self._node.source)
-        files: list[Mounted] = [*plain, *mounted_trees(self._task, self._node.source, plain)]
+        plain = mounted_files(self.task, node, self._node.source)
+        files: list[Mounted] = [*plain, *mounted_trees(self.task, self._node.source, plain)]
         if files:
-            is_mapped = extensions_of(self._task.spec).container.userns_mode != "host"
-            self._files.write(self._task.id, files, is_mapped=is_mapped)
-        return self._files.mounts(self._task.id, files)
+            is_mapped = extensions_of(self.task.spec).container.userns_mode != "host"
+            self._files.write(self.task.id, files, is_mapped=is_mapped)
+        return self._files.mounts(self.task.id, files)
 
     def _discard_files(self) -> None:
-        self._files.discard(self._task.id)
-        self._node.fills.discard(self._task)
+        self._files.discard(self.task.id)
+        self._node.fills.discard(self.task)
 
     def _exists(self) -> bool:
         return self.container is not None and self.container.phase != "removed"
@@ -438,11 +426,11 @@ class ContainerController:
         return container.container_id
 
     async def _create(self, payload: dict[str, Any], api_version: ApiVersion) -> str:
-        name = self._task.container_name
+        name = self.task.container_name
         try:
             return await self._engine.create(name, payload, api_version)
         except FailedPrecondition as error:
-            log.info("container name is taken", task=self._task.id, error=str(error))
+            log.info("container name is taken", task=self.task.id, error=str(error))
         except InvalidArgument as error:
             if "bind source path does not exist" not in str(error):
                 raise
@@ -466,7 +454,7 @@ class ContainerController:
         except NotFound:
             return None
         labels = found["Config"].get("Labels") or {}
-        if labels.get(TASK_ID_LABEL) != self._task.id or CLUSTER_LABEL not in labels:
+        if labels.get(TASK_ID_LABEL) != self.task.id or CLUSTER_LABEL not in labels:
             raise FailedPrecondition(
                 f"container name {name} is in use by another container "
                 f"({found['Id'][:12]}): remove or rename that one"
@@ -474,7 +462,7 @@ class ContainerController:
         if found["State"]["Status"] in {"dead", "removing"}:
             await remove_container(self._engine, found["Id"])
             return None
-        await self._monitor.refresh(self._task.id, found["Id"])
+        await self._monitor.refresh(self.task.id, found["Id"])
         return str(found["Id"])
 
     async def _signal(self, signal: str) -> None:
@@ -482,7 +470,7 @@ class ContainerController:
             await self._engine.kill(self._id(), signal)
         except (NotFound, FailedPrecondition, InvalidArgument):
             # it has ended meanwhile, or is paused, which SIGKILL ends
-            await self._monitor.refresh(self._task.id, self._task.container_name)
+            await self._monitor.refresh(self.task.id, self.task.container_name)
 
     async def _ends_within(self, limit_s: float) -> bool:
         await wait_at_most(limit_s, self.wait_end())

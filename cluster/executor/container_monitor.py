@@ -15,7 +15,7 @@ import itertools
 from collections.abc import Callable, Mapping
 from typing import Any
 
-import msgspec
+from msgspec.structs import replace
 
 from cluster.engine.engine import Engine
 from cluster.errors import ClusterError, NotFound
@@ -203,7 +203,7 @@ class ContainerMonitor:
         if await self._inspect(task_id, entry["Id"]):
             found = self._containers.get(task_id)
             if found is not None and found.exit_code == _FOUND_DEAD and not found.cause:
-                self._put(task_id, msgspec.structs.replace(found, cause=_RESTARTED))
+                self._put(task_id, replace(found, cause=_RESTARTED))
             return
         if task_id not in self._containers:  # or its task would count the container as removed
             self._put(task_id, listed_container(entry))
@@ -266,24 +266,22 @@ class ContainerMonitor:
 
     def _end(self, task_id: TaskId, container: ObservedContainer, exit_code: int) -> None:
         cause = OUT_OF_MEMORY if exit_code and task_id in self._out_of_memory else ""
-        ended = msgspec.structs.replace(
-            container, phase="ended", pid=0, exit_code=exit_code, cause=cause, ports=()
-        )
+        ended = replace(container, phase="ended", pid=0, exit_code=exit_code, cause=cause, ports=())
         self._put(task_id, ended)
 
     def _set_health(self, task_id: TaskId, container: ObservedContainer, health: str) -> None:
         if container.phase != "ended" and health in {"healthy", "unhealthy", "starting"}:
-            self._put(task_id, msgspec.structs.replace(container, health=health))
+            self._put(task_id, replace(container, health=health))
 
     def _mark_removed(self, task_id: TaskId) -> None:
         container = self._containers.get(task_id)
         if container is not None:
-            self._put(task_id, msgspec.structs.replace(container, phase="removed", pid=0, ports=()))
+            self._put(task_id, replace(container, phase="removed", pid=0, ports=()))
 
     def _put(self, task_id: TaskId, container: ObservedContainer) -> None:
         self._count_change(task_id)
         if container.phase == "ended" and task_id in self._stopped:
-            container = msgspec.structs.replace(container, is_stopped=True)
+            container = replace(container, is_stopped=True)
         if self._containers.get(task_id) != container:
             self._containers[task_id] = container
             self._notify(task_id)
@@ -302,5 +300,5 @@ def _merged(inspected: ObservedContainer, known: ObservedContainer) -> ObservedC
     if inspected.container_id != known.container_id or known.phase in {"ended", "removed"}:
         return known
     if known.health in {"healthy", "unhealthy"}:
-        return msgspec.structs.replace(inspected, health=known.health)
+        return replace(inspected, health=known.health)
     return inspected

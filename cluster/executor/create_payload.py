@@ -23,7 +23,7 @@ from cluster.executor.extension_payload import (
     security_options,
 )
 from cluster.executor.template_context import TemplateContext
-from cluster.model.container import ContainerSpec, HealthCheck, Mount, Privileges
+from cluster.model.container import ContainerSpec, Driver, HealthCheck, Mount, Privileges
 from cluster.model.hooks import extensions_of
 from cluster.model.ids import ClusterId
 from cluster.model.network_view import OWN_OPTIONS
@@ -130,11 +130,7 @@ def _needs_newer_api(spec: ContainerSpec, filled: set[str]) -> Iterable[tuple[st
             yield "BindOptions.CreateMountpoint", ApiVersion(1, 42)
         if bind is not None and (bind.read_only_non_recursive or bind.read_only_force_recursive):
             yield "BindOptions.ReadOnlyNonRecursive and ReadOnlyForceRecursive", ApiVersion(1, 44)
-        if (
-            volume is not None
-            and volume.subpath
-            and not (volume.no_copy and mount.source in filled)
-        ):
+        if volume and volume.subpath and not (volume.no_copy and mount.source in filled):
             yield "VolumeOptions.Subpath", HAS_SUBPATHS
 
 
@@ -153,7 +149,7 @@ def _labels(task: Task, spec: ContainerSpec, cluster_id: ClusterId) -> Mapping[s
 
 def _host_config(task: Task, spec: ContainerSpec, templates: TemplateContext) -> Json:
     dns = spec.dns_config
-    log_driver = task.spec.log_driver or task.default_log_driver
+    log = task.spec.log_driver or task.default_log_driver
     extensions = extensions_of(task.spec).container
     as_tmpfs = [mount for mount in spec.mounts if _is_tmpfs_with_options(mount)]
     return {
@@ -181,9 +177,7 @@ def _host_config(task: Task, spec: ContainerSpec, templates: TemplateContext) ->
             GroupAdd=list(spec.groups),
             SecurityOpt=[*_security_options(spec.privileges), *security_options(extensions)],
             OomScoreAdj=spec.oom_score_adj,
-            LogConfig={"Type": log_driver.name, "Config": dict(log_driver.options or {})}
-            if log_driver is not None
-            else None,
+            LogConfig=log and {"Type": log.name, "Config": dict(log.options or {})},
         ),
     }
 
@@ -286,18 +280,13 @@ def _mount(mount: Mount, templates: TemplateContext) -> Json:
             ReadOnlyForceRecursive=bind.read_only_force_recursive,
         )
     if mount.type == "volume" and volume is not None:
-        driver = volume.driver_config
+        driver, place = volume.driver_config or Driver(), f"ContainerSpec.Mounts {target}"
         options["VolumeOptions"] = kept(
             NoCopy=volume.no_copy,
-            Labels=_filled(
-                without_policy(volume.labels), templates, f"ContainerSpec.Mounts {target} label"
-            ),
+            Labels=_filled(without_policy(volume.labels), templates, f"{place} label"),
             DriverConfig=kept(
-                Name=driver.name,
-                Options=_filled(driver.options, templates, f"ContainerSpec.Mounts {target} option"),
-            )
-            if driver is not None
-            else None,
+                Name=driver.name, Options=_filled(driver.options, templates, f"{place} option")
+            ),
             Subpath=volume.subpath,
         )
     if mount.type == "tmpfs" and tmpfs is not None:
@@ -366,20 +355,14 @@ def _security_options(privileges: Privileges | None) -> list[str]:
 
 
 def _seccomp(mode: str, profile: str) -> list[str]:
-    match mode:
-        case "" | "default":
-            return []
-        case "unconfined":
-            return ["seccomp=unconfined"]
-        case "custom":
-            try:
-                return [f"seccomp={base64.b64decode(profile, validate=True).decode()}"]
-            except ValueError as error:
-                raise InvalidArgument(
-                    "ContainerSpec.Privileges.Seccomp.Profile: is not base64 of a JSON text"
-                ) from error
-        case _:
-            raise InvalidArgument(
-                f"ContainerSpec.Privileges.Seccomp.Mode: {mode!r} is none of default, "
-                "unconfined, custom"
-            )
+    place = "ContainerSpec.Privileges.Seccomp"
+    if mode in {"", "default"}:
+        return []
+    if mode == "unconfined":
+        return ["seccomp=unconfined"]
+    if mode != "custom":
+        raise InvalidArgument(f"{place}.Mode: {mode!r} is none of default, unconfined, custom")
+    try:
+        return [f"seccomp={base64.b64decode(profile, validate=True).decode()}"]
+    except ValueError as error:
+        raise InvalidArgument(f"{place}.Profile: is not base64 of a JSON text") from error

@@ -176,9 +176,8 @@ class EngineNetworks:
         failure: ClusterError | None = None
         async with self._lock:
             for found in await self._engine.list_networks({"label": [CLUSTER_LABEL]}):
-                if not _is_ours(found):
-                    continue
-                if is_wanted((found.get("Options") or {}).get(NETWORK_OPTION, "")):
+                network_id = (found.get("Options") or {}).get(NETWORK_OPTION, "")
+                if not _is_ours(found) or is_wanted(network_id):
                     continue
                 try:
                     await self._remove(found["Id"])

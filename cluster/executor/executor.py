@@ -98,8 +98,7 @@ class DockerExecutor:
         self.spared: Container[TaskId] = ()  # containers of features, which are no leftovers
         self.engine_directory = ""  # the engine's own directory, once it was described
         self.directories: tuple[str, ...] = ()  # that one, and others with its data
-        self._description: NodeDescription | None = None
-        self._described: RunningEngine | None = None  # the engine that was described
+        self._described: tuple[RunningEngine, NodeDescription] | None = None
         self._describing = asyncio.Lock()
 
     async def run(self) -> None:
@@ -113,14 +112,14 @@ class DockerExecutor:
         running = await self._engine.running()
         info = await self._engine.info()
         self._files.rules = file_rules(info)
-        self._description = replace(
+        description = replace(
             node_description(info),
             features=(HOOKS, PORTS, CONTAINERS, IPV6, ENCRYPTION, ANNOUNCES_RESTART, FILES),
         )
         self.engine_directory = str(info.get("DockerRootDir") or "")
         self.directories = engine_directories(info)
-        self._described = running
-        return self._description
+        self._described = running, description
+        return description
 
     def running(self, tasks: Iterable[TaskId]) -> Iterator[RunningContainer]:
         """Iterate over those containers of tasks that run."""
@@ -222,10 +221,9 @@ class DockerExecutor:
     async def _known_description(self) -> NodeDescription:
         """Return the description of the engine that runs now; it is requested once per start."""
         async with self._describing:
-            is_known = self._described is not None and not self._described.has_ended()
-            if self._description is None or not is_known:
+            if self._described is None or self._described[0].has_ended():
                 return await self.describe()
-            return self._description
+            return self._described[1]
 
 
 async def remove_cluster(

@@ -28,6 +28,7 @@ from cluster.errors import ClusterError, NotFound, Unavailable
 from cluster.executor.image_pulls import ImagePulls, NoRoom
 from cluster.executor.shared_calls import SharedCalls
 from cluster.log import log
+from cluster.model.container import ContainerSpec
 from cluster.model.hooks import is_step
 from cluster.model.ids import ServiceId
 from cluster.model.image_origin import ImageOrigin, registry_host, repository, tagged_name
@@ -247,7 +248,8 @@ def has_same_registry(task: Task, step: Task) -> bool:
 
     The login of the service is for that registry, and no other one gets it.
     """
-    return _registry(task) == _registry(step)
+    own, other = (one.spec.container_spec or ContainerSpec() for one in (task, step))
+    return registry_host(own.image) == registry_host(other.image)
 
 
 def image_user(task: Task) -> ServiceId:
@@ -255,8 +257,3 @@ def image_user(task: Task) -> ServiceId:
     if not is_step(task.id):
         return task.service_id
     return ServiceId(f"{task.service_id}.{task.id.rpartition('.')[2]}")
-
-
-def _registry(task: Task) -> str:
-    spec = task.spec.container_spec
-    return registry_host(spec.image) if spec is not None else ""

@@ -36,11 +36,9 @@ class TaskSource(Protocol):
             Unavailable: it has not arrived yet; retry.
             NotFound: it does not exist.
         """
-        ...
 
     def config(self, config_id: ConfigId, name: str) -> ConfigSpec:
         """Return a config, as `secret` does."""
-        ...
 
     def registry_auth(self, service_id: ServiceId) -> RegistryAuth | None:
         """Return the credentials for a service's image, None for none.
@@ -48,7 +46,6 @@ class TaskSource(Protocol):
         Raises:
             Unavailable: they have not arrived yet; retry.
         """
-        ...
 
 
 class MountedFile(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -103,20 +100,13 @@ def _file(target: FileTarget | None, name: str, directory: str, content: bytes) 
     if target is None:
         raise InvalidArgument(f"the reference to {name} has no File")
     path = target.name if target.name.startswith("/") else f"{directory}{target.name}"
-    return MountedFile(
-        target=path,
-        content=content,
-        uid=_number(target.uid, f"File.UID of {name}"),
-        gid=_number(target.gid, f"File.GID of {name}"),
-        mode=target.mode & _PERMISSIONS,
-    )
-
-
-def _number(text: str, place: str) -> int:
-    number = owner_number(text)
-    if number is None:
+    uid, gid = owner_number(target.uid), owner_number(target.gid)
+    if uid is None or gid is None:
+        member, text = ("UID", target.uid) if uid is None else ("GID", target.gid)
+        place = f"File.{member} of {name}"
         raise InvalidArgument(f"{place}: {text!r} is not a number of a user or group")
-    return number
+    mode = target.mode & _PERMISSIONS
+    return MountedFile(target=path, content=content, uid=uid, gid=gid, mode=mode)
 
 
 def _functions(spec: ContainerSpec, source: TaskSource) -> dict[str, Function]:
@@ -141,10 +131,7 @@ def _functions(spec: ContainerSpec, source: TaskSource) -> dict[str, Function]:
         raise NotFound(f"config target {target} not found: the service has no such file")
 
     def env(name: str) -> str:
-        for entry in spec.env:
-            key, _, value = entry.partition("=")
-            if key == name:
-                return value
-        return ""
+        entries = (entry.partition("=") for entry in spec.env)
+        return next((value for key, _, value in entries if key == name), "")
 
     return {"secret": secret, "config": config, "env": env}

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
+import msgspec
+
 from cluster.errors import InvalidArgument
 from cluster.model.node import EngineDescription, EnginePlugin, NodeDescription
 from cluster.model.placement import Platform
@@ -15,17 +17,19 @@ NANOS_PER_CPU = 1_000_000_000
 
 def node_description(info: dict[str, Any]) -> NodeDescription:
     """Describe the node; the order of the engine's lists makes no difference."""
+    generic = info.get("GenericResources") or ()
+    labels = (entry.partition("=") for entry in sorted(info.get("Labels") or ()))
     return NodeDescription(
         hostname=info.get("Name") or "",
         platform=Platform(architecture=info.get("Architecture") or "", os=info.get("OSType") or ""),
         resources=Resources(
             nano_cpus=int(info.get("NCPU") or 0) * NANOS_PER_CPU,
             memory_bytes=int(info.get("MemTotal") or 0),
-            generic_resources=tuple(map(_generic_resource, info.get("GenericResources") or ())),
+            generic_resources=msgspec.convert(generic, tuple[GenericResource, ...]),
         ),
         engine=EngineDescription(
             engine_version=info.get("ServerVersion") or "",
-            labels=dict(_labels(info.get("Labels") or ())) or None,
+            labels={name: value for name, _, value in labels} or None,
             plugins=tuple(
                 EnginePlugin(type=kind, name=name)
                 for kind, names in sorted((info.get("Plugins") or {}).items())
@@ -68,22 +72,3 @@ def parse_generic_resources(texts: Iterable[str]) -> tuple[GenericResource, ...]
         if kind in counted and kind in named:
             raise InvalidArgument(f"{text!r}: {kind} is both counted and named; do one of them")
     return tuple(found)
-
-
-def _labels(entries: Iterable[str]) -> Iterable[tuple[str, str]]:
-    for entry in sorted(entries):
-        name, _, value = entry.partition("=")
-        yield name, value
-
-
-def _generic_resource(entry: dict[str, Any]) -> GenericResource:
-    named, discrete = entry.get("NamedResourceSpec"), entry.get("DiscreteResourceSpec")
-    if named is not None:
-        resource = NamedResource(kind=named["Kind"], value=named["Value"])
-        return GenericResource(named_resource_spec=resource)
-    discrete = discrete or {}
-    return GenericResource(
-        discrete_resource_spec=DiscreteResource(
-            kind=discrete.get("Kind", ""), value=int(discrete.get("Value", 0))
-        )
-    )

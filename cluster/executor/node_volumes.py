@@ -69,9 +69,11 @@ class NodeVolumes:
         listed = await self._engine.list_volumes()
         named = [described(one) for one in listed if not _ANONYMOUS.fullmatch(one["Name"])]
         writing = await self._list_writers() if self._writing is None else self._writing
-        writers = _by_volume(writing.values())
-        named = [replace(one, writers=writers.get(one.name, ())) for one in named]
-        return fair_share(named)
+        writers: dict[str, tuple[str, ...]] = {}  # by volume
+        for writer in sorted(writing.values(), key=lambda one: one.name):
+            for volume in writer.volumes:
+                writers[volume] = (*writers.get(volume, ()), writer.name)[:MAX_WRITERS]
+        return fair_share(replace(one, writers=writers.get(one.name, ())) for one in named)
 
     @asynccontextmanager
     async def changes(self) -> AsyncIterator[AsyncIterator[str]]:
@@ -149,14 +151,6 @@ def _writer(name: str, container: Mapping[str, Any]) -> _Writer | None:
     written = (one.get("Name") for one in container.get("Mounts") or () if one.get("RW"))
     volumes = frozenset(one for one in written if one and not _ANONYMOUS.fullmatch(one))
     return _Writer(name.removeprefix("/"), volumes) if volumes else None
-
-
-def _by_volume(writers: Iterable[_Writer]) -> dict[str, tuple[str, ...]]:
-    found: dict[str, list[str]] = {}
-    for writer in writers:
-        for volume in writer.volumes:
-            found.setdefault(volume, []).append(writer.name)
-    return {volume: tuple(sorted(names)[:MAX_WRITERS]) for volume, names in found.items()}
 
 
 def compared_since_s(state_dir: Path) -> float:

@@ -35,6 +35,7 @@ def inspected_container(response: dict[str, Any]) -> ObservedContainer:
     config, mounts = response.get("Config", {}), response.get("Mounts") or ()
     has_ended = phase == "ended"
     exit_code = int(state.get("ExitCode") or 0)
+    cause = OUT_OF_MEMORY if state.get("OOMKilled") else str(state.get("Error") or "")
     has_code = has_ended or (phase == "created" and exit_code != 0)
     return ObservedContainer(
         container_id=response["Id"],
@@ -45,7 +46,7 @@ def inspected_container(response: dict[str, Any]) -> ObservedContainer:
         or any(one.get("Type") == "volume" and one.get("RW") for one in mounts),
         pid=state.get("Pid") or 0,
         exit_code=exit_code if has_code else None,
-        cause=_cause(state) if has_ended else "",
+        cause=cause if has_ended else "",
         ports=ports_of(_published(response)) if phase == "running" else (),
         stop_signal=config.get("StopSignal") or "",
         hostname=config.get("Hostname") or "",
@@ -133,9 +134,3 @@ def _published(response: dict[str, Any]) -> dict[str, list[dict[str, str]] | Non
     if any((endpoint.get("DriverOpts") or {}).get(GATEWAY_OPTION) == "1" for endpoint in endpoints):
         return response.get("HostConfig", {}).get("PortBindings") or {}
     return settings.get("Ports") or {}
-
-
-def _cause(state: dict[str, Any]) -> str:
-    if state.get("OOMKilled"):
-        return OUT_OF_MEMORY
-    return str(state.get("Error") or "")

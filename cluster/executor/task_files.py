@@ -56,15 +56,12 @@ class FileRules(NamedTuple):
 def file_rules(info: Json) -> FileRules:
     """Read the rules from the engine's ``/info``."""
     options = {part for option in info.get("SecurityOptions") or () for part in option.split(",")}
-    uid = gid = ""
-    if "name=userns" in options:  # the IDs are in the name of its directory, as 100000.100000
-        uid, _, gid = PurePath(info.get("DockerRootDir") or "").name.partition(".")
-    is_mapped = uid.isdecimal() and gid.isdecimal()
-    return FileRules(
-        root_uid=int(uid) if is_mapped else 0,
-        root_gid=int(gid) if is_mapped else 0,
-        has_labels="name=selinux" in options,
-    )
+    has_labels = "name=selinux" in options
+    # with user namespaces the IDs are in the name of its directory, as 100000.100000
+    uid, _, gid = PurePath(info.get("DockerRootDir") or "").name.partition(".")
+    if "name=userns" in options and uid.isdecimal() and gid.isdecimal():
+        return FileRules(int(uid), int(gid), has_labels)
+    return FileRules(has_labels=has_labels)
 
 
 class TaskFiles:
@@ -91,7 +88,7 @@ class TaskFiles:
 
     def has(self, task_id: TaskId) -> bool:
         """Whether the task has files."""
-        return os.path.ismount(self._directory(task_id))
+        return os.path.ismount(self._root / task_id)
 
     def write(self, task_id: TaskId, files: Sequence[Mounted], *, is_mapped: bool = True) -> None:
         """Write the task's files, replacing existing ones.
@@ -102,7 +99,7 @@ class TaskFiles:
             FailedPrecondition: this process may not mount, or there is not enough memory.
         """
         self.discard(task_id)
-        directory = self._directory(task_id)
+        directory = self._root / task_id
         parts = (p for f in files for p in (f.entries if isinstance(f, MountedTree) else (f,)))
         try:
             self._root.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -124,7 +121,7 @@ class TaskFiles:
 
     def mounts(self, task_id: TaskId, files: Iterable[Mounted]) -> list[Json]:
         """Return the mounts of the files for the task's container."""
-        directory = self._directory(task_id)
+        directory = self._root / task_id
         return [
             {
                 "Type": "bind",
@@ -143,18 +140,18 @@ class TaskFiles:
             FailedPrecondition: SELinux does not allow it.
         """
         try:
-            for path in self._directory(task_id).rglob("*"):
+            for path in (self._root / task_id).rglob("*"):
                 os.setxattr(path, _SELINUX, label.encode(), follow_symlinks=False)
         except OSError as error:
             if error.errno != errno.ENOTSUP:
                 raise FailedPrecondition(
-                    f"{self._directory(task_id)}: secrets and configs cannot be labelled {label}: "
+                    f"{self._root / task_id}: secrets and configs cannot be labelled {label}: "
                     f"{error.strerror}; SELinux must allow stackd to relabel files"
                 ) from error
 
     def discard(self, task_id: TaskId) -> None:
         """Remove the task's files; a running container keeps those that it has open."""
-        directory = self._directory(task_id)
+        directory = self._root / task_id
         while _libc.umount2(os.fsencode(directory), _MNT_DETACH | _UMOUNT_NOFOLLOW) == 0:
             pass  # there may be several mounts on top of each other
         try:
@@ -165,9 +162,6 @@ class TaskFiles:
             log.warning(
                 "cannot remove the directory of a task", path=str(directory), error=error.strerror
             )
-
-    def _directory(self, task_id: TaskId) -> Path:
-        return self._root / task_id
 
 
 def _mount_tmpfs(directory: Path, size_bytes: int) -> None:

@@ -128,18 +128,12 @@ def _of_mount_templates(place: str, mount: Mount) -> Iterator[Problem]:
 
 def _of_host(place: str, entry: str) -> Iterator[Problem]:
     address, *names = entry.split() or [""]
+    text = f"{entry!r} is not an IP address (or {_HOST_GATEWAY}) and a name"
     if not names:
-        yield Problem(
-            place,
-            f"{entry!r} is not an IP address (or {_HOST_GATEWAY}) and a name: write it as in a "
-            "hosts file, such as '10.0.0.5 database'",
-        )
+        yield Problem(place, f"{text}: write it as in a hosts file, such as '10.0.0.5 database'")
     elif address != _HOST_GATEWAY and not ip_version(address.removeprefix("[").removesuffix("]")):
-        yield Problem(
-            place,
-            f"{entry!r} is not an IP address (or {_HOST_GATEWAY}) and a name: give the address of "
-            f"{names[0]}; a service gets further names as aliases in its networks",
-        )
+        aliases = "a service gets further names as aliases in its networks"
+        yield Problem(place, f"{text}: give the address of {names[0]}; {aliases}")
 
 
 def ip_version(text: str) -> int:

@@ -60,7 +60,9 @@ def stack_problems(requests: Mapping[str, Iterable[Json]], present: Iterable[Jso
                 services[number] = spec
     yield from _of_ports(services)
     if any(spec.ipam for spec in networks.values()):
-        yield from _of_addresses(networks, services)
+        yield from _of_subnets(4, networks, services)
+        with_ipv6 = {number: one for number, one in networks.items() if one.enable_ipv6}
+        yield from _of_subnets(6, with_ipv6, services)
 
 
 def _spec_type(kind: str) -> Any:
@@ -95,17 +97,10 @@ def _of_ports(services: Mapping[int, ServiceSpec]) -> Found:
                 yield "service", number, Problem(place, f"{text}: publish another one")
 
 
-def _of_addresses(
-    networks: Mapping[int, NetworkSpec], services: Mapping[int, ServiceSpec]
-) -> Found:
-    """Check that subnets do not overlap, and that fixed addresses are in them."""
-    yield from _of_subnets(4, networks, services)
-    yield from _of_subnets(6, {n: one for n, one in networks.items() if one.enable_ipv6}, services)
-
-
 def _of_subnets(
     version: int, networks: Mapping[int, NetworkSpec], services: Mapping[int, ServiceSpec]
 ) -> Found:
+    """Check that subnets do not overlap, and that fixed addresses are in them."""
     import ipaddress  # few stacks name a subnet
 
     parse = ipaddress.IPv4Network if version == 4 else ipaddress.IPv6Network

@@ -84,9 +84,7 @@ def _against_sharing(spec: ServiceSpec, mount: Mount) -> str:
 def backup_problems(spec: ServiceSpec) -> Iterator[Problem]:
     """Yield what keeps the volumes of a service from getting their backups."""
     for number, mount in enumerate(mounts_of(spec.task_template)):
-        if mount.volume_options is not None and BACKUPS_LABEL in (
-            mount.volume_options.labels or ()
-        ):
+        if mount.volume_options and BACKUPS_LABEL in (mount.volume_options.labels or ()):
             place = f"{CONTAINER}.Mounts[{number}].VolumeOptions.Labels.{BACKUPS_LABEL}"
             yield from (Problem(place + key, text, "limit") for key, text in _of_mount(spec, mount))
 

@@ -53,7 +53,7 @@ def value_problems(value: Any, place: str = "", member: _Member | None = None) -
         yield from _of_members(value, place)
     elif isinstance(value, int):
         if not 0 <= value < _ALWAYS_ALLOWED:
-            yield from _of_number(value, _range(_type_of(member)), place)
+            yield from _of_number(value, _range(member), place)
     elif isinstance(value, tuple):
         for number, item in enumerate(value):
             yield from value_problems(item, f"{place}[{number}]", member)
@@ -93,18 +93,15 @@ def _of_number(value: int, allowed: WholeNumbers, place: str) -> Iterator[Proble
         yield Problem(place, f"{value} is {bound}: allowed are {allowed}")
 
 
-def _type_of(member: _Member | None) -> Any:
-    return None if member is None else members_of(member[0])[member[1]].type
-
-
 @functools.cache
 def members_of(kind: type[msgspec.Struct]) -> tuple[msgspec.structs.FieldInfo, ...]:
     """Return the members of a structure; msgspec makes them anew each time."""
     return msgspec.structs.fields(kind)
 
 
-def _range(kind: Any) -> WholeNumbers:
+def _range(member: _Member | None) -> WholeNumbers:
     """Return the range in a member's type, also for an optional member."""
+    kind = None if member is None else members_of(member[0])[member[1]].type
     for part in (kind, *typing.get_args(kind)):
         for note in getattr(part, "__metadata__", ()):
             if isinstance(note, WholeNumbers):
