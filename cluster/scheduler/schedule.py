@@ -54,7 +54,13 @@ from cluster.model.task import Task, TaskStatus
 from cluster.model.task_state import TaskState, Writer, may_move
 from cluster.model.units import Timestamp
 from cluster.model.volume_mounts import all_mounts
-from cluster.scheduler.filters import NO_SUITABLE_NODE, Allowance, Pipeline, allowance_on
+from cluster.scheduler.filters import (
+    NO_ALLOWANCE,
+    NO_SUITABLE_NODE,
+    Allowance,
+    Pipeline,
+    allowance_on,
+)
 from cluster.scheduler.group_room import nodes_with_room
 from cluster.scheduler.node_load import NodeLoad
 from cluster.scheduler.node_set import LoadCache, NodeSet
@@ -226,7 +232,7 @@ class _Pass:
                 if load is None:
                     refused.append(task)
                     continue
-                allowance = allowance_on(load.id, task, replaced)
+                allowance = allowance_on(load.id, task, replaced) if replaced else NO_ALLOWANCE
                 self._place(task, load, requirements, allowance, self._assigned)
         if refused and any(node.full_disks for node in self._state.nodes):
             refused = self._restart_on_full_nodes(refused, pipeline)
