@@ -63,7 +63,8 @@ def test_a_database_and_a_large_file_arrive_after_a_killed_deployment(cluster: C
         ]
 
         cluster.stack("rm", "shop")
-        assert not re.search("Copying|warning", machine.deploy(project))
+        said = machine.deploy(project, "--resolve-image", "never")
+        assert not re.search("Copying|warning", said), said
         [task] = cluster.wait_running("shop_app", 1)
         end = cluster.docker("exec", task.id, "tail", "-c5", "/app.db", host=task.host)
         assert end.stdout == "more\n"

@@ -98,7 +98,6 @@ SWARM_DASHBOARDS = (
 ABSENT = {
     "stackyard_service_update_info",  # after an update
     "stackyard_stack_rollout_info",  # after an atomic deployment
-    "stackyard_service_replicas_completed",  # with a one-shot
     "stackyard_raft_lag_entries",  # with several managers
     "stackyard_schedule_failed",  # with a schedule
     "stackyard_schedule_last_success_timestamp_seconds",
