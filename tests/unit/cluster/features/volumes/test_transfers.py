@@ -498,7 +498,9 @@ async def work():
 pauses = ContainerPauses(Engine(), pathlib.Path({str(engine.root.parent / "paused")!r}))
 asyncio.run(pauses.run_paused(["data"], {600 if fate == signal.SIGKILL else 3}, work))
 """
-    process = await asyncio.create_subprocess_exec(sys.executable, "-c", code)
+    process = await asyncio.create_subprocess_exec(
+        sys.executable, "-c", code, stderr=subprocess.PIPE
+    )
     try:
         async with asyncio.timeout(30):
             while len(engine.calls) < 2:
@@ -506,8 +508,8 @@ asyncio.run(pauses.run_paused(["data"], {600 if fate == signal.SIGKILL else 3}, 
     finally:
         if process.returncode is None:
             process.kill()
-        await process.wait()
-    assert engine.calls == ["pause 1", "unpause 1"]
+        _, errors = await process.communicate()  # the guard has the pipe too, until it ends
+    assert (engine.calls, errors) == (["pause 1", "unpause 1"], b"")
     engine.users[0]["State"] = "paused"  # as if the guard had died, too
     await ContainerPauses(engine, engine.root.parent / "paused").recover()
     assert not engine.paused

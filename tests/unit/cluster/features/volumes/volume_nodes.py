@@ -7,7 +7,7 @@ import json
 import os
 import shutil
 from collections.abc import AsyncIterator, Callable, Collection
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
@@ -77,6 +77,10 @@ class FakeEngine:
     async def serve(self) -> None:
         """Pause containers for the guard."""
 
+        async def connect(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            with closing(writer):
+                await respond(reader, writer)
+
         async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             path = (await reader.readuntil(b"\r\n\r\n")).split()[1].decode()
             *_, container_id, action = path.split("/")
@@ -92,9 +96,8 @@ class FakeEngine:
                 user = next(one for one in self.users if one["Id"] == container_id)
                 user["State"] = "paused" if action == "pause" else "running"
                 writer.write(b"HTTP/1.0 204 No Content\r\n\r\n")
-            writer.close()
 
-        async with await asyncio.start_unix_server(respond, self.socket) as server:
+        async with await asyncio.start_unix_server(connect, self.socket) as server:
             await server.serve_forever()
 
 
