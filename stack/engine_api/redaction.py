@@ -1,7 +1,7 @@
 """Redacts what looks like a secret in settings that are shown, such as a password in a command.
 
 A secret is recognized by what precedes it: an option, variable or label with a revealing name, the
-user name in a URL or of a CIFS mount, or a short option of a program that health checks often call.
+user name in a URL or of a CIFS mount, or a short option of a program that checks and dumps call.
 The client uses it for the differences that it shows before a deployment, the server for what the
 dashboard and read-only tokens get.
 """
@@ -19,6 +19,7 @@ from stack.engine_api.well_known import EXTENSION_LABEL
 
 HIDDEN: Final = "(not shown)"
 
+_OURS: Final = "com.stackyard."  # labels, some of which hold settings as JSON
 _OPTIONS: Final = "Options"  # of drivers for volumes, networks and logs
 _OPTION_NAME: Final = re.compile(r"pass|pwd|secret|token|credential|auth|key", re.IGNORECASE)
 _ENVIRONMENT: Final = "environment"  # of a hook; variables are never shown
@@ -42,10 +43,10 @@ _ADDRESS: Final = re.compile(r"(//[^/\s:\[]*+:)(?!\d++/)(?:(?!//[^/\s:@]*+:)\S)+
 """Up to the last "@" before the next address; digits before a slash are a port."""
 
 _CIFS_USER: Final = re.compile(r"((?<![\w?&])user(?:name)?=[^\s,%=]*+%)[^,]+", re.IGNORECASE)
-_BEFORE: Final = r"\s(?:[^;&|]{0,80}?\s)?"  # what is between a program and its option
+_BEFORE: Final = r"\s(?:[^;&|]{0,240}?\s)?"  # what is between a program and its option
 _SHORT: Final = re.compile(
     rf"""((?>(?:mysql|mariadb)[\w-]{{0,30}}+{_BEFORE}-p|mongo\w{{0,30}}+{_BEFORE}-p\s*+"""
-    rf"""|redis-cli{_BEFORE}-a\s*+|(?>curl{_BEFORE}(?:-u|--user(?![\w-])))"""
+    rf"""|(?:redis|valkey)-cli{_BEFORE}-a\s*+|(?>curl{_BEFORE}(?:-u|--user(?![\w-])))"""
     rf"""[\s=]*+["']?[^\s:;&|"']*+:))"""
     rf"""(?!{re.escape(HIDDEN)})(?:"[^"\x1f]*"?|'[^'\x1f]*'?|[^\s;&|"']+)"""
 )
@@ -63,6 +64,8 @@ _LONGEST_NAME: Final = 100
 def redacted(value: Any, name: str = "") -> Any:
     """Return a setting without recognizable secrets; `name` is the name of the setting."""
     match value:
+        case str() if name == EXTENSION_LABEL or (name.startswith(_OURS) and "{" in value):
+            return _redacted_document(value)
         case str():
             return HIDDEN if value and _is_telling(name[-_LONGEST_NAME:]) else _redacted_text(value)
         case list() | tuple():
@@ -99,8 +102,7 @@ def redacted_option(value: Any, name: str) -> Any:
 def without_values(value: Any, name: str = "") -> Any:
     """Return a response of the API without values of variables, contents of files, and secrets.
 
-    Of each variable the name remains.  The settings in `EXTENSION_LABEL`, a text themselves, are
-    redacted like the others.
+    Of each variable the name remains.
     """
     match value:
         case dict() if name == _OPTIONS:
@@ -111,8 +113,6 @@ def without_values(value: Any, name: str = "") -> Any:
             return [_name_of(str(one)) for one in value]
         case list() | tuple() if value and not isinstance(value[0], str):
             return [without_values(one) for one in value]
-        case str() if name == EXTENSION_LABEL:
-            return _redacted_document(value)
         case str() if name == "Data":
             return HIDDEN
         case _:

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from stack.engine_api.redaction import without_values
 from tests.unit.stack.cli.command_line import Cli
 
 FILE = """
@@ -229,3 +230,58 @@ def test_a_changed_secret_is_one_line_with_its_names(shop: Cli, monkeypatch) -> 
     [line] = (one for one in shop("diff", code=10).splitlines() if "~ TaskTemplate" in one)
     assert line.startswith('    ~ TaskTemplate.ContainerSpec.Secrets[pass]: "shop_pass" -> "shop_p')
     assert "{" not in shop.out
+
+
+EVERY_PLACE_OF_A_COMMAND = """
+services:
+  db:
+    image: i
+    entrypoint: COMMAND
+    command: COMMAND
+    healthcheck: {test: CHECK}
+    pre_start: [{command: CHECK}]  # a step leaves out what is as in its service
+    post_start: [{command: COMMAND}]
+    pre_stop: [{command: COMMAND}]
+    volumes: ["data:/data"]
+volumes:
+  data: {x-stack: {backups: 1, dump: COMMAND, restore: COMMAND}}
+"""
+
+
+@pytest.mark.parametrize("in_shell", [False, True])
+@pytest.mark.parametrize(
+    "line",
+    [
+        "mysql -pcanary",
+        (
+            "mysqldump --all-databases --add-drop-database --single-transaction --routines --events"
+            " --hex-blob --flush-privileges -u root -pcanary"
+        ),
+        "dump --password canary",
+        "dump --password=canary",
+        "mongorestore -p canary",
+        "redis-cli -a canary",
+        "valkey-cli -a canary",
+        "pg_dump postgres://me:canary@db/shop",
+    ],
+)
+def test_no_place_of_a_command_shows_a_password_in_a_diff_or_to_viewers(
+    shop: Cli, line: str, in_shell: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def with_backups(method, path, *more):
+        is_listing = path.endswith("/stackyard/volumes")
+        return {"Volumes": (), "Copies": ()} if is_listing else answer(method, path, *more)
+
+    answer = shop.engine.answer
+    monkeypatch.setattr(shop.engine, "answer", with_backups)
+    shop(*DEPLOY)
+    words = ["sh", "-c", line] if in_shell else line.split()
+    text = EVERY_PLACE_OF_A_COMMAND.replace("CHECK", json.dumps(["CMD", *words]))
+    Path("docker-compose.yml").write_text(text.replace("COMMAND", json.dumps(words)))
+    difference = shop("diff", code=10)
+    shop(*DEPLOY)
+    stored = shop("service", "inspect", "shop_db")
+    assert stored.count("canary") == 8
+    for shown in (difference, json.dumps(without_values(json.loads(stored)))):
+        assert "canary" not in shown
+        assert shown.count(line.split(maxsplit=1)[0]) >= 8
