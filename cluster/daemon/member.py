@@ -28,6 +28,7 @@ from cluster.daemon.leave import (
 )
 from cluster.daemon.state_archive import StateArchiver
 from cluster.daemon.state_dir import Membership
+from cluster.daemon.sudo_rule import switch_sudo_rule
 from cluster.daemon.worker_role import RoleContext, WorkerRole
 from cluster.errors import ClusterError, FatalStorageError, NotLeader, Unavailable, lacks_files
 from cluster.log import log
@@ -313,6 +314,7 @@ class Member:
             await asyncio.to_thread(self._file_key.save)
 
     def _write_worker(self) -> None:
+        switch_sudo_rule(self._context.config.socket, is_manager=False)
         self.membership = msgspec.structs.replace(self.membership, role="worker", raft_id=0)
         self._state_dir.save(self.membership)
         self._former.complete()
@@ -322,6 +324,7 @@ class Member:
         from cluster.replication.bootstrap import create_joiner  # as in `_new_manager`
 
         create_joiner(self._state_dir.raft, self._lock)
+        switch_sudo_rule(self._context.config.socket, is_manager=True)
         self.membership = msgspec.structs.replace(self.membership, role="manager", raft_id=raft_id)
         self._state_dir.save(self.membership)
 

@@ -14,6 +14,8 @@ from stack.errors import UsageError
 if TYPE_CHECKING:
     from stack.hosts.fleet import Fleet
 
+_WORKER_VARIABLE = "STACK_WORKER_SUDO_PASSWORD"
+
 package_option = click.option(
     "--package",
     "packages",
@@ -33,13 +35,15 @@ def open_fleet() -> Fleet:
     )
 
 
-def _password() -> str:
+def _password(role: str) -> str:
     from stack.hosts.host import PASSWORD_VARIABLE
 
-    password = os.environ.get(PASSWORD_VARIABLE, "")
+    has_own = role == "workers" and _WORKER_VARIABLE in os.environ
+    variable = _WORKER_VARIABLE if has_own else PASSWORD_VARIABLE
+    password = os.environ.get(variable, "")
     if not password and sys.stdin.isatty():
-        question = "Password for sudo on the hosts"
+        question = f"Password for sudo on the {role}"
         password = click.prompt(question, default="", show_default=False, hide_input=True, err=True)
     if "\n" in password:
-        raise UsageError(f"{PASSWORD_VARIABLE} has several lines: expected the password alone")
+        raise UsageError(f"{variable} has several lines: expected the password alone")
     return password

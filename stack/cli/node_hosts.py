@@ -69,8 +69,8 @@ def add(
     tries the ports between the hosts before they join. Without a cluster the first host becomes
     one, and later commands on this machine go there. Run it again to finish what has failed.
 
-    ADDRESS is where the other nodes reach the host. The password of sudo is asked for once,
-    or taken from STACK_SUDO_PASSWORD.
+    ADDRESS is where the other nodes reach the host. The password of sudo is asked for once for
+    managers and once for workers, or taken from STACK_SUDO_PASSWORD and STACK_WORKER_SUDO_PASSWORD.
     """
     from stack.hosts.adding import Addition, Request  # slow to import
     from stack.hosts.package import Packages

@@ -17,7 +17,7 @@ from stack.engine.payloads import Json, Node, node_name
 from stack.engine_api.well_known import ENCRYPT_LABEL
 from stack.errors import StackError
 from stack.hosts.destination import SSH_LABEL, Destination, address_of
-from stack.hosts.fleet import Fleet, destinations_of
+from stack.hosts.fleet import Fleet
 from stack.hosts.host import Host, HostError
 from stack.hosts.nodes import change_spec
 from stack.hosts.package import Packages
@@ -40,9 +40,8 @@ class Addition:
     def __init__(
         self, fleet: Fleet, packages: Packages, request: Request, warn: Callable[[str], None]
     ) -> None:
-        """Log in to the hosts."""
         self._fleet, self._packages, self._request, self._warn = fleet, packages, request, warn
-        self.hosts = fleet.connect(request.addresses)
+        self.hosts: list[Host] = []
         self._peers: dict[Host, Peer] = {}
         self._others: list[Peer] = []  # nodes that are ready, and were not named
         self._addresses: list[str] = []  # of all nodes
@@ -61,9 +60,14 @@ class Addition:
         Raises:
             StackError: the cluster refuses, or there is none as the first host has failed.
         """
+        if client:
+            self._fleet.locate(client, client.nodes())
+        count = max(self._request.managers, client is None)
+        self._fleet.managers.update([*self._request.addresses][:count])
+        self.hosts = self._fleet.connect(self._request.addresses)
         first = self.hosts[0]
         said = self._fleet.each(self.hosts, membership)
-        managers = self.hosts[: max(self._request.managers, client is None)]
+        managers = self.hosts[:count]
         managers += [host for host, swarm in said.items() if swarm.get("ControlAvailable")]
         if names := [host.name for host in self._fleet.working(managers) if host.has_password]:
             self._warn(
@@ -122,7 +126,7 @@ class Addition:
                 self._fleet.fail(host, HostError(f"{address} is the address of {taken[address]}"))
                 del self._peers[host]
         if client and self._newcomers():
-            self._connect_others(destinations_of(client, nodes))
+            self._connect_others(self._fleet.locate(client, nodes))
 
     def _connect_others(self, destinations: Mapping[str, Destination]) -> None:
         reached = [peer for peer in self._others if peer.node_id in destinations]

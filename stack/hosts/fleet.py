@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import functools
 import tempfile
 import threading
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final, Self, TypeVar
@@ -27,19 +28,20 @@ class Fleet:
     """The hosts of one command; `failures` has the reason of each that dropped out."""
 
     def __init__(
-        self, report: Callable[[str, str], None], password: Callable[[], str], *, may_ask: bool
+        self, report: Callable[[str, str], None], password: Callable[[str], str], *, may_ask: bool
     ) -> None:
         """Prepare to connect.
 
         Args:
             report: shows a host's name and a line of its progress; neither is harmless yet.
-            password: returns that of sudo, "" if there is none. Called at most once.
+            password: returns that of sudo on the "managers" or on the "workers", "" if there is
+                none. Called at most once for each, so that no worker needs to see the managers'.
             may_ask: whether ssh may ask on the terminal, as for a passphrase.
         """
         self.failures: dict[Host, StackError] = {}
+        self.managers: set[Destination | None] = set()  # never by what a host says of itself
         self._report = report
-        self._ask = password
-        self._password: str | None = None
+        self._password_of = functools.cache(password)
         self._may_ask = may_ask
         self._hosts: dict[Destination, Host] = {}
         self._printing = threading.Lock()
@@ -73,10 +75,27 @@ class Fleet:
         self.each(new[1:], log_in)
         self.each(asking, lambda host: host.connect(may_ask=True), at_once=1)
         locked = [host for host, needs in self.each(new, Host.needs_password).items() if needs]
-        if locked and self._password is None:
-            self._password = self._ask()
-        self.each(locked, lambda host: host.use_password(self._password or ""))
+        passwords = {
+            host: self._password_of("managers" if host.destination in self.managers else "workers")
+            for host in locked
+        }
+        self.each(locked, lambda host: host.use_password(passwords[host]))
         return [self._hosts[one] for one in wanted]
+
+    def locate(self, client: EngineClient, nodes: Sequence[Node]) -> dict[str, Destination]:
+        """Return how nodes are reached, by ID, where that is known; note which are `managers`.
+
+        The node that `client` talks to is reached in the same way, others as their label says.
+        """
+        found = {node["ID"]: one for node in nodes if (one := remembered_destination(node))}
+        self.managers |= {remembered_destination(one) for one in nodes if one.get("ManagerStatus")}
+        endpoint, own = client.endpoint, (client.info().get("Swarm") or {}).get("NodeID", "")
+        if endpoint.scheme == "unix" and endpoint.address == STACKD_SOCKET:
+            found[own] = THIS_HOST
+        elif endpoint.scheme == "ssh" and not endpoint.path:
+            found[own] = Destination(endpoint.address, endpoint.user, endpoint.port)
+        self.managers.add(found.get(own))
+        return found
 
     def each(
         self, hosts: Iterable[Host], work: Callable[[Host], _Result], *, at_once: int = AT_ONCE
@@ -126,17 +145,3 @@ class Fleet:
     def _close(self) -> None:
         for host in self._hosts.values():
             host.close()
-
-
-def destinations_of(client: EngineClient, nodes: Iterable[Node]) -> dict[str, Destination]:
-    """Return how nodes are reached, by ID; those of which that is unknown are left out.
-
-    The node that `client` talks to is reached in the same way, others as their label says.
-    """
-    found = {node["ID"]: one for node in nodes if (one := remembered_destination(node))}
-    endpoint, own = client.endpoint, (client.info().get("Swarm") or {}).get("NodeID", "")
-    if endpoint.scheme == "unix" and endpoint.address == STACKD_SOCKET:
-        found[own] = THIS_HOST
-    elif endpoint.scheme == "ssh" and not endpoint.path:
-        found[own] = Destination(endpoint.address, endpoint.user, endpoint.port)
-    return found

@@ -20,7 +20,7 @@ from stack.hosts.destination import (
     address_of,
     parse_destination,
 )
-from stack.hosts.fleet import Fleet, destinations_of
+from stack.hosts.fleet import Fleet
 from stack.hosts.host import Host, HostError
 from stack.hosts.nodes import change_spec
 from stack.hosts.steps import apt_step, checked_address, membership, node_of, step
@@ -39,7 +39,7 @@ class Removal:
         """
         self._fleet, self._client, self._timeout_s = fleet, client, timeout_s
         nodes = client.nodes() if client else []
-        self._destinations = destinations_of(client, nodes) if client else {}
+        self._destinations = fleet.locate(client, nodes) if client else {}
         self.hosts = fleet.connect(self._destination(name, nodes) for name in names)
         found = fleet.each(self.hosts, lambda host: self._node(host, nodes))
         self._nodes = {host: node for host, node in found.items() if node}

@@ -254,7 +254,7 @@ uninstall() {
         echo "$said" | grep '^The package' | grep -v ' /opt/stackyard-' || true
     fi
     close_firewall
-    rm -rf $SUDOERS /opt/.stackyard-new.*
+    rm -rf $SUDOERS $SUDOERS.demoted /opt/.stackyard-new.*
     for directory in /opt/stackyard-*; do [ ! -e "$directory/release.json" ] || rm -rf "$directory"; done
     rmdir /run/netns 2>/dev/null || true
     # Files are looked at too, as the engine may not answer.

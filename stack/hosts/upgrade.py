@@ -16,7 +16,7 @@ from stack.engine.client import EngineClient
 from stack.engine.payloads import Node
 from stack.errors import EngineError, EngineUnreachable, StackError
 from stack.hosts.destination import SSH_LABEL, address_of, parse_destination
-from stack.hosts.fleet import Fleet, destinations_of
+from stack.hosts.fleet import Fleet
 from stack.hosts.host import HostError
 from stack.hosts.installed import Installed, installed_on
 from stack.hosts.package import Packages
@@ -67,7 +67,7 @@ class Upgrade:
         asks_managers = any(one.is_manager for one in self._due.values())
         needed = [m for m in members if m.id in self._due or (asks_managers and m.is_manager)]
         self._managers = [one for one in needed if one.is_manager]
-        known = destinations_of(self._client, nodes)
+        known = self._fleet.locate(self._client, nodes)
         addresses = {node["ID"]: address_of(node) for node in nodes}
         for one in needed:
             if one.id not in known:
@@ -76,6 +76,7 @@ class Upgrade:
                     raise StackError(f"node {one.name} has no address yet: --skip {one.name}")
                 host = f"[{address}]" if ":" in address else address
                 known[one.id] = parse_destination(f"{user}@{host}" if user else host)
+        self._fleet.managers |= {known[one.id] for one in self._managers}
         for one, reached in zip(
             needed, self._fleet.connect(known[m.id] for m in needed), strict=True
         ):

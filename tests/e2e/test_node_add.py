@@ -244,6 +244,17 @@ def test_the_laptop_deploys_without_any_setting(site: Site) -> None:
     assert "Permission denied" in refused.stderr
 
 
+def test_the_sudo_rule_is_off_while_its_manager_is_demoted(site: Site) -> None:
+    def has_rule() -> bool:
+        return "dial-stdio" in site.hosts.run(1, "sudo -l -U admin")
+
+    assert has_rule()
+    site.stack("-H", "ssh://root@h2", "node", "demote", "h1")
+    wait_for("the rule to be off", lambda: not has_rule())
+    site.stack("-H", "ssh://root@h2", "node", "promote", "h1")
+    wait_for("the laptop to get in again", lambda: not site.hosts.on_laptop(STACK, "ls").returncode)
+
+
 def test_a_manager_goes_only_when_its_data_has_a_place(site: Site) -> None:
     said = site.stack("node", "uninstall", "h1", code=1)
     assert "volume shop_data has" in said

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
+from stack.cli.fleet_options import open_fleet
 from stack.errors import StackError
 from stack.hosts import adding
-from stack.hosts.destination import Destination
+from stack.hosts.destination import SSH_LABEL, Destination
 from stack.hosts.fleet import Fleet
 from stack.hosts.host import Host
 
@@ -26,8 +28,36 @@ def test_the_rule_for_sudo_is_named_and_can_be_declined_before_any_step(
     request = adding.Request({Destination(one, "me"): "" for one in ("h1", "h2")}, 0, False, 0)
     packages: Any = None
     warnings: list[str] = []
-    with Fleet(lambda *_: None, lambda: "secret", may_ask=False) as fleet:
+    with Fleet(lambda *_: None, lambda _: "secret", may_ask=False) as fleet:
         addition = adding.Addition(fleet, packages, request, warnings.append)
         with pytest.raises(StackError, match="declined"):
             addition.run(None, lambda _: None, decline)
     assert "will let me@h1 manage the cluster without a password" in warnings[0]
+
+
+@pytest.mark.parametrize(("of_workers", "sent"), [("other", "other"), ("", ""), (None, "secret")])
+def test_workers_get_the_password_of_managers_only_if_they_have_none_of_their_own(
+    monkeypatch: pytest.MonkeyPatch, of_workers: str | None, sent: str
+) -> None:
+    def refuse(host: Host, password: str) -> None:
+        got[host.name] = password
+        raise StackError("refused")
+
+    got: dict[str, str] = {}
+    monkeypatch.setenv("STACK_SUDO_PASSWORD", "secret")
+    if of_workers is not None:
+        monkeypatch.setenv("STACK_WORKER_SUDO_PASSWORD", of_workers)
+    monkeypatch.setattr(Host, "connect", lambda _: None)
+    monkeypatch.setattr(Host, "needs_password", lambda _: True)
+    monkeypatch.setattr(Host, "use_password", refuse)
+    request = adding.Request({Destination(one): "" for one in ("h1", "h2", "h3")}, 2, False, 0)
+    nodes = [
+        {"ID": "4", "Spec": {"Labels": {SSH_LABEL: "h4"}}, "ManagerStatus": {"Leader": True}},
+        {"ID": "5", "Spec": {"Labels": {SSH_LABEL: "h5"}}},
+    ]
+    client = SimpleNamespace(endpoint=SimpleNamespace(scheme="tcp"), info=dict)
+    with open_fleet() as fleet:
+        with pytest.raises(StackError, match="no cluster was made"):
+            adding.Addition(fleet, None, request, print).run(None, print, print)
+        fleet.connect(fleet.locate(client, nodes).values())
+    assert got == {"h1": "secret", "h2": "secret", "h3": sent, "h4": "secret", "h5": sent}
