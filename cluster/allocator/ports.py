@@ -5,8 +5,9 @@
 
 from __future__ import annotations
 
+import functools
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator
 from typing import Final
 
 from msgspec.structs import replace
@@ -17,7 +18,6 @@ from cluster.model.endpoint import PortConfig
 from cluster.model.ids import ServiceId
 from cluster.model.service import Service, ServiceSpec
 from cluster.model.stack import stack_of
-from cluster.store.change import Updated
 from cluster.store.encryption import tunnel_ports
 from cluster.store.state import ClusterState, awaited_ports, port_key
 
@@ -26,16 +26,56 @@ LAST_DYNAMIC_PORT: Final = 32767
 """The dynamic port range, for ports without a published port in the spec, as in Docker Swarm."""
 
 
+class Released:
+    """The services whose new spec releases ports, as they are without these ports.
+
+    So services that change in one transaction can exchange ports, in any order.
+    """
+
+    def __init__(self, changes: Iterable[tuple[Service, ServiceSpec]] = ()) -> None:
+        self._after = ClusterState().services
+        self._keys: set[str] = set()
+        for service, spec in changes:
+            known = _known_ports(service, spec)
+            kept = tuple(one for one in known if one.published_port and one.publish_mode != "host")
+            after = replace(service, spec=spec, endpoint=replace(service.endpoint, ports=kept))
+            if _reserved(service) - _reserved(after):
+                self._after = self._after.put(after)
+                self._keys.update(map(port_key, service.endpoint.ports))
+
+    def discard(self, service_id: ServiceId) -> None:
+        """Take a service from the state from now on, as its turn to change has come."""
+        if service_id in self._after:
+            self._after = self._after.remove(service_id)
+
+    def holders(self, state: ClusterState, index: str, key: str) -> list[Service]:
+        """Return the services that have a port, by the index "port" or "host port"."""
+        staying = [one for one in state.services.find(index, key) if one.id not in self._after]
+        return staying + self._after.find(index, key)
+
+    def candidates(self, state: ClusterState, service: Service, protocol: str) -> Iterator[int]:
+        """Yield the dynamic ports that no other service has."""
+        given = state.services.index("port")
+        tunnels = tunnel_ports(state) if protocol == "udp" else {}
+        for number in range(FIRST_DYNAMIC_PORT, LAST_DYNAMIC_PORT + 1):
+            key = f"{number}/{protocol}"
+            ids = given.get(key, ())
+            if number in tunnels or (ids and service.id not in ids and key not in self._keys):
+                continue  # most are passed over here, without a search
+            users = self.holders(state, "port", key) + self.holders(state, "host port", key)
+            if all(one.id == service.id for one in users):
+                yield number
+
+
 def with_ports(
     state: ClusterState,
     service: Service,
-    released: Iterable[Service] = (),
+    released: Released | None = None,
     outgoing: Collection[str] = (),
 ) -> Service:
     """Return the service with its published ports, allocated where the spec names none.
 
-    An allocated port stays the same whatever else of the spec changes. `released` are the services
-    that `release_ports` has returned for the same transaction.
+    An allocated port stays the same whatever else of the spec changes.
 
     An ingress port of a service in `outgoing`, by name, stays with that one: this service waits for
     it, and goes on waiting in later changes. So a renamed service starts beside the old one.
@@ -44,8 +84,7 @@ def with_ports(
         InvalidArgument: another service has the port, on all nodes or on its tasks' nodes.
         FailedPrecondition: no port is free, or the ingress network is missing.
     """
-    others = (Updated(other) for other in released if other.id != service.id)
-    state = state.preview(others, state.revision)
+    released = released or Released()
     spec = service.spec.endpoint_spec
     if has_ingress_ports(spec) and ingress_network(state) is None:
         raise FailedPrecondition(
@@ -53,20 +92,17 @@ def with_ports(
             "docker -H unix:///run/stackyard/stackd.sock network create --driver overlay "
             "--ingress NAME, or publish in mode host"
         ).at("EndpointSpec.Ports")
-    numbers = range(FIRST_DYNAMIC_PORT, LAST_DYNAMIC_PORT + 1)
-    untried: Mapping[str | None, Iterator[int]] = defaultdict(lambda: iter(numbers))
+    free = functools.cache(functools.partial(released.candidates, state, service))
     ports = _known_ports(service, service.spec)
     named = {port_key(port) for port in ports if port.publish_mode != "host"}
-    awaited = _held_ports(state, service, outgoing)
+    awaited = _held_ports(state, service, released, outgoing)
     for place, port in enumerate(spec.ports if spec else ()):
         if port in awaited:
             continue
         if port.published_port or port.publish_mode == "host":
-            _check_free(state, service.id, place, port, "port")
-            if port.publish_mode != "host":
-                _check_free(state, service.id, place, port, "host port")
+            _check_free(state, released, service.id, place, port)
         elif not ports[place].published_port:
-            ports[place] = _choose(state, service.id, port, named, untried[port.protocol])
+            ports[place] = _choose(port, named, free(port.protocol or "tcp"))
             named.add(port_key(ports[place]))
     given = tuple(port for port in ports if port not in awaited)
     return replace(service, endpoint=replace(service.endpoint, ports=given))
@@ -77,23 +113,8 @@ def waiting_services(state: ClusterState, stack: str) -> list[Service]:
     return state.services.find("awaits port", stack) if stack else []
 
 
-def release_ports(changes: Iterable[tuple[Service, ServiceSpec]]) -> dict[ServiceId, Service]:
-    """Return the services whose new spec releases ports, without these ports.
-
-    So services that change in one transaction can exchange ports, in any order.
-    """
-    released = {}
-    for service, spec in changes:
-        known = _known_ports(service, spec)
-        kept = tuple(port for port in known if port.published_port and port.publish_mode != "host")
-        after = replace(service, spec=spec, endpoint=replace(service.endpoint, ports=kept))
-        if _reserved(service) - _reserved(after):
-            released[service.id] = after
-    return released
-
-
 def _held_ports(
-    state: ClusterState, service: Service, outgoing: Collection[str]
+    state: ClusterState, service: Service, released: Released, outgoing: Collection[str]
 ) -> set[PortConfig]:
     """Return the ports of a service's spec that another one of its stack may keep for now."""
     stored, spec = state.service(service.id), service.spec.endpoint_spec
@@ -105,7 +126,7 @@ def _held_ports(
         port
         for port in spec.ports
         if port.publish_mode != "host"
-        for other in state.services.find("port", port_key(port))
+        for other in released.holders(state, "port", port_key(port))
         if other.id != service.id and stack_of(other.spec.labels) == stack
         if other.spec.name in outgoing or port_key(port) in before
     }
@@ -131,10 +152,11 @@ def _reserved(service: Service) -> set[tuple[str, bool]]:
 
 
 def _check_free(
-    state: ClusterState, service_id: ServiceId, number: int, port: PortConfig, index: str
+    state: ClusterState, released: Released, service_id: ServiceId, number: int, port: PortConfig
 ) -> None:
-    for other in state.services.find(index, port_key(port)):
-        if other.id != service_id:
+    for index in ("port",) if port.publish_mode == "host" else ("port", "host port"):
+        holders = released.holders(state, index, port_key(port))
+        if other := next((one for one in holders if one.id != service_id), None):
             kind = "an ingress port" if index == "port" else "a host-published port"
             raise InvalidArgument(
                 f"port '{port.published_port}' is already in use by service '{other.spec.name}' "
@@ -142,19 +164,10 @@ def _check_free(
             ).at(f"EndpointSpec.Ports[{number}].PublishedPort")
 
 
-def _choose(
-    state: ClusterState,
-    service_id: ServiceId,
-    port: PortConfig,
-    named: set[str],
-    untried: Iterator[int],
-) -> PortConfig:
-    taken = tunnel_ports(state) if port.protocol == "udp" else {}
-    for number in untried:
+def _choose(port: PortConfig, named: set[str], free: Iterator[int]) -> PortConfig:
+    for number in free:
         candidate = replace(port, published_port=number)
-        key = port_key(candidate)
-        users = {*state.services.ids("port", key), *state.services.ids("host port", key)}
-        if key not in named and number not in taken and not users - {service_id}:
+        if port_key(candidate) not in named:
             return candidate
     raise FailedPrecondition(
         f"EndpointSpec.Ports: no port of {FIRST_DYNAMIC_PORT} to {LAST_DYNAMIC_PORT} is free for "

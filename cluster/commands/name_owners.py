@@ -38,7 +38,7 @@ class OtherStacks:
         a_b_c may be b_c of stack a, or c of stack a_b. The longest name decides among the stacks
         that exist and those of the token.
         """
-        owner = next((one for one in self._services if name.startswith(f"{one}_")), "")
+        owner = max(self._stacks_in(name), key=len, default="")
         return owner if owner and not self._token.covers_name(name, longer_than=len(owner)) else ""
 
     def owner_of_volume(self, volume: str) -> str:
@@ -61,10 +61,13 @@ class OtherStacks:
         if owner := self.owner_of_name(volume):
             return owner
         found = set(self._volumes.get(volume, ()))
-        for stack, services in self._services.items():
-            if volume.startswith(f"{stack}_") and any(_mounts(one, volume) for one in services):
+        for stack in self._stacks_in(volume):
+            if any(_mounts(one, volume) for one in self._services[stack]):
                 found.add(stack)
         return min((one for one in found if volume.startswith(f"{one}_")), default="")
+
+    def _stacks_in(self, name: str) -> set[str]:
+        return self._services.keys() & {name[: one.start()] for one in re.finditer("_", name[:256])}
 
     def may_depend(self, name: str) -> bool:
         """Whether a service of the token may wait for another one, which need not exist yet.
@@ -78,12 +81,11 @@ class OtherStacks:
 
     @cached_property
     def _services(self) -> Mapping[str, list[Service]]:
-        """The services of each stack, the longest name first."""
+        """The services of each stack."""
         found: dict[str, list[Service]] = {plain_name(one.name): [] for one in self._state.stacks}
         for service in self._state.services:
             found.setdefault(stack_of(service.spec.labels), []).append(service)
-        names = sorted(filter(None, found), key=len, reverse=True)
-        return {name: found[name] for name in names if not self._token.covers(name)}
+        return {name: found[name] for name in found if name and not self._token.covers(name)}
 
     @cached_property
     def _volumes(self) -> Mapping[str, set[str]]:

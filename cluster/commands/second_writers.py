@@ -55,12 +55,16 @@ def second_writers(
     writing = [(one, _written_now(state, one)) for one in unnamed if not _has_ended(state, one)]
     writers = PathIndex((storage, old) for old, written in writing for storage in written)
     said: set[tuple[str, bool, bool]] = set()
+    examples: dict[object, Collection[Service]] = {}  # suffice once all writers have been named
     for spec in specs if writing else ():
         present = state.service_by_name(spec.name)
         known = PathIndex((one, one) for one in (written_by(present) if present else ()))
         for storage in sorted(written_by(_with(spec, present))):
             is_new, is_global = not known.find(storage), spec.is_global
-            for old in writers.find(storage):
+            case = storage, is_new, is_global
+            olds = examples.get(case) or writers.find(storage)
+            examples[case] = {old.spec.is_global: old for old in olds}.values()
+            for old in olds:
                 is_refused = not (is_global and old.spec.is_global)
                 pair = (old.spec.name, is_new, is_refused), (spec.name, is_new, is_refused)
                 if not said.issuperset(pair):
@@ -68,20 +72,15 @@ def second_writers(
                     yield SecondWriter(old, spec.name, storage, is_new, is_refused)
 
 
-def check_second_writers(found: Iterable[SecondWriter], name: str) -> None:
-    """Refuse to let the service of this name begin to write beside an unnamed one.
-
-    Raises:
-        FailedPrecondition: it would.
-    """
-    for one in found:
-        if one.new == name and one.is_new and one.is_refused:
-            old = one.old.spec.name
-            raise FailedPrecondition(
-                f"service {old}, which the files do not name, still writes to {one.storage}, and "
-                f"two writers can destroy a database: add --prune to remove {old} first, or name "
-                "both services in the files"
-            ).at("TaskTemplate.ContainerSpec.Mounts")
+def check_second_writer(found: SecondWriter | None) -> None:
+    """Raise `FailedPrecondition` for a service that would begin to write beside an unnamed one."""
+    if found is not None:
+        old = found.old.spec.name
+        raise FailedPrecondition(
+            f"service {old}, which the files do not name, still writes to {found.storage}, and "
+            f"two writers can destroy a database: add --prune to remove {old} first, or name "
+            "both services in the files"
+        ).at("TaskTemplate.ContainerSpec.Mounts")
 
 
 def half_renamed(revisions: Sequence[StackRevision], number: int) -> str:

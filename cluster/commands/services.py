@@ -7,12 +7,12 @@ transaction. The orchestrator makes the tasks afterwards.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Collection, Iterable
+from collections.abc import Collection
 
 import msgspec
 from msgspec.structs import replace
 
-from cluster.allocator.ports import waiting_services, with_ports
+from cluster.allocator.ports import Released, waiting_services, with_ports
 from cluster.commands.files import with_references
 from cluster.commands.lookup import find_service
 from cluster.commands.service_names import name_from_id
@@ -70,7 +70,7 @@ def create_service(
     spec: ServiceSpec,
     new_id: NewId,
     auth: RegistryAuth | None = None,
-    released: Iterable[Service] = (),
+    released: Released | None = None,
     *,
     outgoing: Collection[str] = (),
     must_start: bool = False,
@@ -112,7 +112,7 @@ def update_service(
     version: int,
     spec: ServiceSpec,
     credentials: Credentials = KEEP_CREDENTIALS,
-    released: Iterable[Service] = (),
+    released: Released | None = None,
     *,
     outgoing: Collection[str] = (),
     must_start: bool = False,

@@ -11,7 +11,7 @@ from contextlib import AbstractContextManager, contextmanager
 
 from msgspec.structs import replace
 
-from cluster.allocator.ports import release_ports, with_ports
+from cluster.allocator.ports import Released, with_ports
 from cluster.allocator.subnets import restored
 from cluster.commands.files import FileKind, FileSpec, files_of_kind, kind_of, with_references
 from cluster.commands.leases import check_lease, release_lease
@@ -20,7 +20,7 @@ from cluster.commands.networks import create_network
 from cluster.commands.removed_stacks import restore_archive
 from cluster.commands.second_writers import (
     SecondWriter,
-    check_second_writers,
+    check_second_writer,
     half_renamed,
     second_writers,
     unnamed_services,
@@ -174,14 +174,16 @@ def deploy_stack(
     giving_way = _services_to_remove(tx.state, name, wanted, wanted.giving_way, "Remove")
     later = _services_to_remove(tx.state, name, wanted, wanted.outgoing, "Outgoing")
     unnamed = _unnamed(tx.state, name, wanted, surplus, (*giving_way, *later))
-    staying = [one for one in unnamed if one not in giving_way]
+    gone = {one.id for one in giving_way}
+    staying = [one for one in unnamed if one.id not in gone]
     writers = list(second_writers(tx.state, staying, (one.spec for one in wanted.services)))
     warnings: list[str] = []
     if wanted.prunes or wanted.named is None:  # an earlier client names only what it prunes
         first = {one.old.id: one for one in writers if one.is_new}
         warnings += (f"{one}, so {one.old.spec.name} is removed first" for one in first.values())
         giving_way, writers = (*giving_way, *(one.old for one in first.values())), []
-    outgoing, message = {one.spec.name for one in later if one not in giving_way}, wanted.message
+        gone.update(first)
+    outgoing, message = {one.spec.name for one in later if one.id not in gone}, wanted.message
     is_change = bool(
         wanted.services
         or wanted.networks
@@ -200,10 +202,11 @@ def deploy_stack(
     made = _create_objects(tx, name, wanted, new_id, attempt)
     ids: list[ServiceId] = []
     released = _released_ports(tx.state, wanted)
+    refused = {one.new: one for one in reversed(writers) if one.is_new and one.is_refused}
     for one in wanted.services:
         with attempt("service", one.spec.name):
             _check_stack(name, "service", one.spec)
-            check_second_writers(writers, one.spec.name)
+            check_second_writer(refused.get(one.spec.name))
             accepted = _deploy_service(tx, one, new_id, released, outgoing)
             ids.append(accepted.service_id)
             warnings += accepted.warnings
@@ -234,21 +237,20 @@ def _deploy_service(
     tx: Transaction,
     wanted: WantedService,
     new_id: NewId,
-    released: dict[ServiceId, Service],
+    released: Released,
     outgoing: Collection[str],
 ) -> Accepted:
     """Create or update a service; it may take ports that services in `released` give up."""
     spec = _with_file_ids(tx.state, wanted.spec)
     if not wanted.service_id:
         return create_service(
-            tx, spec, new_id, wanted.auth, released.values(), outgoing=outgoing, must_start=True
+            tx, spec, new_id, wanted.auth, released, outgoing=outgoing, must_start=True
         )
     auth = Credentials(given=wanted.auth, is_given=wanted.is_auth_given)
     found = find_service(tx.state, wanted.service_id)
-    released.pop(found.id, None)
-    others = released.values()
+    released.discard(found.id)
     return update_service(
-        tx, found.id, wanted.version, spec, auth, others, outgoing=outgoing, must_start=True
+        tx, found.id, wanted.version, spec, auth, released, outgoing=outgoing, must_start=True
     )
 
 
@@ -300,7 +302,7 @@ def _services_to_remove(
     return services
 
 
-def _released_ports(state: ClusterState, wanted: Deployment) -> dict[ServiceId, Service]:
+def _released_ports(state: ClusterState, wanted: Deployment) -> Released:
     """Return the services that release ports to others of the deployment."""
     changes = []
     for service in wanted.services:
@@ -308,7 +310,7 @@ def _released_ports(state: ClusterState, wanted: Deployment) -> dict[ServiceId, 
         spec = replace(service.spec, endpoint_spec=endpoint and with_endpoint_defaults(endpoint))
         if service.service_id:
             changes.append((find_service(state, service.service_id), spec))
-    return release_ports(changes)
+    return Released(changes)
 
 
 def _has_subnet(network: NetworkSpec) -> bool:
@@ -430,15 +432,15 @@ def restore_revision(
     modes = {spec.name: spec.mode_name for spec in specs}
     gone = [key for key, one in present.items() if modes.get(key) != one.spec.mode_name]
     drop_services(tx, [present.pop(key) for key in gone])
-    released = release_ports((service, wanted[key]) for key, service in present.items())
+    released = Released((service, wanted[key]) for key, service in present.items())
     ids: list[ServiceId] = []
     warnings: list[str] = []
     for spec in specs:
         before = present.get(spec.name)
         if before is not None:
-            released.pop(before.id, None)
+            released.discard(before.id)
         login = revision.login_of(spec.name)
-        ids.append(_restore_service(tx, before, spec, login, new_id, released.values(), wanted))
+        ids.append(_restore_service(tx, before, spec, login, new_id, released, wanted))
         warnings += service_warnings(tx.state, spec)
     warnings += change_warnings(found, tx.state, wanted, unnamed_services(found, name, wanted))
     archive_if_empty(tx, name)
@@ -559,7 +561,7 @@ def _restore_service(
     spec: ServiceSpec,
     login: RegistryAuth | None,
     new_id: NewId,
-    released: Iterable[Service],
+    released: Released,
     others: Collection[str],
 ) -> ServiceId:
     """Restore a service; in a revision from the middle of a rename `others` name its ports too."""

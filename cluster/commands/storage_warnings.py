@@ -6,7 +6,8 @@ rollbacks and changes of single services return both; `second_writers` has what 
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
+import functools
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
 from cluster.commands.second_writers import written_by
 from cluster.locality.homes import homes_of
@@ -20,6 +21,8 @@ from cluster.model.units import Timestamp
 from cluster.model.volume_mounts import is_single, mounts_of
 from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from cluster.store.state import ClusterState
+
+_MOST_REPLACED = 5  # how many unnamed services with the same mount target are compared
 
 
 def spec_warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
@@ -57,14 +60,26 @@ def change_warnings(
     A new service may replace one of the `unnamed` ones, which the files or the revision do not
     have. If those are unknown, it may be a second copy of any service of its stack.
     """
+    at_target: dict[str, list[Service]] = {}
+    for old in unnamed or ():
+        for target, use in _by_target(old).items():
+            if use.is_written:
+                at_target.setdefault(target, []).append(old)
+
+    @functools.cache
+    def neighbours(storage: Storage, stack: str) -> list[Service]:
+        services = storage_map(state).group_of(storage).services
+        return [one for one in services if unnamed is None or stack_of(one.spec.labels) != stack]
+
     for service in filter(None, map(state.service_by_name, names)):
         former = before.service_by_name(service.spec.name)
         if not mounts_of(service.spec.task_template) or (former and former.spec == service.spec):
             continue
         yield from _anonymous_volumes(state, service, former)
-        for old in [former] if former is not None else unnamed or ():
+        olds = (at_target.get(target, [])[:_MOST_REPLACED] for target in _by_target(service))
+        for old in [former] if former else {one.id: one for some in olds for one in some}.values():
             yield from _replaced_storage(state, service, old)
-        yield from _other_writers(state, service, former, knows_files=unnamed is not None)
+        yield from _other_writers(service, former, neighbours)
 
 
 def _anonymous_volumes(
@@ -118,7 +133,9 @@ def _replaced_storage(state: ClusterState, service: Service, old: Service) -> It
 
 
 def _other_writers(
-    state: ClusterState, service: Service, former: Service | None, *, knows_files: bool
+    service: Service,
+    former: Service | None,
+    neighbours: Callable[[Storage, str], list[Service]],
 ) -> Iterator[str]:
     """Name the storage that a service begins to write to, beside one that it may not know of."""
     name, stack = service.spec.name, stack_of(service.spec.labels)
@@ -126,9 +143,9 @@ def _other_writers(
     mounts = mounts_of(service.spec.task_template)
     is_scaled = former is not None and mounts_of(former.spec.task_template) == mounts
     for storage in sorted(written_by(service) - known):
-        for other in storage_map(state).group_of(storage).services:
+        for other in neighbours(storage, stack):
             is_outside = stack_of(other.spec.labels) != stack
-            if other.id == service.id or (knows_files and not is_outside):
+            if other.id == service.id:
                 continue
             # Docker's client creates the services of a file one by one: few of them are copies
             is_suspect = is_outside or former is not None or _program(other) == _program(service)
@@ -150,9 +167,8 @@ def _program(service: Service) -> object:
 
 def _by_target(service: Service) -> Mapping[str, Use]:
     """Return the lasting storage of the service's own container, without that of its steps."""
-    own = mounts_of(service.spec.task_template)
     uses = (use for use in uses_of(service) if use.storage.kind != "temporary")
-    return {use.mount.target: use for use in uses if use.mount in own}
+    return {use.mount.target: use for use in uses if not use.is_of_step}
 
 
 def _anonymous_targets(service: Service | None) -> list[str]:

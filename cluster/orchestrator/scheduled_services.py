@@ -50,8 +50,8 @@ def has_swarm_cronjob(state: ClusterState, spec: ServiceSpec) -> bool:
     A deploy token must not stop the jobs of others by naming an image so. In its stacks one counts
     for others only with a bind mount, such as that of the engine's socket.
     """
-    for other in state.services:
-        if is_swarm_cronjob(other.spec) and other.spec.replicas:
+    for other in state.services.find("swarm-cronjob", ""):
+        if other.spec.replicas:
             stack, container = stack_of(other.spec.labels), other.spec.task_template.container_spec
             if (
                 stack == stack_of(spec.labels)
@@ -60,13 +60,6 @@ def has_swarm_cronjob(state: ClusterState, spec: ServiceSpec) -> bool:
             ):
                 return True
     return False
-
-
-def is_swarm_cronjob(spec: ServiceSpec) -> bool:
-    """Whether a service has the image of swarm-cronjob, from any registry."""
-    container = spec.task_template.container_spec
-    image = container.image.partition("@")[0] if container is not None else ""
-    return image.rpartition("/")[2].partition(":")[0] == "swarm-cronjob"
 
 
 def tasks_of_run(spec: ServiceSpec) -> int:

@@ -28,9 +28,11 @@ def route_problems(routes: Sequence[HttpRoute], spec: ServiceSpec) -> Iterator[P
         yield Problem("Mode", text, "limit", may_stay=True)
     if routes and (text := _why_unfit(spec, len(routes))):
         yield Problem(f"{PLACE}.http", text, "limit")
+    earlier: set[str] = set()
     for number, route in enumerate(routes[:_MAX_ROUTES]):
-        if text := _why_invalid(route, routes[:number]):
+        if text := _why_invalid(route, earlier):
             yield Problem(f"{PLACE}.http[{number}]", text, "limit")
+        earlier.add(route.address)
 
 
 def _why_unfit(spec: ServiceSpec, count: int) -> str:
@@ -44,7 +46,7 @@ def _why_unfit(spec: ServiceSpec, count: int) -> str:
     return ""
 
 
-def _why_invalid(route: HttpRoute, earlier: Sequence[HttpRoute]) -> str:
+def _why_invalid(route: HttpRoute, earlier: set[str]) -> str:
     for name in (route.name, route.redirect or route.name):
         if not re.fullmatch(_NAME, name):
             return (
@@ -57,5 +59,4 @@ def _why_invalid(route: HttpRoute, earlier: Sequence[HttpRoute]) -> str:
         return "a redirect leads to another domain, and has no port"
     if not route.redirect and not 0 < route.port < 2**16:
         return f"port {route.port} is not from 1 to 65535"
-    is_repeated = any(one.address == route.address for one in earlier)
-    return f"{route.address} is there twice: remove one" if is_repeated else ""
+    return f"{route.address} is there twice: remove one" if route.address in earlier else ""

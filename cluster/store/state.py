@@ -21,7 +21,7 @@ from cluster.model.ids import ConfigId, NetworkId, NodeId, SecretId, ServiceId, 
 from cluster.model.network import Network
 from cluster.model.node import Node
 from cluster.model.secrets_configs import Config, Secret
-from cluster.model.service import Service
+from cluster.model.service import Service, ServiceSpec
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.stack import Stack, StackRevision, stack_of
 from cluster.model.task import Task
@@ -30,7 +30,7 @@ from cluster.model.token import DeployToken
 from cluster.store.admission import Admission
 from cluster.store.change import Change, Deleted, StoredObject
 from cluster.store.table import Table
-from stack.engine_api.extensions import dependencies_of
+from stack.engine_api.extensions import dependencies_of, routes_of
 
 PREPARED: Final = "prepared"
 """Key of the index `load` for assigned tasks that must not run yet."""
@@ -93,6 +93,13 @@ def awaited_ports(service: Service) -> set[str]:
     return {port_key(port) for port in named} - {port_key(port) for port in service.endpoint.ports}
 
 
+def is_swarm_cronjob(spec: ServiceSpec) -> bool:
+    """Whether a service has the image of swarm-cronjob, from any registry."""
+    container = spec.task_template.container_spec
+    image = container.image.partition("@")[0] if container is not None else ""
+    return image.rpartition("/")[2].partition(":")[0] == "swarm-cronjob"
+
+
 def _name_keys(item: Service | Network | Secret | Config) -> tuple[str, ...]:
     return (item.spec.name.lower(),)
 
@@ -135,6 +142,9 @@ class ClusterState(ObjectStruct, frozen=True, kw_only=True, gc=False, eq=False):
             "host port": _service_keys_by_host_port,
             "secret": lambda service: _distinct(r.secret_id for r in _container(service).secrets),
             "config": lambda service: _distinct(r.config_id for r in _container(service).configs),
+            "domain": lambda service: _distinct(r.name for r in routes_of(service.spec.labels)),
+            "route": lambda service: _distinct(r.address for r in routes_of(service.spec.labels)),
+            "swarm-cronjob": lambda service: ("",) if is_swarm_cronjob(service.spec) else (),
             "dependency": lambda service: _distinct(
                 name.lower() for name in dependencies_of(service.spec.labels)
             ),

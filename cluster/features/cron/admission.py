@@ -12,7 +12,6 @@ from cluster.model.units import Timestamp
 from cluster.orchestrator.scheduled_services import (
     FORMAT,
     has_swarm_cronjob,
-    is_swarm_cronjob,
     schedule_to_follow,
     tasks_of_run,
     with_new_run,
@@ -20,7 +19,7 @@ from cluster.orchestrator.scheduled_services import (
 from cluster.rules.schedules import label_problem
 from cluster.store.admission import Leaving
 from cluster.store.formats import can_use_format, use_format
-from cluster.store.state import ClusterState
+from cluster.store.state import ClusterState, is_swarm_cronjob
 from cluster.store.transaction import Transaction
 from stack.engine_api.extensions import schedule_in
 

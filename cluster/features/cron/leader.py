@@ -35,14 +35,13 @@ from cluster.orchestrator.restart_policy import policy_of
 from cluster.orchestrator.scheduled_services import (
     as_job,
     is_scheduled,
-    is_swarm_cronjob,
     schedule_to_follow,
     tasks_of_run,
     with_new_run,
 )
 from cluster.orchestrator.slots import TASK_WRITES, Slot, with_desired_state
 from cluster.store.change import NOTHING, Change, Plan
-from cluster.store.state import ClusterState
+from cluster.store.state import ClusterState, is_swarm_cronjob
 from stack.engine_api.redaction import redacted
 
 CATCH_UP_NS: Final = 3600 * SECOND_NS

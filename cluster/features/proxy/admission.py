@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import islice
 from typing import Final
 
 from cluster.errors import AlreadyExists, FailedPrecondition
@@ -11,10 +12,10 @@ from cluster.model.service import ServiceSpec
 from cluster.rules.extensions import PLACE
 from cluster.store.admission import Leaving
 from cluster.store.formats import use_format
-from cluster.store.proxy import claimed_routes, owner_of
+from cluster.store.proxy import owner_of
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
-from stack.engine_api.extensions import routes_of
+from stack.engine_api.extensions import port_settings_of, routes_of
 from stack.engine_api.proxy import FEATURE, SERVICE
 
 MAX_DOMAINS: Final = 1000
@@ -37,26 +38,43 @@ def check_domains(tx: Transaction, spec: ServiceSpec, leaving: Leaving) -> None:
         use_format(tx, 2, "the reverse proxy")
     if not (routes := routes_of(spec.labels)):
         return
-    claims = [(one.spec, route) for one, route, _ in claimed_routes(state)]
-    names, own = {route.name for _, route in claims}, {route.name for route in routes}
-    if len(names | own) > max(MAX_DOMAINS, len(names)):
-        raise FailedPrecondition(f"the limit is {MAX_DOMAINS} domains").at(f"{PLACE}.http")
-    for other, theirs in claims:
-        if other.name == spec.name or theirs.name not in own:
-            continue
-        is_foreign = owner_of(other) != owner_of(spec)
-        if not is_foreign and (leaving is None or other.name in leaving):
-            continue
-        for number, route in enumerate(routes):
-            if route.name == theirs.name and (is_foreign or route.path == theirs.path):
-                raise AlreadyExists(
-                    f"{route.name if is_foreign else route.address} belongs to service "
-                    f"{other.name}: choose another domain, or remove it there first"
-                ).at(f"{PLACE}.http[{number}]")
+    domains = state.services.index("domain")
+    new = {route.name for route in routes if route.name not in domains}
+    if new and len(domains) + len(new) > MAX_DOMAINS:
+        raise FailedPrecondition(
+            f"the limit is {MAX_DOMAINS} domains in a cluster: remove some, or use paths"
+        ).at(f"{PLACE}.http")
+    for number, route in enumerate(routes):
+        # All services with a domain have the same owner, so the first one speaks for them.
+        for other in islice(_others(state, "domain", route.name, spec), 1):
+            if owner_of(other) != owner_of(spec):
+                raise _taken(route.name, other, number)
+        if leaving is not None:
+            for other in _others(state, "route", route.address, spec):
+                if other.name not in leaving:
+                    raise _taken(route.address, other, number)
+
+
+def _others(state: ClusterState, index: str, key: str, spec: ServiceSpec) -> Iterator[ServiceSpec]:
+    found = map(state.services.get, state.services.index(index).get(key, ()))
+    return (one.spec for one in found if one and one.spec.name != spec.name)
+
+
+def _taken(address: str, other: ServiceSpec, number: int) -> AlreadyExists:
+    return AlreadyExists(
+        f"{address} belongs to service {other.name}: choose another domain, or remove it there "
+        "first"
+    ).at(f"{PLACE}.http[{number}]")
 
 
 def domain_warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
     """Yield what a service loses by joining the ingress network, where the proxy reaches it."""
+    guarded = {p.target for p in port_settings_of(spec.labels) if p.allow and p.protocol == "tcp"}
+    for port in sorted(guarded & {route.port for route in routes_of(spec.labels)}):
+        yield (
+            f"service {spec.name}: port {port} is open to everyone through the reverse proxy, as "
+            "x-allow limits only the published port: remove http if it must stay private"
+        )
     targets = spec.task_template.networks if routes_of(spec.labels) else ()
     own = [network for one in targets if (network := state.network(NetworkId(one.target)))]
     if any(network.is_encrypted for network in own) and not any(
