@@ -56,7 +56,7 @@ def fixed_addresses(spec: ServiceSpec) -> Mapping[str, str]:
 
 def ingress_network(state: ClusterState) -> Network | None:
     """Return the ingress network, None if it was removed."""
-    return next((network for network in state.networks if network.spec.ingress), None)
+    return next(iter(state.networks.find("ingress", "")), None)
 
 
 def networks_to_join(

@@ -2,10 +2,15 @@
 
 The endpoints of services and tasks are kept, and a change computes only its own. Each network is
 put together from them once for all its nodes.
+
+Two nodes are peers if they share a network, if they are neighbours, which the doctor probes, or if
+one is a hub. A hub has a task that any node may send to: in the ingress network, or behind a port
+with ``x-allow: cluster``. A peer arrives in the same view as the first route to it.
 """
 
 from __future__ import annotations
 
+from bisect import insort
 from collections.abc import Iterable, Iterator, Mapping
 from operator import attrgetter
 from typing import Final, TypeVar
@@ -14,9 +19,9 @@ from msgspec.structs import replace
 
 from cluster.allocator.service_networks import ingress_network, is_in_ipv6_network
 from cluster.model.attachment import Attachment
-from cluster.model.cluster import Cluster
 from cluster.model.encryption import encryption_port
 from cluster.model.endpoint import NetworkAttachment
+from cluster.model.hooks import extensions_of
 from cluster.model.ids import NetworkId, NodeId, ServiceId, TaskId
 from cluster.model.ipv6 import Ipv6Subnet, ipv6_subnet, named_by, unique_local
 from cluster.model.network import MIN_IPV6_MTU, MTU_OPTION, Network
@@ -31,6 +36,7 @@ from cluster.model.network_view import (
     PublishedPort,
     ServiceEndpoint,
     TaskEndpoint,
+    neighbours,
 )
 from cluster.model.node import Node
 from cluster.model.port_guard import FEATURE as PORTS
@@ -39,10 +45,16 @@ from cluster.model.spec_struct import ObjectStruct
 from cluster.model.stack import stack_of
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
-from cluster.store.change import Change, Deleted
-from cluster.store.proxy import proxy_tasks
-from cluster.store.state import ClusterState
-from stack.engine_api.extensions import EVERY_ADDRESS, PortExtensions, port_settings_of, routes_of
+from cluster.store.change import Change
+from cluster.store.proxy import proxy_service
+from cluster.store.state import ClusterState, carried_key
+from stack.engine_api.extensions import (
+    CLUSTER_SOURCE,
+    EVERY_ADDRESS,
+    PortExtensions,
+    port_settings_of,
+    routes_of,
+)
 
 K = TypeVar("K")
 L = TypeVar("L")
@@ -50,17 +62,26 @@ V = TypeVar("V")
 
 ALL_ADDRESSES: Final = "0.0.0.0"  # noqa: S104 - what a service may say
 
+_OPEN_TO_NODES: Final = NetworkId("")
+"""Stands for a network of the tasks whose ports in mode host admit all nodes."""
+
+_Peers = tuple[tuple[PeerNode, ...], Mapping[int, str]]  # with their ingress addresses by index
+
 
 class AffectedNodes(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The nodes whose view a change may have altered: `nodes`, or all.
 
-    With `is_peers` a node has joined, left or moved. All nodes need that eventually, those in
-    `nodes` at once.
+    Those in `later` have a peer that has joined, left or moved, but share no network with it.
     """
 
     nodes: frozenset[NodeId] = frozenset()
     is_all: bool = False
-    is_peers: bool = False
+    later: frozenset[NodeId] = frozenset()
+
+    @property
+    def is_peers(self) -> bool:
+        """Whether any node has a changed peer."""
+        return bool(self.later)
 
 
 class NetworkViews:
@@ -75,9 +96,10 @@ class NetworkViews:
         # how many tasks that have not ended a node has in a network, both ways
         self._nodes_in: dict[NetworkId, dict[NodeId, int]] = {}
         self._networks_on: dict[NodeId, dict[NetworkId, int]] = {}
-        self._places = {node.id: _place_of(node) for node in state.nodes}
-        self._peers: tuple[PeerNode, ...] | None = None
-        self._node_addresses: Mapping[int, str] | None = None
+        self._peers = {peer.index: peer for peer in map(peer_of, state.nodes) if peer}
+        self._nodes = {node.id: node for node in state.nodes}  # as of their last move
+        self._ring = sorted(self._peers)
+        self._known: dict[NodeId | None, _Peers] = {}  # by node, and for all hubs under None
         self._ports: tuple[PublishedPort, ...] | None = None
         self._behind: tuple[tuple[ServiceId, int], ...] | None = None
         for task in state.tasks:
@@ -97,7 +119,8 @@ class NetworkViews:
         networks: set[NetworkId] = set()
         nodes: set[NodeId] = set()
         tasks: dict[TaskId, NodeId] = {}
-        is_all = is_peers = False
+        changed_nodes: set[NodeId] = set()
+        is_all = tunnel_ports(before) != tunnel_ports(state)
         for change in changes:
             match change.item:
                 case Task() as task:
@@ -105,28 +128,28 @@ class NetworkViews:
                 case Attachment() as attachment:
                     networks.add(attachment.network_id)
                     nodes.add(attachment.node_id)
+                    self._known.clear()
                 case Service() as service:
                     old, new = before.service(service.id), state.service(service.id)
                     networks |= self._update_service(old, new)
                 case Network() as network:
                     networks.add(network.id)
+                    self._known.clear()
                 case Node() as node:
                     if _index_of(before, node.id) != _index_of(state, node.id):
                         tasks.update((task.id, node.id) for task in state.tasks_of_node(node.id))
                         networks |= self._joined_by(node.id)
                     is_all = is_all or _has_new_key(before.node(node.id), node)
-                    moved = self._moved(node, change)
-                    nodes |= moved
-                    is_peers = is_peers or bool(moved)
-                case Cluster():
-                    is_all = True
+                    changed_nodes.add(node.id)
                 case _:
                     pass
         networks |= self._update_removed(state.task(one) or before.task(one) for one in tasks)
         for task_id, node_id in tasks.items():
             joined = set(self._networks_on.get(node_id, ()))
             altered = self._update_task(task_id, before.task(task_id))
-            if altered := altered | joined.symmetric_difference(self._networks_on.get(node_id, ())):
+            if crossed := joined.symmetric_difference(self._networks_on.get(node_id, ())):
+                self._known.clear()
+            if altered := altered | crossed:
                 networks |= altered
                 nodes.add(node_id)
         for network_id in networks:
@@ -134,7 +157,12 @@ class NetworkViews:
             network_now = state.network(network_id)
             is_all = is_all or (network_now is not None and network_now.spec.ingress)
             nodes |= self.nodes_in(network_id)
-        return AffectedNodes(nodes=frozenset(nodes), is_all=is_all, is_peers=is_peers)
+        moved = [one for one in changed_nodes if _place_of(before, one) != _place_of(state, one)]
+        return AffectedNodes(
+            nodes=frozenset(nodes.union(moved, *map(self._partners_of, moved))),
+            is_all=is_all or _OPEN_TO_NODES in networks,
+            later=self._move(moved, before) if moved else frozenset(),
+        )
 
     def nodes_in(self, network_id: NetworkId) -> set[NodeId]:
         """Return the nodes that have tasks or plain containers in a network."""
@@ -152,27 +180,59 @@ class NetworkViews:
             network = state.network(network_id)
             if network is not None and network.allocation is not None and not network.spec.ingress:
                 networks.append(self._network(state, network))
-        cluster = state.cluster
+        peers, addresses = self._peers_of(node)
+        data_port, wireguard_port = tunnel_ports(state)
         return NodeView(
             own_index=node.network_index,
             own_address=node.status.addr,
-            nodes=self._all_peers(state),
+            nodes=peers,
             networks=tuple(networks),
-            ingress=self._ingress(state, node),
-            data_port=cluster.data_port if cluster is not None else DEFAULT_DATA_PORT,
-            encryption_port=encryption_port(cluster.spec.labels if cluster is not None else {}),
+            ingress=self._ingress(state, node, addresses),
+            data_port=data_port,
+            encryption_port=wireguard_port,
         )
 
-    def _moved(self, node: Node, change: Change) -> set[NodeId]:
-        """Record a node's address; return the nodes that must know a change at once."""
-        before = self._places.pop(node.id, None)
-        if not isinstance(change, Deleted):
-            self._places[node.id] = _place_of(node)
-        if before == self._places.get(node.id):
-            return set()
-        self._peers = self._node_addresses = None
-        ingress = ingress_network(self.state)  # other nodes forward published ports to its tasks
-        return {node.id, *(self.nodes_in(ingress.id) if ingress else ())}
+    def _move(self, moved: list[NodeId], before: ClusterState) -> frozenset[NodeId]:
+        """Record nodes that have joined, left or moved; return the others that have them near."""
+        self._known.clear()
+        near: set[int] = set()
+        for old in filter(None, map(peer_of, map(before.node, moved))):
+            near |= neighbours(self._ring, old.index)
+            self._ring.remove(self._peers.pop(old.index).index)
+            del self._nodes[old.node_id]
+        for node in map(self.state.node, moved):
+            if node and (new := peer_of(node)):
+                self._nodes[node.id], self._peers[new.index] = node, new
+                insort(self._ring, new.index)
+                near |= neighbours(self._ring, new.index)
+        indexes = self._ring if any(map(self._is_hub, moved)) else near
+        return frozenset(self._peers[index].node_id for index in indexes if index in self._peers)
+
+    def _peers_of(self, node: Node) -> _Peers:
+        sizes = (len(self._nodes_in.get(one, ())) for one in self._joined_by(node.id))
+        key = None if self._is_hub(node.id) or len(self.state.nodes) in sizes else node.id
+        if key not in self._known:
+            indexes = self._ring
+            if key is not None:
+                partners = filter(None, map(self._nodes.get, self._partners_of(key)))
+                near = neighbours(indexes, node.network_index) if node.status.addr else set()
+                indexes = sorted(near.union(one.network_index for one in partners))
+            peers = tuple(filter(None, map(self._peers.get, indexes)))
+            addresses = {p.index: a for p in peers if (a := self._nodes[p.node_id].ingress_address)}
+            self._known[key] = peers, addresses
+        return self._known[key]
+
+    def _partners_of(self, node_id: NodeId) -> set[NodeId]:
+        networks = self._joined_by(node_id) | self._hub_networks()
+        return set().union(*map(self.nodes_in, networks))
+
+    def _is_hub(self, node_id: NodeId) -> bool:
+        is_everywhere = any(CLUSTER_SOURCE in port.allow for port in self._published())
+        return is_everywhere or bool(self._joined_by(node_id) & self._hub_networks())
+
+    def _hub_networks(self) -> set[NetworkId]:
+        ingress = ingress_network(self.state)
+        return {_OPEN_TO_NODES, ingress.id} if ingress else {_OPEN_TO_NODES}
 
     def _joined_by(self, node_id: NodeId) -> set[NetworkId]:
         plain = self.state.attachments.find("node", node_id)
@@ -186,10 +246,12 @@ class NetworkViews:
                 continue
             node_id = task.node_id
             index = _index_of(self.state, node_id) if step > 0 else 0
+            is_open = any(CLUSTER_SOURCE in port.allow for port in extensions_of(task.spec).ports)
+            for key in [one.network_id for one in task.networks] + [_OPEN_TO_NODES] * is_open:
+                count = self._networks_on.get(node_id, {}).get(key, 0) + step
+                _put(self._networks_on, node_id, key, count or None)
+                _put(self._nodes_in, key, node_id, count or None)
             for one in task.networks:
-                count = self._networks_on.get(node_id, {}).get(one.network_id, 0) + step
-                _put(self._networks_on, node_id, one.network_id, count or None)
-                _put(self._nodes_in, one.network_id, node_id, count or None)
                 endpoints[one.network_id] = (
                     _endpoint(self.state, task, one, index) if index else None
                 )
@@ -257,31 +319,21 @@ class NetworkViews:
             tasks=tuple(sorted((*endpoints.values(), *plain), key=attrgetter("task_id"))),
         )
 
-    def _all_peers(self, state: ClusterState) -> tuple[PeerNode, ...]:
-        if self._peers is None:
-            peers = (
-                PeerNode(
-                    index=node.network_index,
-                    address=node.status.addr,
-                    node_id=node.id,
-                    public_key=node.wireguard.public_key,
-                    next_public_key=node.wireguard.next_public_key,
-                )
-                for node in state.nodes
-                if node.network_index and node.status.addr
-            )
-            self._peers = tuple(sorted(peers, key=lambda peer: peer.index))
-        return self._peers
+    def _published(self) -> tuple[PublishedPort, ...]:
+        if self._ports is None:
+            self._ports = tuple(published_ports(self.state))
+        return self._ports
 
-    def _ingress(self, state: ClusterState, node: Node) -> IngressView | None:
+    def _ingress(
+        self, state: ClusterState, node: Node, addresses: Mapping[int, str]
+    ) -> IngressView | None:
         network = ingress_network(state)
         if network is None or network.allocation is None or not node.ingress_address:
             return None
-        if self._ports is None:
-            self._ports = tuple(published_ports(state))
-        if not self._ports and not state.tasks.count("network", network.id):
+        if not self._published() and not state.tasks.count("network", network.id):
             return None
-        entry = next((t.service_id for t in proxy_tasks(state) if t.node_id == node.id), "")
+        proxy, own = proxy_service(state), state.tasks.each("load", carried_key(node.id))
+        entry = proxy.id if proxy and any(task.service_id == proxy.id for task in own) else ""
         if entry and self._behind is None:
             routes = (
                 (one.id, r.port) for one in state.services for r in routes_of(one.spec.labels)
@@ -290,20 +342,31 @@ class NetworkViews:
         return IngressView(
             network=self._network(state, network),
             own_address=node.ingress_address,
-            node_addresses=self._all_node_addresses(state),
-            ports=self._ports,
+            node_addresses=addresses,
+            ports=self._published(),
             proxy_id=ServiceId(entry),
             behind_proxy=(entry and self._behind) or (),
         )
 
-    def _all_node_addresses(self, state: ClusterState) -> Mapping[int, str]:
-        if self._node_addresses is None:
-            self._node_addresses = {
-                node.network_index: node.ingress_address
-                for node in state.nodes
-                if node.network_index and node.ingress_address
-            }
-        return self._node_addresses
+
+def peer_of(node: Node | None) -> PeerNode | None:
+    """Return a node as its peers know it; None until it has an index and an address."""
+    if node is None or not (node.network_index and node.status.addr):
+        return None
+    return PeerNode(
+        index=node.network_index,
+        address=node.status.addr,
+        node_id=node.id,
+        public_key=node.wireguard.public_key,
+        next_public_key=node.wireguard.next_public_key,
+    )
+
+
+def tunnel_ports(state: ClusterState) -> tuple[int, int]:
+    """Return the ports of plain networks and of encrypted ones."""
+    cluster = state.cluster
+    data_port = cluster.data_port if cluster else DEFAULT_DATA_PORT
+    return data_port, encryption_port(cluster.spec.labels if cluster else {})
 
 
 def _put(table: dict[K, dict[L, V]], row: K, key: L, value: V | None) -> bool:
@@ -325,9 +388,10 @@ def _index_of(state: ClusterState, node_id: NodeId) -> int:
     return 0 if node is None or node.status.state == "down" else node.network_index
 
 
-def _place_of(node: Node) -> tuple[object, ...]:
+def _place_of(state: ClusterState, node_id: NodeId) -> object:
     """Return what other nodes know of a node."""
-    return node.network_index, node.status.addr, node.ingress_address, node.wireguard
+    node = state.node(node_id)
+    return node and (node.network_index, node.status.addr, node.ingress_address, node.wireguard)
 
 
 def _has_new_key(before: Node | None, node: Node) -> bool:

@@ -147,7 +147,7 @@ def way_to_reports(state: ClusterState, missing: Sequence[Node]) -> str:
 
 def name_for_commands(state: ClusterState, node: Node) -> str:
     """Return the word that finds a node in a command: its name, or its ID if others have that."""
-    same = sum(node.shown_name in (one.hostname, one.spec.name) for one in state.nodes)
+    same = state.nodes.count("name", node.shown_name)
     return quote(node.shown_name) if same == 1 else node.id
 
 

@@ -11,7 +11,8 @@ Views are encoded as JSON with the member names below; members with default valu
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from bisect import bisect_left
+from collections.abc import Mapping, Sequence
 from typing import Final, Literal
 
 import msgspec
@@ -57,13 +58,16 @@ SEARCH_DOMAIN: Final = "stackyard.internal"
 """Search domain of containers whose engine does not forward names without a dot (`dns_search`). It
 has the names of all networks of the querying container."""
 
+NEIGHBOURS: Final = 16
+"""A node always knows this many nodes before it and after it, in the ring of their indexes."""
+
 EndpointState = Literal["starting", "serving", "draining"]
 """`starting`: has an address, does not resolve yet; `serving`: running and healthy;
 `draining`: will end soon, keeps its connections and gets no new ones."""
 
 
 class PeerNode(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """A node of the cluster; the list includes the receiving node.
+    """A node that the receiving one may exchange packets with, or that node itself.
 
     `index` is a number from 1 to 65535 that is unique among the members; `address` is the IP
     address for other nodes, and `public_key` its key for WireGuard, "" if the leader has none. It
@@ -75,6 +79,12 @@ class PeerNode(ObjectStruct, frozen=True, kw_only=True, gc=False):
     node_id: NodeId
     public_key: str = ""
     next_public_key: str = ""
+
+
+def neighbours(ring: Sequence[int], index: int) -> set[int]:
+    """Return an index and its `NEIGHBOURS` among sorted indexes: all of them, if there are few."""
+    at = bisect_left(ring, index)
+    return {ring[(at + step) % len(ring)] for step in range(-NEIGHBOURS, NEIGHBOURS + 1) if ring}
 
 
 class TaskEndpoint(ObjectStruct, frozen=True, kw_only=True, gc=False):

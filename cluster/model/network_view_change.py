@@ -133,6 +133,7 @@ def _nodes_difference(
     """Return new and changed nodes, and the indexes of removed ones."""
     if old is new or old == new:
         return (), ()
+    old, new = _unshared(old, new)
     known = {node.index: node for node in old}
     changed = tuple(node for node in new if known.get(node.index) != node)
     return changed, tuple(sorted(known.keys() - {node.index for node in new}))

@@ -56,7 +56,7 @@ def encrypted_networks(view: NodeView) -> Iterator[NetworkView]:
 def plan_underlay(view: NodeView, mtu: int) -> UnderlayPlan:
     """Return the plan of a node whose plain networks have an MTU.
 
-    All nodes are peers, so that none is unknown when it gets its first task. Only those that have
+    All nodes of the view are peers, so that the doctor can probe them too. Only those that have
     something to send each other keep the way through firewalls open, from both sides.
     """
     partners = {task.node_index for network in encrypted_networks(view) for task in network.tasks}

@@ -55,7 +55,8 @@ def drop_former_nodes(tx: Transaction, node: Node, hostname: str) -> Node:
     Returns the new node with what it inherits, for the caller to store.
     """
     before = tx.state
-    same = [one for one in before.nodes if one.id != node.id and one.hostname == hostname]
+    named = before.nodes.find("name", hostname)
+    same = [one for one in named if one.id != node.id and one.hostname == hostname]
     for former in same:
         is_unheard = former.is_unreported and former.status.state == "down" and len(same) == 1
         if (former.status.has_left or is_unheard) and former.manager_status is None:

@@ -122,7 +122,13 @@ class ClusterState(ObjectStruct, frozen=True, kw_only=True, gc=False, eq=False):
     revision: int = 0
     admission: tuple[Admission, ...] = ()  # not stored: a store adds it for its transactions
     clusters: Table[Cluster] = Table({})  # has the only cluster object
-    nodes: Table[Node] = Table({"copy": lambda node: _distinct(one.volume for one in node.backups)})
+    nodes: Table[Node] = Table(
+        {
+            "copy": lambda node: _distinct(one.volume for one in node.backups),
+            "name": lambda node: _distinct((node.hostname, node.spec.name)),
+            "manager": lambda node: () if node.manager_status is None else ("",),
+        }
+    )
     services: Table[Service] = Table(
         {
             "name": _name_keys,
@@ -160,7 +166,9 @@ class ClusterState(ObjectStruct, frozen=True, kw_only=True, gc=False, eq=False):
             "network": _task_keys_by_network,
         }
     )
-    networks: Table[Network] = Table({"name": _name_keys})
+    networks: Table[Network] = Table(
+        {"name": _name_keys, "ingress": lambda network: ("",) if network.spec.ingress else ()}
+    )
     secrets: Table[Secret] = Table({"name": _name_keys})
     configs: Table[Config] = Table({"name": _name_keys})
     stacks: Table[Stack] = Table({"name": lambda stack: (stack.name,)})
@@ -194,7 +202,7 @@ class ClusterState(ObjectStruct, frozen=True, kw_only=True, gc=False, eq=False):
 
     def manager(self, raft_id: int) -> Node | None:
         """Return the node that has a raft ID, or None."""
-        for node in self.nodes:
+        for node in self.nodes.find("manager", ""):
             if node.manager_status is not None and node.manager_status.raft_id == raft_id:
                 return node
         return None

@@ -63,6 +63,10 @@ class Table(Generic[O]):
         """Return the objects under `key` of an index, sorted by ID."""
         return [self._objects[object_id] for object_id in self.ids(index, key)]
 
+    def each(self, index: str, key: str) -> Iterator[O]:
+        """Iterate over the objects under `key` in any order, for a search that may end early."""
+        return map(self._objects.__getitem__, self._indexes[index].get(key, ()))
+
     def count(self, index: str, key: str) -> int:
         """Return the number of objects under `key` of an index."""
         return len(self._indexes[index].get(key, Map()))

@@ -9,14 +9,13 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import combinations
 from shlex import quote
 from typing import Final
 
 from msgspec.structs import replace
 
 from cluster.dispatcher import node_status
-from cluster.dispatcher.network_views import mtu_of
+from cluster.dispatcher.network_views import mtu_of, peer_of, tunnel_ports
 from cluster.dispatcher.node_queries import Response
 from cluster.features.doctor.findings.encryption import encryption_findings
 from cluster.features.doctor.findings.limits import limit_findings
@@ -39,12 +38,12 @@ from cluster.model.diagnosis import (
     Severity,
     finding,
 )
-from cluster.model.encryption import ENCRYPTION_OVERHEAD_BYTES, encryption_port
+from cluster.model.encryption import ENCRYPTION_OVERHEAD_BYTES
 from cluster.model.engine_version import keeps_internal_names
 from cluster.model.ids import NodeId
 from cluster.model.manager_lag import ManagerLag
 from cluster.model.network import MTU_OPTION
-from cluster.model.network_view import DEFAULT_DATA_PORT, PeerNode
+from cluster.model.network_view import PeerNode, neighbours
 from cluster.model.node import Node
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.raft.quorum import majority
@@ -106,22 +105,25 @@ FIREWALLS: Final = {
 }
 """The finding and the remedy for each firewall problem that a node may report."""
 
+_Tested = tuple[Node, NetworkDiagnosis]
+
 
 def orders_for(state: ClusterState, order_id: str) -> dict[NodeId, DiagnosisOrder]:
-    """Return what each node is to check."""
-    cluster = state.cluster
-    ready = [node for node in state.nodes if node.status.state == "ready"]
+    """Return what each node is to check; it probes those of its neighbours that are ready."""
+    ring = _ring(state)
+    ready = {
+        one.network_index: PeerNode(
+            index=one.network_index, address=one.status.addr, node_id=one.id
+        )
+        for one in state.nodes
+        if one.status.state == "ready"
+    }
     common = DiagnosisOrder(
         id=order_id,
-        peers=tuple(
-            PeerNode(index=node.network_index, address=node.status.addr, node_id=node.id)
-            for node in ready
-            if node.network_index and node.status.addr
-        ),
         managers=tuple(
             sorted(node.manager_status.addr for node in state.nodes if node.manager_status)
         ),
-        data_port=cluster.data_port if cluster is not None else DEFAULT_DATA_PORT,
+        data_port=tunnel_ports(state)[0],
         mtu=max((mtu_of(one) for one in state.networks if not one.is_encrypted), default=0),
     )
     ports = open_ports(state)
@@ -129,6 +131,7 @@ def orders_for(state: ClusterState, order_id: str) -> dict[NodeId, DiagnosisOrde
     return {
         node.id: replace(
             common,
+            peers=tuple(filter(None, map(ready.get, sorted(neighbours(ring, node.network_index))))),
             has_encryption=has_encryption and node.encrypts,
             own_index=node.network_index,
             own_address=node.status.addr,
@@ -199,7 +202,7 @@ def _lagging_managers(state: ClusterState, lagging: Sequence[ManagerLag]) -> Ite
 def _typed_name(node: Node, state: ClusterState) -> str:
     """Return a node's host name for a command; its ID if that is ambiguous or no plain word."""
     name = node.hostname
-    is_taken = any(name in {n.id, n.spec.name, n.hostname} for n in state.nodes if n.id != node.id)
+    is_taken = (name != node.id and name in state.nodes) or state.nodes.count("name", name) > 1
     return name if re.fullmatch(r"[A-Za-z0-9][\w.-]*", name) and not is_taken else node.id
 
 
@@ -231,7 +234,7 @@ def _of_ready_node(
     yield from _engine(node, diagnosis)
     down = {  # they have a finding of their own, and no port of this node is the cause
         one.manager_status.addr
-        for one in state.nodes
+        for one in state.nodes.find("manager", "")
         if one.manager_status is not None and one.status.state == "down"
     }
     for addr, error in sorted(diagnosis.managers.items()):
@@ -275,11 +278,11 @@ def _absence(
     """
     yield from _certificate(node, state, now)
     message = node.status.message or node_status.DOWN_MESSAGE
-    ready = {other.hostname for other in state.nodes if other.status.state == "ready"}
+    namesakes = (n for n in state.nodes.each("name", node.hostname) if n.hostname == node.hostname)
     host = ""
     if node.status.state != "down":
         remedy = "wait a few seconds"
-    elif node.hostname in ready:
+    elif any(other.status.state == "ready" for other in namesakes):
         remedy = f"if this host has joined again, remove the old entry: stack node rm {node.id}"
     elif node.status.has_outage:
         remedy = "start the Docker Engine there; 'journalctl -u docker' says why it stopped"
@@ -301,7 +304,7 @@ def _absence(
         remedy = f"start the host or repair its network; if it is lost{cost}: {removal}"
     text = f"is {node.status.state}: {message}{host}"
     if node.manager_status is not None:
-        managers = [other for other in state.nodes if other.manager_status is not None]
+        managers = state.nodes.find("manager", "")
         up = sum(other.is_reporting for other in managers)
         text += f"; {up} of {len(managers)} managers are up, {majority(len(managers))} are needed"
     yield finding("error", "nodes", node, text, remedy)
@@ -381,20 +384,20 @@ def _between(
         if node.network_index and node.id in responses
         if (network := responses[node.id].content.network) is not None
     ]
-    kinds, cluster = {network.is_encrypted for network in state.networks}, state.cluster
+    kinds = {network.is_encrypted for network in state.networks}
+    data_port, port = tunnel_ports(state)
     if kinds != {True}:  # otherwise the port of plain networks may well be closed
-        yield from _of_pairs(tested, cluster.data_port if cluster else DEFAULT_DATA_PORT, 0)
+        yield from _of_pairs(_pairs(state, tested), data_port, 0)
     encrypted = [(node, own.encrypted) for node, own in tested if own.encrypted is not None]
-    port = encryption_port(cluster.spec.labels if cluster else {})
-    yield from _of_pairs(encrypted, port, ENCRYPTION_OVERHEAD_BYTES)
+    yield from _of_pairs(_pairs(state, encrypted), port, ENCRYPTION_OVERHEAD_BYTES)
 
 
 def _of_pairs(
-    tested: Sequence[tuple[Node, NetworkDiagnosis]], port: int, encryption_bytes: int
+    pairs: Iterator[tuple[_Tested, _Tested]], port: int, encryption_bytes: int
 ) -> Iterator[Finding]:
     """Yield the problems of plain networks, or of encrypted ones, whose packets are smaller."""
     networks = "encrypted networks" if encryption_bytes else "networks"
-    for (node, own), (other, others) in combinations(tested, 2):
+    for (node, own), (other, others) in pairs:
         reach = _reach(own, other.network_index)
         back = _reach(others, node.network_index)
         name = other.shown_name
@@ -417,6 +420,19 @@ def _of_pairs(
             text = f"has {networks} with an MTU of {own.mtu}, {name} of {others.mtu}"
             remedy = "set the same MTU on all nodes, or a fixed one on networks"
             yield finding("warning", "mtu", node, text, remedy)
+
+
+def _ring(state: ClusterState) -> list[int]:
+    return sorted(peer.index for peer in map(peer_of, state.nodes) if peer)
+
+
+def _pairs(state: ClusterState, tested: Sequence[_Tested]) -> Iterator[tuple[_Tested, _Tested]]:
+    """Yield the nodes that have probed each other, each pair once."""
+    ring = _ring(state)
+    position = {node.network_index: at for at, (node, _) in enumerate(tested)}
+    for at, one in enumerate(tested):
+        others = (position.get(index, -1) for index in neighbours(ring, one[0].network_index))
+        yield from ((one, tested[other]) for other in others if other > at)
 
 
 def _smaller_mtu(passing: int, family: str, encryption_bytes: int) -> str:

@@ -259,7 +259,7 @@ class World:
     def _take(self, changes: list[Change]) -> set[str]:
         self.state = self.state.apply(changes)
         affected = self.views.apply(changes, self.state)
-        self.are_peers_news = affected.is_peers
+        self.are_peers_news = bool(affected.later)
         return {"all"} if affected.is_all else set(affected.nodes)
 
 
