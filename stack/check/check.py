@@ -46,16 +46,9 @@ _OF_PATHS = ("bind-absolute", "volume-device")
 def check(
     source: Source, stack: str = "", *, profiles: tuple[str, ...] = (), nodes: int | None = None
 ) -> list[Finding]:
-    """Find problems that a project would have on several nodes.
+    """Find problems that a project would have on several nodes, in the order of the files.
 
-    Args:
-        source: files and variables.
-        stack: the stack's name; "" for that of the files or the directory.
-        profiles: profiles to enable.
-        nodes: number of nodes of the cluster, if known.
-
-    Returns:
-        Findings in the order of the files.
+    `nodes` is their number, if it is known. The other arguments are those of `load`.
     """
     files = [file.name for file in source.files]
     findings: list[Finding] = []

@@ -16,17 +16,7 @@ from typing import Any, Final, NamedTuple
 
 from stack.check.project import Place
 from stack.compose.http_routes import addresses_in
-from stack.compose.tree import (
-    Mapping,
-    Node,
-    Scalar,
-    Sequence,
-    entries_at,
-    items_at,
-    map_at,
-    text_at,
-    text_of,
-)
+from stack.compose.tree import Mapping, Node, Scalar, Sequence
 from stack.engine.payloads import Json
 from stack.engine_api.backup_policy import BACKUPS_LABEL, FORMER_KEYS
 from stack.engine_api.well_known import EXTENSION_LABEL, VOLUME_LABEL
@@ -177,13 +167,13 @@ def place_of(root: Mapping, kind: str, request: Json, member: str, skipped: int 
     if kind != "service":
         keys = list(_keys_named(root, f"{kind}s", request["Name"]))[skipped:]
         owner = top.below(f"{kind}s", *keys[:1]) or top
-        if member == "Name" and request["Name"] == f"{text_at(root, 'name')}_{keys and keys[0]}":
+        if member == "Name" and request["Name"] == f"{root.text_at('name')}_{keys and keys[0]}":
             return owner.place  # the name is made of the key
         return _key_of(owner, member, {"Name": "name", **_KEYS_OF_OTHERS}).place
-    key = request["Name"].removeprefix(f"{text_at(root, 'name')}_")
+    key = request["Name"].removeprefix(f"{root.text_at('name')}_")
     service = top.below("services", key) or top
     by_hand = member.startswith(_LABEL) and service.below("deploy", "labels", EXTENSION_LABEL)
-    if by_hand and text_of(by_hand.node) == request["Labels"][EXTENSION_LABEL]:
+    if by_hand and by_hand.node.text == request["Labels"][EXTENSION_LABEL]:
         return by_hand.place
     if step := _STEP.match(member):  # its lists are merged with those of the service
         owner = service.below("pre_start", int(step[1])) or service
@@ -202,8 +192,8 @@ def place_of_key(root: Mapping, path: str) -> Place:
 
 
 def _keys_named(root: Node, section: str, name: str) -> Iterator[str]:
-    entries = entries_at(root, section).items()
-    return (key for key, entry in entries if text_at(entry.value, "name") == name)
+    entries = root.entries_at(section).items()
+    return (key for key, entry in entries if entry.value.text_at("name") == name)
 
 
 def _key_of(owner: _At, member: str, table: dict[str, str]) -> _At:
@@ -220,8 +210,8 @@ def _key_of(owner: _At, member: str, table: dict[str, str]) -> _At:
 def _of_item(top: _At, service: _At, request: Json, member: str) -> _At | None:
     """Find a member of an item in a list that has another order than in the files."""
     if member.startswith((f"{_LABEL}.networks.", f"{_LABEL}.networks[")):
-        for key in entries_at(service.node, "networks"):
-            name = text_at(map_at(map_at(top.node, "networks"), key), "name")
+        for key in service.node.entries_at("networks"):
+            name = top.node.below("networks").below(key).text_at("name")
             rest = member.removeprefix(f"{_LABEL}.networks.{name}.")
             if rest != member and (joined := service.below("networks", key)):
                 return joined.nearest(f".{rest}")
@@ -251,7 +241,7 @@ def _item(top: _At, service: _At, name: str, items: list[Any]) -> _At | None:
     item = items[-1]
 
     def find(key: str, fits: Callable[[Node], bool], skipped: int = 0) -> _At | None:
-        found = [n for n, one in enumerate(items_at(service.node, key)) if fits(one)][skipped:]
+        found = [n for n, one in enumerate(service.node.items_at(key)) if fits(one)][skipped:]
         return service.below(key, found[0]) if found else None
 
     match name:
@@ -261,13 +251,13 @@ def _item(top: _At, service: _At, name: str, items: list[Any]) -> _At | None:
             return service.below("ulimits", item["Name"])
         case "CapabilityAdd" | "CapabilityDrop":
             key = f"cap_{name.removeprefix('Capability').lower()}"
-            return find(key, lambda one: text_of(one).strip().upper() in {item, item[4:]})
+            return find(key, lambda one: one.text.strip().upper() in {item, item[4:]})
         case "security_opt":
-            return find(name, lambda one: text_of(one) == item)
+            return find(name, lambda one: one.text == item)
         case "Ports":
             numbers = item["TargetPort"], item.get("PublishedPort", 0), item["Protocol"]
             mode = item["PublishMode"]
-            return find("ports", lambda one: _has(one, *numbers) and text_at(one, "mode") == mode)
+            return find("ports", lambda one: _has(one, *numbers) and one.text_at("mode") == mode)
         case "ports":
             numbers = item["target"], item["published"], item.get("protocol", "tcp")
             return find("ports", lambda one: _has(one, *numbers))
@@ -279,35 +269,33 @@ def _item(top: _At, service: _At, name: str, items: list[Any]) -> _At | None:
             called = f"{name[:-1]}Name"
             sources = set(_keys_named(top.node, name.lower(), item[called]))
             same = sum(one[called] == item[called] for one in items[:-1])
-            found = find(name.lower(), lambda one: text_at(one, "source") in sources, same)
+            found = find(name.lower(), lambda one: one.text_at("source") in sources, same)
             return service.below("credential_spec") if "Runtime" in item else found
         case "http":
-            written = enumerate(items_at(map_at(service.node, "x-stack"), name))
+            written = enumerate(service.node.below("x-stack").items_at(name))
             places = [n for n, one in written for _ in addresses_in(one)][len(items) - 1 :]
             return service.below("x-stack", name, *places[:1])
         case "device_requests":
             reserved = service.below(*_RESERVED.split("."))
-            number = len(items) - 1 - len(items_at(reserved.node if reserved else None, "devices"))
+            number = len(items) - 1 - len(reserved.node.items_at("devices") if reserved else ())
             return service.below("gpus", number) if number >= 0 else None
         case _:
             return None
 
 
 def _has(port: Node, target: int, published: int, protocol: str) -> bool:
-    first, _, last = (text_at(port, "published") or "0").partition("-")
+    first, _, last = (port.text_at("published") or "0").partition("-")
     is_published = int(first or 0) <= published <= int(last or first or 0)
-    is_same = (text_at(port, "target"), text_at(port, "protocol")) == (str(target), protocol)
+    is_same = (port.text_at("target"), port.text_at("protocol")) == (str(target), protocol)
     return is_published and is_same
 
 
 def _of_mount(top: _At, service: _At, items: list[Any], rest: str) -> _At | None:
     """Find a member of the last of some mounts; name, labels and options are at the volume."""
-    unmatched = dict(enumerate(items_at(service.node, "volumes")))  # not all become mounts
+    unmatched = dict(enumerate(service.node.items_at("volumes")))  # not all become mounts
     further, mount = -1, None
     for item in items:
-        fitting = (
-            n for n, one in unmatched.items() if text_at(one, "target") == item.get("Target")
-        )
+        fitting = (n for n, one in unmatched.items() if one.text_at("target") == item.get("Target"))
         if (number := next(fitting, None)) is None:
             further, mount = further + 1, None
         else:
@@ -315,7 +303,7 @@ def _of_mount(top: _At, service: _At, items: list[Any], rest: str) -> _At | None
             del unmatched[number]
     if mount is None:
         return service.below("tmpfs", further) or service.below("shm_size")
-    volume = top.below("volumes", text_at(mount.node, "source"))
+    volume = top.below("volumes", mount.node.text_at("source"))
     for start, key in (
         (".Source", "name"),
         (f".VolumeOptions.Labels.{BACKUPS_LABEL}", "x-stack"),
@@ -324,6 +312,6 @@ def _of_mount(top: _At, service: _At, items: list[Any], rest: str) -> _At | None
         (".VolumeOptions.DriverConfig.Options", "driver_opts"),
     ):
         if volume and rest.startswith(start) and (found := volume.below(key)):
-            is_of_key = text_of(found.node).endswith(f"_{text_at(mount.node, 'source')}")
+            is_of_key = found.node.text.endswith(f"_{mount.node.text_at('source')}")
             return volume if is_of_key else found.nearest(rest.removeprefix(start))
     return mount.nearest(rest)

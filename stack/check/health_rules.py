@@ -15,6 +15,7 @@ from typing import Final
 from stack.check.project import Part, Project, ServicePart
 from stack.check.rule import Found, FoundInService, RuleTable, Severity
 from stack.compose.quantities import duration_ns
+from stack.compose.tree import EMPTY
 from stack.engine_api.rollout_rules import FIRST_START_S
 from stack.errors import ComposeError
 
@@ -203,7 +204,7 @@ def _is_worker(service: ServicePart) -> bool:
 def _may_have_check(project: Project, server: ServicePart) -> bool:
     """Whether an image has a HEALTHCHECK; for one that is pulled, whether that is likely."""
     build = project.build_of(server)
-    if build.node is None:  # official images have none, and a server that has one needs no test
+    if build.node is EMPTY:  # official images have none, and a server that has one needs no test
         name = server.text("image").removeprefix("docker.io/").removeprefix("library/")
         return "/" in name and not server.below("healthcheck").has("test")
     return bool(_builds_check(project, build))

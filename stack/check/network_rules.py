@@ -7,7 +7,6 @@ from collections import defaultdict
 from stack.check.project import Place, Project, ServicePart
 from stack.check.rule import Found, FoundInService, RuleTable, Severity
 from stack.compose.network_drivers import DEFAULT_DRIVERS
-from stack.compose.tree import entries_at
 
 _LOOPBACK = ("127.", "::1", "[::1]", "localhost")
 
@@ -214,7 +213,7 @@ def _network_external(project: Project) -> Found:
 def _network_names(project: Project) -> Found:
     members: dict[str, list[str]] = defaultdict(list)
     for service in project.services:
-        for key in entries_at(service.node, "networks"):
+        for key in service.node.entries_at("networks"):
             members[key].append(service.name)
     for key, network in project.networks.items():
         name = network.text("name") or key

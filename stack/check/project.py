@@ -12,9 +12,10 @@ from collections.abc import Callable, Iterator
 
 import msgspec
 
-from stack.compose.tree import Mapping, Mark, Node, Scalar, is_null, items_at, text_at
+from stack.compose.tree import EMPTY, Mapping, Mark, Node, Scalar, is_null
 from stack.engine_api.wording import counted
 
+ReadFile = Callable[[str], bytes | None]
 _NUMBER = re.compile(r"[0-9]{1,19}")
 _PORTS = re.compile(r"([0-9]{1,5})-([0-9]{1,5})")
 
@@ -30,12 +31,12 @@ class Part:
     """A mapping of the tree with its place; a missing one is an empty part."""
 
     def __init__(self, node: Node | None, place: Place) -> None:
-        self.node = node if isinstance(node, Mapping) else None
+        self.node = node if isinstance(node, Mapping) else EMPTY
         self.place = place
 
     def get(self, key: str) -> Node | None:
         """The value of a key; None if it is missing or null."""
-        value = self.node.get(key) if self.node else None
+        value = self.node.get(key)
         return None if is_null(value) else value
 
     def has(self, key: str) -> bool:
@@ -44,7 +45,7 @@ class Part:
 
     def text(self, key: str) -> str:
         """A scalar as a string; "" if there is none."""
-        return text_at(self.node, key)
+        return self.node.text_at(key)
 
     def number(self, key: str) -> int | None:
         """A non-negative integer, also from a string; None if there is none."""
@@ -58,7 +59,7 @@ class Part:
     def at(self, key: str) -> Place:
         """The place of a key, with the part's own line if the key is missing."""
         path = f"{self.place.path}.{key}" if self.place.path else key
-        entry = self.node.entries.get(key) if self.node else None
+        entry = self.node.entries.get(key)
         return Place(path, entry.key_mark if entry else self.place.mark)
 
     def below(self, key: str) -> Part:
@@ -67,13 +68,13 @@ class Part:
 
     def children(self) -> Iterator[tuple[str, Part]]:
         """The mappings under all keys; other values are empty parts."""
-        for name, entry in self.node.entries.items() if self.node else ():
+        for name, entry in self.node.entries.items():
             if not name.startswith("x-"):
                 yield name, Part(entry.value, self.at(name))
 
     def items(self, key: str) -> Iterator[Part]:
         """The mappings in a list."""
-        for index, item in enumerate(items_at(self.node, key)):
+        for index, item in enumerate(self.node.items_at(key)):
             yield Part(item, Place(f"{self.at(key).path}[{index}]", item.mark))
 
     def texts(self, key: str) -> Iterator[tuple[str, Place]]:
@@ -81,7 +82,7 @@ class Part:
         value = self.get(key)
         if isinstance(value, Scalar):
             yield value.text, self.at(key)
-        for index, item in enumerate(items_at(self.node, key)):
+        for index, item in enumerate(self.node.items_at(key)):
             if isinstance(item, Scalar):
                 yield item.text, Place(f"{self.at(key).path}[{index}]", item.mark)
 
@@ -148,28 +149,14 @@ class ServicePart(Part):
 
     def host_ports(self) -> Iterator[tuple[str, Part]]:
         """The published ports in host mode."""
-        for name, port in self.published_ports():
-            if port.text("mode") == "host":
-                yield name, port
+        return ((name, one) for name, one in self.published_ports() if one.text("mode") == "host")
 
 
 class Project:
     """A project, and what is known about the cluster."""
 
-    def __init__(
-        self,
-        root: Mapping,
-        *,
-        nodes: int | None = None,
-        read_file: Callable[[str], bytes | None] = lambda _: None,
-    ) -> None:
-        """Create the view.
-
-        Args:
-            root: the merged tree with short syntax expanded.
-            nodes: number of nodes of the cluster, if known.
-            read_file: reads a file of the project, as `Source.read_file` does.
-        """
+    def __init__(self, root: Mapping, *, nodes: int | None = None, read_file: ReadFile) -> None:
+        """Take the merged tree with short syntax expanded, and the number of nodes if known."""
         self.nodes = nodes
         self.read_file = read_file
         self.root = Part(root, Place("", root.mark))

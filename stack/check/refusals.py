@@ -15,7 +15,6 @@ import msgspec
 from stack.check.project import Place
 from stack.compose.loader import Loaded
 from stack.compose.tree import Mapping as Tree
-from stack.compose.tree import entries_at, items_at, text_at
 from stack.engine.payloads import Json
 from stack.engine_api.well_known import EXTENSION_LABEL, PLAIN_IMAGE
 from stack.errors import ComposeError
@@ -105,10 +104,10 @@ def unfollowed_schedules(wanted: StackSpec) -> Iterator[str]:
 
 def misnamed_images(root: Tree) -> Iterator[str]:
     """Yield an error for each image whose name must not be passed to an engine or a registry."""
-    for name, entry in entries_at(root, "services").items():
-        steps = enumerate(items_at(entry.value, "pre_start"))
+    for name, entry in root.entries_at("services").items():
+        steps = enumerate(entry.value.items_at("pre_start"))
         for path, node in (("", entry.value), *((f".pre_start[{n}]", one) for n, one in steps)):
-            image = text_at(node, "image")
+            image = node.text_at("image")
             if image and not re.fullmatch(PLAIN_IMAGE, image):
                 from cluster.rules.images import image_problems  # an unchanged stack needs no rules
 

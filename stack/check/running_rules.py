@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from stack.check.project import Project, ServicePart
 from stack.check.rule import Found, FoundInService, RuleTable, Severity
+from stack.compose.tree import EMPTY
 
 RULES = RuleTable()
 
@@ -45,7 +46,7 @@ def _image_latest(project: Project) -> Found:
     for service in project.services:
         image = service.text("image")
         tag = image.rsplit("/", 1)[-1].partition(":")[2]
-        is_built = project.build_of(service).node is not None  # the rule `build` covers it
+        is_built = project.build_of(service).node is not EMPTY  # the rule `build` covers it
         if image and "@" not in image and tag in {"", "latest"} and not is_built:
             text = f"{image} has no version tag: the next deployment may pull a different version"
             yield service.at("image"), text

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from collections.abc import Mapping as AbstractMapping
 from graphlib import CycleError, TopologicalSorter
 
@@ -10,20 +9,8 @@ import msgspec
 
 from stack.compose.keys import ROOT
 from stack.compose.reader import Reader
-from stack.compose.tree import (
-    Mapping,
-    Node,
-    Notice,
-    Scalar,
-    entries_at,
-    fail,
-    is_null,
-    items_at,
-    map_at,
-    text_at,
-    text_of,
-    texts_at,
-)
+from stack.compose.tree import Mapping, Notice, Scalar, fail, is_null
+from stack.compose.variables import Warn
 
 _SERVICE = "service:"
 
@@ -69,7 +56,7 @@ class Build(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def read_builds(
-    root: Mapping, environment: AbstractMapping[str, str], warn: Callable[[Notice], None]
+    root: Mapping, environment: AbstractMapping[str, str], warn: Warn
 ) -> tuple[Build, ...]:
     """Return the builds of a resolved project whose images have names, each image once.
 
@@ -79,11 +66,9 @@ def read_builds(
         ComposeError: builds need each other, or a secret that only the cluster has.
     """
     found: dict[str, Build] = {}
-    for name, entry in entries_at(root, "services").items():
-        build = map_at(entry.value, "build")
-        if build is not None:
-            secrets = _secrets(root, build, f"services.{name}.build.secrets", environment, warn)
-            one = _read(root, name, entry.value, build, secrets, environment)
+    for name, entry in root.entries_at("services").items():
+        if entry.value.map_at("build"):
+            one = _read(root, name, environment, warn)
             found.setdefault(one.image, one)
     order = TopologicalSorter(dict.fromkeys(found, ()))  # otherwise as in the file
     for image, one in found.items():
@@ -92,7 +77,7 @@ def read_builds(
         return tuple(found[image] for image in order.static_order())
     except CycleError as error:
         names = [found[image].service for image in reversed(error.args[1])]
-        looping = map_at(map_at(map_at(root, "services"), names[0]), "build") or root
+        looping = root.below("services").below(names[0]).map_at("build") or root
         raise fail(
             looping.entries["additional_contexts"].key_mark,
             f"services.{names[0]}.build.additional_contexts",
@@ -103,54 +88,44 @@ def read_builds(
 _BUILD = ROOT.child("services").child("").child("build")
 
 
-def _read(
-    root: Mapping,
-    name: str,
-    service: Node,
-    build: Mapping,
-    secrets: dict[str, str],
-    environment: AbstractMapping[str, str],
-) -> Build:
-    platform, services = text_at(service, "platform"), map_at(root, "services")
+def _read(root: Mapping, name: str, environment: AbstractMapping[str, str], warn: Warn) -> Build:
+    services = root.below("services")
+    service = services.below(name)
+    build, platform = service.below("build"), service.text_at("platform")
     bases = {
-        key: text_at(map_at(services, place.removeprefix(_SERVICE)), "image")
-        for key, entry in entries_at(build, "additional_contexts").items()
-        if (place := text_of(entry.value)).startswith(_SERVICE)
+        key: services.below(place.removeprefix(_SERVICE)).text_at("image")
+        for key, entry in build.entries_at("additional_contexts").items()
+        if (place := entry.value.text).startswith(_SERVICE)
     }
     contexts = _values(build, "additional_contexts")
     return Reader(build, f"services.{name}.build", _BUILD).read(
         Build,
         service=name,
-        image=text_at(service, "image"),
-        context=text_at(build, "context"),
-        shm_size=text_at(build, "shm_size"),
+        image=service.text_at("image"),
+        context=build.text_at("context"),
+        shm_size=build.text_at("shm_size"),
         args=_values(build, "args"),
         labels=_values(build, "labels"),
         additional_contexts={key: place for key, place in contexts.items() if key not in bases},
         bases=bases,
         environment=environment,
         ssh=_values(build, "ssh"),
-        secrets=secrets,
+        secrets=_secrets(root, build, f"services.{name}.build.secrets", environment, warn),
         ulimits=_ulimits(build),
-        platforms=texts_at(build, "platforms") or ((platform,) if platform else ()),
-        extra_hosts=tuple(text.replace("=", ":", 1) for text in texts_at(build, "extra_hosts")),
+        platforms=build.texts_at("platforms") or ((platform,) if platform else ()),
+        extra_hosts=tuple(text.replace("=", ":", 1) for text in build.texts_at("extra_hosts")),
     )
 
 
 def _secrets(
-    root: Mapping,
-    build: Mapping,
-    path: str,
-    environment: AbstractMapping[str, str],
-    warn: Callable[[Notice], None],
+    root: Mapping, build: Mapping, path: str, environment: AbstractMapping[str, str], warn: Warn
 ) -> dict[str, str]:
-    known = map_at(root, "secrets")
     found = {}
-    for index, item in enumerate(items_at(build, "secrets")):
-        source = text_at(item, "source")
-        secret = map_at(known, source)
-        variable, file = text_at(secret, "environment"), text_at(secret, "file")
-        if text_at(secret, "external") == "true" or not (variable or file):
+    for index, item in enumerate(build.items_at("secrets")):
+        source = item.text_at("source")
+        secret = root.below("secrets").below(source)
+        variable, file = secret.text_at("environment"), secret.text_at("file")
+        if secret.text_at("external") == "true" or not (variable or file):
             problem = (
                 f"a build cannot read secret '{source}' from the cluster or a driver: "
                 "declare one with file: or environment:"
@@ -159,23 +134,23 @@ def _secrets(
         if variable and variable not in environment:
             problem = f"variable {variable} is not set: the build gets an empty secret '{source}'"
             warn(Notice(item.mark, f"{path}[{index}]: {problem}"))
-        found[text_at(item, "target") or source] = f"env={variable}" if variable else f"src={file}"
+        found[item.text_at("target") or source] = f"env={variable}" if variable else f"src={file}"
     return found
 
 
 def _ulimits(build: Mapping) -> dict[str, str]:
     found = {}
-    for name, entry in entries_at(build, "ulimits").items():
+    for name, entry in build.entries_at("ulimits").items():
         if isinstance(entry.value, Scalar):
             found[name] = entry.value.text
         else:
-            found[name] = f"{text_at(entry.value, 'soft')}:{text_at(entry.value, 'hard')}"
+            found[name] = f"{entry.value.text_at('soft')}:{entry.value.text_at('hard')}"
     return found
 
 
 def _values(node: Mapping, key: str) -> dict[str, str | None]:
     return {
         name: None if is_null(entry.value) else entry.value.text
-        for name, entry in entries_at(node, key).items()
+        for name, entry in node.entries_at(key).items()
         if isinstance(entry.value, Scalar)
     }

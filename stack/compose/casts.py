@@ -9,17 +9,7 @@ from __future__ import annotations
 import re
 
 from stack.compose.keys import Key
-from stack.compose.tree import (
-    RESET,
-    Mapping,
-    Node,
-    Scalar,
-    ScalarValue,
-    Sequence,
-    fail,
-    map_list,
-    map_values,
-)
+from stack.compose.tree import RESET, Mapping, Node, Scalar, ScalarValue, Sequence, fail
 
 TRUE = ("true", "yes", "y", "on")
 FALSE = ("false", "no", "n", "off")
@@ -36,20 +26,19 @@ def cast(node: Node, key: Key, path: str = "") -> Node:
     if isinstance(node, Mapping):
         if key.children is None and key.each is None:
             return node
-        return map_values(
-            node,
-            lambda name, value: cast(value, key.child(name), f"{path}.{name}" if path else name),
+        return node.map_values(
+            lambda name, value: cast(value, key.child(name), f"{path}.{name}" if path else name)
         )
     if isinstance(node, Sequence):
         row = key.items
         if row is None:
             return node
-        return map_list(node, lambda index, item: cast(item, row, f"{path}[{index}]"))
+        return node.map_list(lambda index, item: cast(item, row, f"{path}[{index}]"))
     change = _CASTS.get(key.value)
     if change is None and key.children and "integer" in key.accepts.split("|"):
         change = _integer  # ulimits: a number instead of a mapping
     text = node.value
-    if change is None or type(text) is not str or node.tag == RESET or _is_text_only(key):
+    if change is None or type(text) is not str or node.tag == RESET or not _may_be_text(key):
         return node
     try:
         return Scalar(change(text), node.mark, node.tag)
@@ -57,10 +46,8 @@ def cast(node: Node, key: Key, path: str = "") -> Node:
         raise fail(node.mark, path, str(error)) from None
 
 
-def _is_text_only(key: Key) -> bool:
-    if key.value == "any":
-        return False
-    return bool(key.accepts) and "string" not in key.accepts.split("|") and key.accepts != "boolean"
+def _may_be_text(key: Key) -> bool:
+    return key.value == "any" or key.accepts in ("", "boolean") or "string" in key.accepts
 
 
 def _integer(text: str) -> ScalarValue:

@@ -12,17 +12,7 @@ from graphlib import CycleError, TopologicalSorter
 from stack.compose.normalise import NAMESPACES
 from stack.compose.quantities import nano_cpus, size_bytes
 from stack.compose.short_syntax import is_address
-from stack.compose.tree import (
-    Mapping,
-    Mark,
-    entries_at,
-    fail,
-    items_at,
-    map_at,
-    text_at,
-    text_of,
-    texts_at,
-)
+from stack.compose.tree import EMPTY, Mapping, Mark, fail
 from stack.errors import ComposeError
 
 
@@ -33,7 +23,7 @@ def check_objects(root: Mapping) -> None:
         ComposeError: an object has conflicting settings, or none.
     """
     for name, entry in _entries(root, "volumes"):
-        if text_at(entry, "external") == "true":
+        if entry.text_at("external") == "true":
             for key in entry.entries:
                 if key not in ("name", "external") and not key.startswith("x-"):
                     problem = "conflicts with 'external': only 'name' may be set"
@@ -48,10 +38,10 @@ def check_objects(root: Mapping) -> None:
 
 def _check_file_object(path: str, entry: Mapping, sources: tuple[str, ...]) -> None:
     given = [one for one in sources if one in entry.entries]
-    names_nothing = given == ["environment"] and not text_at(entry, "environment")
+    names_nothing = given == ["environment"] and not entry.text_at("environment")
     if names_nothing and path.startswith("secrets"):
         raise fail(entry.mark, f"{path}.environment", "missing variable name")
-    if text_at(entry, "external") == "true":
+    if entry.text_at("external") == "true":
         return
     if len(given) > 1:
         raise fail(entry.mark, path, f"{' and '.join(given)} are mutually exclusive")
@@ -62,9 +52,7 @@ def _check_file_object(path: str, entry: Mapping, sources: tuple[str, ...]) -> N
 def check_services(root: Mapping, known: Collection[str]) -> None:
     """Check services against each other and against the objects they use.
 
-    Args:
-        root: the tree without services whose profiles are not enabled.
-        known: the names of all services.
+    `root` has only the services whose profiles are enabled, `known` the names of all.
 
     Raises:
         ComposeError: an undefined reference, or conflicting settings.
@@ -74,12 +62,12 @@ def check_services(root: Mapping, known: Collection[str]) -> None:
         path = f"services.{name}"
         _check_origin(service, path)
         _check_references(root, service, path)
-        _check_contexts(root, map_at(service, "build"), f"{path}.build.additional_contexts")
+        _check_contexts(root, service.below("build"), f"{path}.build.additional_contexts")
         _check_dependencies(services, known, service, path)
         _check_mounts(service, path)
         _check_ports(service, path)
         _check_values(service, path)
-        for index, step in enumerate(items_at(service, "pre_start")):
+        for index, step in enumerate(service.items_at("pre_start")):
             if isinstance(step, Mapping):
                 _check_references(root, step, f"{path}.pre_start[{index}]")
                 _check_mounts(step, f"{path}.pre_start[{index}]")
@@ -87,7 +75,7 @@ def check_services(root: Mapping, known: Collection[str]) -> None:
 
 
 def _entries(root: Mapping, kind: str) -> Iterator[tuple[str, Mapping]]:
-    for name, entry in entries_at(root, kind).items():
+    for name, entry in root.entries_at(kind).items():
         if isinstance(entry.value, Mapping):
             yield name, entry.value
 
@@ -98,69 +86,67 @@ def _error(node: Mapping, path: str, key: str, problem: str) -> ComposeError:
 
 
 def _check_origin(service: Mapping, path: str) -> None:
-    build = map_at(service, "build")
-    if build is None and not text_at(service, "image") and "provider" not in service.entries:
+    build = service.below("build")
+    if build is EMPTY and not service.text_at("image") and "provider" not in service.entries:
         raise fail(service.mark, path, "needs an image or 'build'")
-    if build is None:
-        return
-    if text_at(build, "dockerfile_inline") and text_at(build, "dockerfile"):
+    if build.text_at("dockerfile_inline") and build.text_at("dockerfile"):
         problem = "'dockerfile' and 'dockerfile_inline' are mutually exclusive"
         raise _error(build, f"{path}.build", "dockerfile", problem)
-    platform = text_at(service, "platform")
-    platforms = texts_at(build, "platforms")
+    platform = service.text_at("platform")
+    platforms = build.texts_at("platforms")
     if platform and platforms and platform not in platforms:
         problem = f"must include the service's platform {platform!r}"
         raise _error(build, f"{path}.build", "platforms", problem)
 
 
 def _check_references(root: Mapping, service: Mapping, path: str) -> None:
-    if entries_at(service, "networks") and text_at(service, "network_mode"):
+    if service.entries_at("networks") and service.text_at("network_mode"):
         problem = "'network_mode' and 'networks' are mutually exclusive"
         raise _error(service, path, "network_mode", problem)
     for kind in ("networks", "models"):
-        for name, entry in entries_at(service, kind).items():
-            if name not in entries_at(root, kind):
+        for name, entry in service.entries_at(kind).items():
+            if name not in root.entries_at(kind):
                 problem = f"undefined {kind[:-1]} '{name}': declare it under {kind}:"
                 raise fail(entry.key_mark, f"{path}.{kind}.{name}", problem)
-    for index, mount in enumerate(items_at(service, "volumes")):
-        kind, name = text_at(mount, "type"), text_at(mount, "source")
+    for index, mount in enumerate(service.items_at("volumes")):
+        kind, name = mount.text_at("type"), mount.text_at("source")
         is_volume = kind == "volume" or (kind == "cluster" and not name.startswith("group:"))
-        if is_volume and name and name not in entries_at(root, "volumes"):
+        if is_volume and name and name not in root.entries_at("volumes"):
             problem = f"undefined volume '{name}': declare it under volumes:"
             raise fail(mount.mark, f"{path}.volumes[{index}]", problem)
         has_source = isinstance(mount, Mapping) and "source" in mount.entries
         if kind == "bind" and not has_source:
             raise fail(mount.mark, f"{path}.volumes[{index}]", "a bind mount needs a source")
-    build = map_at(service, "build")
+    build = service.below("build")
     for kind, owner, where in (
         ("configs", service, path),
         ("secrets", service, path),
         ("secrets", build, f"{path}.build"),
     ):
-        for index, item in enumerate(items_at(owner, kind)):
-            name = text_at(item, "source")
-            if name not in entries_at(root, kind):
+        for index, item in enumerate(owner.items_at(kind)):
+            name = item.text_at("source")
+            if name not in root.entries_at(kind):
                 problem = f"undefined {kind[:-1]} '{name}': declare it under {kind}:"
                 raise fail(item.mark, f"{where}.{kind}[{index}]", problem)
 
 
-def _check_contexts(root: Mapping, build: Mapping | None, path: str) -> None:
-    for name, entry in entries_at(build, "additional_contexts").items():
-        kind, colon, wanted = text_of(entry.value).partition(":")
+def _check_contexts(root: Mapping, build: Mapping, path: str) -> None:
+    for name, entry in build.entries_at("additional_contexts").items():
+        kind, colon, wanted = entry.value.text.partition(":")
         if not colon or kind != "service":
             continue
-        services = entries_at(root, "services")
+        services = root.entries_at("services")
         if wanted not in services:
             raise fail(entry.key_mark, f"{path}.{name}", f"undefined service '{wanted}'")
-        if map_at(services[wanted].value, "build") is None:
+        if services[wanted].value.below("build") is EMPTY:
             raise fail(entry.key_mark, f"{path}.{name}", f"service '{wanted}' has no 'build'")
 
 
 def _check_dependencies(
     services: dict[str, Mapping], known: Collection[str], service: Mapping, path: str
 ) -> None:
-    for name, entry in entries_at(service, "depends_on").items():
-        may_miss = name in known and text_at(entry.value, "required") == "false"
+    for name, entry in service.entries_at("depends_on").items():
+        may_miss = name in known and entry.value.text_at("required") == "false"
         if name not in services and not may_miss:
             problem = f"undefined service '{name}'"
             if name in known:
@@ -169,7 +155,7 @@ def _check_dependencies(
                 )
             raise fail(entry.key_mark, f"{path}.depends_on.{name}", problem)
     for key in NAMESPACES:
-        value = text_at(service, key)
+        value = service.text_at(key)
         if value.startswith("service:") and value.removeprefix("service:") not in services:
             raise _error(service, path, key, f"undefined service '{value[8:]}'")
 
@@ -178,8 +164,8 @@ def _check_mounts(service: Mapping, path: str) -> None:
     """Check that ``volumes`` and ``tmpfs`` do not mount the same path."""
     mounted: dict[str, tuple[str, Mark]] = {}
     for key in ("volumes", "tmpfs"):
-        for index, item in enumerate(items_at(service, key)):
-            target = text_of(item).partition(":")[0] or text_at(item, "target")
+        for index, item in enumerate(service.items_at(key)):
+            target = item.text.partition(":")[0] or item.text_at("target")
             place = f"{key}[{index}]"
             first, mark = mounted.setdefault(posixpath.normpath(target), (place, item.mark))
             if first != place:
@@ -188,23 +174,23 @@ def _check_mounts(service: Mapping, path: str) -> None:
 
 
 def _check_ports(service: Mapping, path: str) -> None:
-    for index, port in enumerate(items_at(service, "ports")):
-        address = text_at(port, "host_ip")
+    for index, port in enumerate(service.items_at("ports")):
+        address = port.text_at("host_ip")
         if address and not is_address(address):
             problem = f"invalid IP address {address!r}"
             raise fail(port.mark, f"{path}.ports[{index}].host_ip", problem)
 
 
 def _check_values(service: Mapping, path: str) -> None:
-    health = map_at(service, "healthcheck")
-    test = items_at(health, "test")
-    if health is not None and test and text_of(test[0]) not in ("NONE", "CMD", "CMD-SHELL"):
-        problem = f"must begin with CMD, CMD-SHELL or NONE, not {text_of(test[0])!r}"
+    health = service.below("healthcheck")
+    test = health.items_at("test")
+    if test and test[0].text not in ("NONE", "CMD", "CMD-SHELL"):
+        problem = f"must begin with CMD, CMD-SHELL or NONE, not {test[0].text!r}"
         raise _error(health, f"{path}.healthcheck", "test", problem)
-    deploy = map_at(service, "deploy")
-    resources = map_at(deploy, "resources")
-    limits, reserved = map_at(resources, "limits"), map_at(resources, "reservations")
-    replicas, scale = text_at(deploy, "replicas"), text_at(service, "scale")
+    deploy = service.below("deploy")
+    resources = deploy.below("resources")
+    limits, reserved = resources.below("limits"), resources.below("reservations")
+    replicas, scale = deploy.text_at("replicas"), service.text_at("scale")
     for key, other, below, parse in (
         ("scale", "deploy.replicas", deploy, int),
         ("mem_limit", "deploy.resources.limits.memory", limits, size_bytes),
@@ -212,26 +198,26 @@ def _check_values(service: Mapping, path: str) -> None:
         ("cpus", "deploy.resources.limits.cpus", limits, nano_cpus),
         ("pids_limit", "deploy.resources.limits.pids", limits, int),
     ):
-        one, two = text_at(service, key), text_at(below, other.rpartition(".")[2])
+        one, two = service.text_at(key), below.text_at(other.rpartition(".")[2])
         if one and two and _parsed(parse, one) != _parsed(parse, two):
             raise _error(service, path, key, f"{one} conflicts with {other}: {two}")
-        if one and not two and below is not None and key != "scale":
+        if one and not two and below is not EMPTY and key != "scale":
             raise _error(service, path, key, f"must be set in deploy as well: {other}: {one}")
     copies = replicas or scale or "1"
-    if text_at(service, "container_name") and copies.isdecimal() and int(copies) > 1:
+    if service.text_at("container_name") and copies.isdecimal() and int(copies) > 1:
         problem = f"{copies} containers cannot have the same name: remove it"
         raise _error(service, path, "container_name", problem)
     for where, requests in (
-        (f"{path}.gpus", items_at(service, "gpus")),
-        (f"{path}.deploy.resources.reservations.devices", items_at(reserved, "devices")),
+        (f"{path}.gpus", service.items_at("gpus")),
+        (f"{path}.deploy.resources.reservations.devices", reserved.items_at("devices")),
     ):
         for index, request in enumerate(requests):
-            if text_at(request, "count") and items_at(request, "device_ids"):
+            if request.text_at("count") and request.items_at("device_ids"):
                 problem = "'count' and 'device_ids' are mutually exclusive"
                 raise fail(request.mark, f"{where}[{index}]", problem)
-    for index, rule in enumerate(items_at(map_at(service, "develop"), "watch")):
-        action = text_at(rule, "action")
-        if action not in {"rebuild", "restart"} and not text_at(rule, "target"):
+    for index, rule in enumerate(service.below("develop").items_at("watch")):
+        action = rule.text_at("action")
+        if action not in {"rebuild", "restart"} and not rule.text_at("target"):
             problem = f"action {action!r} needs a target"
             raise fail(rule.mark, f"{path}.develop.watch[{index}]", problem)
 
@@ -247,7 +233,7 @@ def _check_order(services: dict[str, Mapping]) -> None:
     """Find dependency cycles."""
     graph = TopologicalSorter[str](dict.fromkeys(services, ()))
     for name, service in services.items():
-        for needed in entries_at(service, "depends_on"):
+        for needed in service.entries_at("depends_on"):
             graph.add(needed, name)  # so that a cycle is told from the dependent on
     try:
         graph.prepare()

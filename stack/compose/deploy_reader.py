@@ -71,7 +71,7 @@ _RESERVATIONS = ("", "mem_reservation", "")  # there are no older keys for the o
 
 def _resources(reader: Reader, service: Reader, older: tuple[str, str, str]) -> Resources | None:
     cpus, memory, pids = older
-    if reader.node is None and not any(map(service.has, older)):
+    if not reader.is_given and not any(map(service.has, older)):
         return None
     return Resources(
         nano_cpus=reader.cpus("cpus") or service.cpus(cpus),
@@ -84,7 +84,7 @@ def _resources(reader: Reader, service: Reader, older: tuple[str, str, str]) -> 
                 )
             )
             for _, item in reader.maps("generic_resources")
-            if (one := item.below("discrete_resource_spec")).node is not None
+            if (one := item.below("discrete_resource_spec")).is_given
         ),
     )
 
@@ -100,7 +100,7 @@ _CONDITIONS = {
 
 
 def _restart_policy(service: Reader, policy: Reader, notice: _Notify) -> RestartPolicy | None:
-    if policy.node is None:
+    if not policy.is_given:
         return _restart(service)
     condition = policy.string("condition")
     if condition:
@@ -129,7 +129,7 @@ def _restart(service: Reader) -> RestartPolicy | None:
 
 
 def _update_config(reader: Reader) -> UpdateConfig | None:
-    if reader.node is None:
+    if not reader.is_given:
         return None
     parallelism = reader.integer("parallelism")
     return reader.read(

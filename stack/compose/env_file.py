@@ -38,6 +38,7 @@ _ESCAPES = {
     "\\": "\\",
     "$": "$$",  # interpolation makes the two dollar signs one again
 }
+_Doubts = list[tuple[int, str]]  # positions of assignments, with warnings
 _UNSET = (
     "the value has a variable that is not set, defaulting to an empty string: "
     "for a literal dollar sign write $$, or put the value in single quotes"
@@ -73,7 +74,7 @@ def read_env_text(
         ComposeError: a line is not ``KEY=value``, or text follows a closing quote.
     """
     text = text.removeprefix("\ufeff").replace("\r\n", "\n")
-    doubts: list[tuple[int, str]] = []  # positions of assignments, with warnings
+    doubts: _Doubts = []
     values: dict[str, str] = {}
     first = environment.get if isinstance(environment, Mapping) else environment
 
@@ -98,10 +99,7 @@ def read_env_text(
 def read_raw_env_text(text: str, file: str, lookup: Lookup) -> dict[str, str]:
     """Parse lines of literal ``KEY=value``, as ``docker run --env-file`` does.
 
-    Args:
-        text: the file's content.
-        file: its name, for messages.
-        lookup: returns the value of a key without ``=``.
+    `lookup` returns the value of a key without ``=``, and `file` is for messages.
 
     Raises:
         ComposeError: a line has no key, or whitespace in it.
@@ -122,12 +120,7 @@ def read_raw_env_text(text: str, file: str, lookup: Lookup) -> dict[str, str]:
 
 
 def _assignment(
-    text: str,
-    position: int,
-    file: str,
-    lookup: Lookup,
-    values: dict[str, str],
-    doubts: list[tuple[int, str]],
+    text: str, position: int, file: str, lookup: Lookup, values: dict[str, str], doubts: _Doubts
 ) -> int:
     """Parse one assignment into `values`; returns the position after it."""
     end = _line_end(text, position)

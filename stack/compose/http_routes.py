@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from stack.compose.reader import Reader
-from stack.compose.tree import Mapping, Node, Notice, Sequence, fail, text_at, text_of
+from stack.compose.tree import Mapping, Node, Notice, Sequence, fail
 from stack.engine_api.extensions import HttpRoute
 
 _SCHEME: Final = "(?i:https?://)?"
@@ -34,7 +34,7 @@ def read_http(service: Reader, notice: Callable[[Notice], None]) -> tuple[HttpRo
 
 def addresses_in(item: Node) -> list[str]:
     """Return the text of each route that an item of the list makes; there is at least one."""
-    return (text_at(item, "name") or text_of(item)).replace(",", " ").split() or [""]
+    return (item.text_at("name") or item.text).replace(",", " ").split() or [""]
 
 
 def _routes(node: Node, path: str, service: Reader) -> Iterator[tuple[HttpRoute, str]]:

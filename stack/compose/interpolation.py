@@ -10,17 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator
 
-from stack.compose.tree import (
-    RESET,
-    Mapping,
-    Mark,
-    Node,
-    Scalar,
-    Sequence,
-    fail,
-    map_list,
-    map_values,
-)
+from stack.compose.tree import RESET, Mapping, Mark, Node, Scalar, Sequence, fail
 
 Lookup = Callable[[str], str | None]
 """Returns a variable's value, or None if it is not set."""
@@ -75,9 +65,9 @@ def _map_templates(node: Node, change: Callable[[str, Mark], str], path: str = "
     if node.tag == RESET:
         return Scalar(None, node.mark, RESET)
     if isinstance(node, Mapping):
-        return map_values(node, lambda key, value: _map_templates(value, change, f"{path}.{key}"))
+        return node.map_values(lambda key, value: _map_templates(value, change, f"{path}.{key}"))
     if isinstance(node, Sequence):
-        return map_list(node, lambda index, item: _map_templates(item, change, f"{path}[{index}]"))
+        return node.map_list(lambda index, item: _map_templates(item, change, f"{path}[{index}]"))
     if not isinstance(node.value, str) or "$" not in node.value:
         return node
     try:
@@ -113,10 +103,7 @@ def limited(lookup: Lookup) -> Lookup:
 def interpolate(text: str, lookup: Lookup, unset: Callable[[str], None]) -> str:
     """Replace the variables of one string.
 
-    Args:
-        text: the string as written.
-        lookup: returns the values.
-        unset: called for each variable without a value or default, which is replaced by "".
+    `unset` is called for each variable without a value or default, which is replaced by "".
 
     Raises:
         BadTemplate: an invalid ``${``, or too deep nesting.

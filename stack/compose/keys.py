@@ -130,10 +130,12 @@ INTEGER = Key(value="integer")
 NUMBER = Key(value="number")
 DURATION = Key(value="duration")
 SIZE = Key(value="size")
+WHOLE_SIZE = Key(value="size", accepts="integer|string")
 TEXTS = Key(value="texts")
 DISTINCT_TEXTS = Key(value="texts", distinct=True)
 NAMES = Key(value="texts", distinct=True, unique="name")
 ONE_OR_MORE = Key(value="texts", form="one_or_list", distinct=True, accepts="string|array")
+PATHS = Key(value="texts", form="one_or_list", accepts="string|array")
 WORDS = Key(value="words", merge="replace", accepts="null|string|array")
 KEY_VALUES = Key(value="text_map", form="key_values", merge="append", unique="name")
 OPTIONS = Key(value="option_map")
@@ -192,6 +194,7 @@ def list_of(items: Key, **more: Any) -> Key:
 
 
 _LATER = "not implemented"
+_VALUES = also(DISTINCT_TEXTS, unique="text")
 
 FILE_REFERENCES = list_of(
     fields(
@@ -216,13 +219,7 @@ ULIMITS = map_of(
     names="",
 )
 
-HOSTS = Key(
-    value="texts",
-    form="hosts",
-    merge="append",
-    unique="text",
-    accepts="array|object",
-)
+HOSTS = also(TEXTS, form="hosts", merge="append", unique="text", accepts="array|object")
 
 _HOOK = fields(
     {
@@ -249,9 +246,7 @@ _OF_PROVIDER = Key(
     accepts="string|number|boolean|array", items=Key(accepts="string|number|boolean")
 )
 
-_BLKIO_LIMITS = list_of(
-    fields({"path": TEXT, "rate": Key(value="size", accepts="integer|string")}, extensible=False)
-)
+_BLKIO_LIMITS = list_of(fields({"path": TEXT, "rate": WHOLE_SIZE}, extensible=False))
 _BLKIO_WEIGHTS = list_of(fields({"path": TEXT, "weight": INTEGER}, extensible=False))
 
 _BUILD = fields(
@@ -267,7 +262,7 @@ _BUILD = fields(
         **rows(BOOLEAN, "no_cache", "pull", "privileged"),
         "no_cache_filter": ONE_OR_MORE,
         **rows(also(TEXT, accepts="string|boolean"), "provenance", "sbom"),
-        "shm_size": also(SIZE, accepts="integer|string"),
+        "shm_size": WHOLE_SIZE,
         "extra_hosts": HOSTS,
         "secrets": FILE_REFERENCES,
         "ulimits": ULIMITS,
@@ -278,12 +273,7 @@ _BUILD = fields(
 
 _HEALTHCHECK = fields(
     {
-        "test": Key(
-            value="texts",
-            form="test",
-            merge="replace",
-            accepts="string|array",
-        ),
+        "test": also(TEXTS, form="test", merge="replace", accepts="string|array"),
         **rows(also(DURATION, keep=True), "interval", "timeout", "start_period", "start_interval"),
         "retries": also(INTEGER, accepts="number|string", keep=True, lowest=0),
         "disable": BOOLEAN,
@@ -301,6 +291,14 @@ _UPDATE_CONFIG = fields(
     }
 )
 
+_AMOUNTS = {"cpus": NUMBER, "memory": also(SIZE, accepts="string")}
+_LIMITS = {**_AMOUNTS, "pids": INTEGER}
+_GENERIC_RESOURCE = fields({"discrete_resource_spec": fields({"kind": TEXT, "value": NUMBER})})
+_RESERVATIONS = {
+    **_AMOUNTS,
+    "generic_resources": list_of(_GENERIC_RESOURCE),
+    "devices": list_of(fields(_DEVICE_REQUEST, required=("capabilities",))),
+}
 _DEPLOY = fields(
     {
         **rows(TEXT, "mode", "endpoint_mode"),
@@ -313,26 +311,7 @@ _DEPLOY = fields(
                 "max_replicas_per_node": INTEGER,
             },
         ),
-        "resources": fields(
-            {
-                "limits": fields(
-                    {"cpus": NUMBER, "memory": also(SIZE, accepts="string"), "pids": INTEGER}
-                ),
-                "reservations": fields(
-                    {
-                        "cpus": NUMBER,
-                        "memory": also(SIZE, accepts="string"),
-                        "generic_resources": list_of(
-                            fields(
-                                {"discrete_resource_spec": fields({"kind": TEXT, "value": NUMBER})}
-                            )
-                        ),
-                        "devices": list_of(fields(_DEVICE_REQUEST, required=("capabilities",))),
-                    }
-                ),
-            },
-            keep=True,
-        ),
+        "resources": fields({"limits": fields(_LIMITS), "reservations": fields(_RESERVATIONS)}),
         "restart_policy": fields(
             {
                 "condition": TEXT,
@@ -363,32 +342,23 @@ _PORTS = list_of(
     distinct=True,
 )
 
+_BIND = {
+    "propagation": TEXT,
+    "selinux": also(TEXT, choices=("z", "Z")),
+    "recursive": also(TEXT, choices=("enabled", "disabled", "writable", "readonly")),
+    "create_host_path": silent(also(BOOLEAN, keep=True)),
+}
+_TMPFS = {"size": also(WHOLE_SIZE, lowest=0), "mode": also(INTEGER, accepts="number")}
 _MOUNTS = list_of(
     fields(
         {
             "type": also(TEXT, choices=("bind", "volume", "tmpfs", "cluster", "npipe", "image")),
             **rows(TEXT, "source", "target", "consistency"),
             "read_only": BOOLEAN,
-            "bind": fields(
-                {
-                    "propagation": TEXT,
-                    "selinux": also(TEXT, choices=("z", "Z")),
-                    "recursive": also(
-                        TEXT, choices=("enabled", "disabled", "writable", "readonly")
-                    ),
-                    "create_host_path": silent(also(BOOLEAN, keep=True)),
-                },
-                keep=True,
-            ),
-            "volume": fields({"labels": KEY_VALUES, "nocopy": BOOLEAN, "subpath": TEXT}, keep=True),
-            "tmpfs": fields(
-                {
-                    "size": Key(value="size", accepts="integer|string", lowest=0),
-                    "mode": also(INTEGER, accepts="number"),
-                },
-                keep=True,
-            ),
-            "image": fields({"subpath": TEXT}, keep=True),
+            "bind": fields(_BIND),
+            "volume": fields({"labels": KEY_VALUES, "nocopy": BOOLEAN, "subpath": TEXT}),
+            "tmpfs": fields(_TMPFS),
+            "image": fields({"subpath": TEXT}),
         },
         accepts="string|object",
         required=("type", "target"),
@@ -417,13 +387,11 @@ _SERVICE_NETWORKS = map_of(
     extensible=False,
 )
 
+_CONDITIONS = ("service_started", "service_healthy", "service_completed_successfully")
 _DEPENDENCIES = map_of(
     fields(
         {
-            "condition": also(
-                TEXT,
-                choices=("service_started", "service_healthy", "service_completed_successfully"),
-            ),
+            "condition": also(TEXT, choices=_CONDITIONS),
             "restart": BOOLEAN,
             "required": also(BOOLEAN, accepts="boolean", keep=True),
         },
@@ -447,26 +415,15 @@ _ENV_FILES = list_of(
     accepts="string|array",
 )
 
-_DEVELOP = fields(
-    {
-        "watch": list_of(
-            fields(
-                {
-                    **rows(TEXT, "path", "target"),
-                    "action": also(
-                        TEXT,
-                        choices=("rebuild", "sync", "restart", "sync+restart", "sync+exec"),
-                    ),
-                    **rows(ONE_OR_MORE, "ignore", "include"),
-                    "exec": _HOOK,
-                    "initial_sync": BOOLEAN,
-                },
-                required=("path", "action"),
-            )
-        )
-    },
-    accepts="object|null",
-)
+_WATCH_RULE = {
+    **rows(TEXT, "path", "target"),
+    "action": also(TEXT, choices=("rebuild", "sync", "restart", "sync+restart", "sync+exec")),
+    **rows(ONE_OR_MORE, "ignore", "include"),
+    "exec": _HOOK,
+    "initial_sync": BOOLEAN,
+}
+_WATCH = list_of(fields(_WATCH_RULE, required=("path", "action")))
+_DEVELOP = fields({"watch": _WATCH}, accepts="object|null")
 
 SERVICE = {
     # what runs
@@ -477,7 +434,7 @@ SERVICE = {
     "environment": also(KEY_VALUES, nullable=True),
     "env_file": _ENV_FILES,
     "labels": KEY_VALUES,
-    "label_file": Key(value="texts", form="one_or_list", accepts="string|array"),
+    "label_file": PATHS,
     **rows(TEXT, "working_dir", "user", "hostname", "stop_signal"),
     "stop_grace_period": also(DURATION, keep=True),
     "init": also(BOOLEAN, keep=True),
@@ -493,14 +450,7 @@ SERVICE = {
     ),
     # network
     "ports": _PORTS,
-    "expose": silent(
-        Key(
-            value="texts",
-            unique="text",
-            distinct=True,
-            items=Key(value="text", accepts="string|integer"),
-        )
-    ),
+    "expose": silent(also(_VALUES, items=also(TEXT, accepts="string|integer"))),
     "networks": _SERVICE_NETWORKS,
     "network_mode": TEXT,
     "links": NAMES,
@@ -532,10 +482,7 @@ SERVICE = {
     "pull_refresh_after": ignored(TEXT),
     # permissions and namespaces
     **rows(NAMES, "cap_add", "cap_drop"),
-    "group_add": Key(
-        value="texts", unique="text", distinct=True,
-        items=Key(value="text", accepts="string|number"),
-    ),
+    "group_add": also(_VALUES, items=also(TEXT, accepts="string|number")),
     "security_opt": DISTINCT_TEXTS,
     "privileged": BOOLEAN,
     "cgroup": also(TEXT, choices=("host", "private")),
@@ -564,8 +511,8 @@ SERVICE = {
     "cpus": NUMBER,
     "cpuset": TEXT,
     **rows(SIZE, "mem_limit", "memswap_limit", "shm_size"),
-    "mem_reservation": also(SIZE, accepts="integer|string"),
-    "mem_swappiness": also(SIZE, accepts="integer|string", keep=True),
+    "mem_reservation": WHOLE_SIZE,
+    "mem_swappiness": also(WHOLE_SIZE, keep=True),
     "oom_kill_disable": BOOLEAN,
     "oom_score_adj": also(INTEGER, lowest=-1000, highest=1000),
     "pids_limit": also(INTEGER, accepts="number|string"),
@@ -633,13 +580,11 @@ STEP = {
 
 SERVICE["pre_start"] = list_of(fields(STEP))
 
-_EXTERNAL = Key(
-    value="boolean",
-    form="external",
-    accepts="boolean|string|object",
-    children={"name": TEXT},
-)
+_EXTERNAL = also(BOOLEAN, form="external", accepts="boolean|string|object", children={"name": TEXT})
 
+_NAMED_TEXTS = map_of(TEXT, names="", extensible=False)
+_RANGE = fields({**rows(TEXT, "subnet", "gateway", "ip_range"), "aux_addresses": _NAMED_TEXTS})
+_RANGES = list_of(_RANGE, merge="subnet")
 _NETWORK = fields(
     {
         **rows(TEXT, "name", "driver"),
@@ -648,22 +593,7 @@ _NETWORK = fields(
         **rows(also(BOOLEAN, keep=True), "enable_ipv4", "enable_ipv6"),
         "external": _EXTERNAL,
         "labels": KEY_VALUES,
-        "ipam": fields(
-            {
-                "driver": TEXT,
-                "config": list_of(
-                    fields(
-                        {
-                            **rows(TEXT, "subnet", "gateway", "ip_range"),
-                            "aux_addresses": map_of(TEXT, names="", extensible=False),
-                        }
-                    ),
-                    merge="subnet",
-                ),
-                "options": map_of(TEXT, names="", extensible=False),
-            },
-            keep=True,
-        ),
+        "ipam": fields({"driver": TEXT, "config": _RANGES, "options": _NAMED_TEXTS}),
     },
     accepts="object|null",
 )
@@ -707,13 +637,7 @@ ROOT = fields(
         "configs": map_of(fields({**_CONFIG, "content": also(TEXT, keep=True)}), extensible=False),
         "include": list_of(
             fields(
-                {
-                    **rows(
-                        Key(value="texts", form="one_or_list", accepts="string|array"),
-                        "path", "env_file",
-                    ),
-                    "project_directory": TEXT,
-                },
+                {**rows(PATHS, "path", "env_file"), "project_directory": TEXT},
                 accepts="string|object",
                 extensible=False,
             ),

@@ -51,7 +51,7 @@ from stack.compose.resolve import Options, Resolved, project_name, resolve
 from stack.compose.service_reader import LoadContext, read_service
 from stack.compose.source import Source
 from stack.compose.structure import one_of
-from stack.compose.tree import Mapping, Notice, entries_at, fail, is_null
+from stack.compose.tree import Mapping, Notice, fail, is_null
 from stack.compose.types import (
     Compose,
     FileObject,
@@ -101,7 +101,7 @@ def load(
     """
     if resolved is None:
         resolved = resolve(source, Options(stack=stack, profiles=profiles))
-    if not entries_at(resolved.root, "services"):
+    if not resolved.root.entries_at("services"):
         raise fail(resolved.root.mark, "", _no_services(resolved.all_profiles))
     root = with_image_names(resolved.root, resolved.name)
     found: tuple[Build, ...] = ()
@@ -114,8 +114,12 @@ def load(
     compose = _project(root, resolved.name, context)
     former = _former_reading(source, stack)
     compose = msgspec.structs.replace(compose, former=former, disabled=resolved.disabled)
-    order = [file.name for file in source.files]
-    in_order = sorted(dict.fromkeys(notices), key=lambda notice: _position(notice, order))
+    files = [file.name for file in source.files]
+
+    def position(notice: Notice) -> tuple[int, int]:
+        return [*files, notice.mark.file].index(notice.mark.file), notice.mark.line
+
+    in_order = sorted(dict.fromkeys(notices), key=position)
     return Loaded(compose, tuple(in_order), root, found, source.directory, environment)
 
 
@@ -140,15 +144,10 @@ def _former_reading(source: Source, stack: str) -> FormerReading | None:
     return FormerReading(name=name, cause=former.cause)
 
 
-def _position(notice: Notice, files: list[str]) -> tuple[int, int]:
-    mark = notice.mark
-    return (files.index(mark.file) if mark.file in files else len(files), mark.line)
-
-
 def _project(root: Mapping, name: str, context: LoadContext) -> Compose:
     reader = Reader(root, "", ROOT)
     below = reader.below("services")
-    for key, entry in entries_at(root, "services").items():
+    for key, entry in root.entries_at("services").items():
         if is_null(entry.value):
             raise fail(entry.key_mark, f"services.{key}", "empty service: it needs an image")
     services = tuple(read_service(key, item, context) for key, item in below.children())

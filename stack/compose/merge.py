@@ -8,8 +8,7 @@ without merging.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from typing import Final
+from collections.abc import Iterable
 
 from stack.compose.keys import ALL_GPUS, MAX_ITEMS, STEP, Key, Unique
 from stack.compose.tree import (
@@ -23,8 +22,6 @@ from stack.compose.tree import (
     fail,
     is_null,
     kind_of,
-    map_values,
-    text_at,
     to_plain,
 )
 
@@ -75,7 +72,7 @@ def _merge_maps(base: Mapping, override: Mapping, key: Key, path: str) -> Mappin
 
 
 def _drivers_differ(base: Mapping, override: Mapping) -> bool:
-    drivers = (text_at(base, "driver"), text_at(override, "driver"))
+    drivers = (base.text_at("driver"), override.text_at("driver"))
     return all(drivers) and drivers[0] != drivers[1]
 
 
@@ -93,12 +90,12 @@ def _merge_items(base: Sequence, override: Sequence, key: Key, path: str) -> tup
 
 def _merge_subnets(base: Sequence, override: Sequence, key: Key, path: str) -> tuple[Node, ...]:
     assert key.items is not None
-    earlier = {text_at(item, "subnet"): item for item in base.items}
-    has_ipv6 = {":" in text_at(item, "subnet") for item in override.items}
-    kept = (item for item in base.items if (":" in text_at(item, "subnet")) not in has_ipv6)
+    earlier = {item.text_at("subnet"): item for item in base.items}
+    has_ipv6 = {":" in item.text_at("subnet") for item in override.items}
+    kept = (item for item in base.items if (":" in item.text_at("subnet")) not in has_ipv6)
     later = (
         merge_values(earlier[subnet], item, key.items, f"{path}[{index}]")
-        if (subnet := text_at(item, "subnet")) in earlier
+        if (subnet := item.text_at("subnet")) in earlier
         else item
         for index, item in enumerate(override.items)
     )
@@ -138,7 +135,7 @@ def finish(node: Node, key: Key) -> Node:
     has_reset = len(kept) < len(node.entries)
     if key.children is None and key.each is None and not has_reset and not node.tag:
         return node
-    return map_values(Mapping(kept, node.mark), lambda name, one: finish(one, key.child(name)))
+    return Mapping(kept, node.mark).map_values(lambda name, one: finish(one, key.child(name)))
 
 
 def _finish_list(node: Sequence, key: Key) -> Sequence:
@@ -183,28 +180,15 @@ def _check_tags(steps: Iterable[Node]) -> None:
 def _identity(item: Node, unique: Unique) -> object:
     """What a later item must share to replace this one; None or "" if none can."""
     if isinstance(item, Scalar):
-        return _OF_TEXTS[unique](item.text) if unique in _OF_TEXTS else None
-    return _OF_MAPS[unique](item) if unique in _OF_MAPS else None
-
-
-def _port(item: Node) -> object:
-    address, target, protocol = (text_at(item, name) for name in ("host_ip", "target", "protocol"))
-    published = text_at(item, "published")
-    return (address or "0.0.0.0", published, target, protocol or "tcp")  # noqa: S104 (a name)
-
-
-def _target(item: Node) -> str:
-    source = text_at(item, "source")
-    return text_at(item, "target") or (f"/{source}" if source else "")
-
-
-_OF_TEXTS: Final[dict[Unique, Callable[[str], str]]] = {
-    "text": lambda text: f"={text}",  # may be empty
-    "name": lambda text: f"={text.partition('=')[0]}",
-}
-_OF_MAPS: Final[dict[Unique, Callable[[Node], object]]] = {
-    "port": _port,
-    "target": _target,
-    "secret": lambda item: text_at(item, "target") or f"/run/secrets/{text_at(item, 'source')}",
-    "path": lambda item: text_at(item, "path"),
-}
+        text = item.text.partition("=")[0] if unique == "name" else item.text
+        return f"={text}" if unique in ("name", "text") else None  # the text may be empty
+    source, target = item.text_at("source"), item.text_at("target")
+    match unique:
+        case "port":
+            address = item.text_at("host_ip") or "0.0.0.0"  # noqa: S104 (a name)
+            return address, item.text_at("published"), target, item.text_at("protocol") or "tcp"
+        case "target":
+            return target or (f"/{source}" if source else "")
+        case "secret":
+            return target or f"/run/secrets/{source}"
+    return item.text_at("path") if unique == "path" else None

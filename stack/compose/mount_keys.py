@@ -28,7 +28,7 @@ def mounted_path(mark: Mark, mount: Reader, directory: str) -> ProjectPath | Non
     is_relative = isinstance(source, Scalar) and source.is_relative
     path = normal_path(mount.string("source"))
     is_own = kind == "bind" and (is_relative or (directory != "/" and is_within(path, directory)))
-    given = [key for key in keys.node.entries if key in VOLUME_KEYS] if keys.node else []
+    given = [key for key in keys.node.entries if key in VOLUME_KEYS]
     if given and kind == "volume":
         raise keys.fail(given[0], "has no effect at a mount: write it at the top-level volume")
     keys.only(SAME, _HOST_PATH, *(VOLUME_KEYS if is_own or given else ()))

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from stack.compose.reader import Reader
-from stack.compose.tree import Notice, entries_at
+from stack.compose.tree import Notice
 
 DEFAULT_DRIVERS = ("bridge", "default")
 """What Docker Compose takes without being told; in a cluster that is overlay."""
@@ -42,7 +42,7 @@ def cluster_driver(network: Reader, warn: Callable[[Notice], None]) -> str:
     if driver in _LOCAL_DRIVERS:
         problem = f"a network with driver {driver} exists on one node only"
         raise network.fail("driver", f"{problem}: {_LOCAL_DRIVERS[driver]}")
-    for name, entry in entries_at(network.node, "driver_opts").items():
+    for name, entry in network.node.entries_at("driver_opts").items():
         if name.startswith(_BRIDGE_OPTION):
             why = _INSTEAD.get(name.removeprefix(_BRIDGE_OPTION), "a cluster network has no bridge")
             warn(Notice(entry.key_mark, f"{network.path}.driver_opts.{name}: not applied: {why}"))

@@ -11,22 +11,7 @@ from collections.abc import Collection, Iterator
 
 from stack.compose.interpolation import Unfilled
 from stack.compose.merge import content_of
-from stack.compose.tree import (
-    Mapping,
-    Node,
-    Sequence,
-    change_at,
-    change_maps,
-    change_services,
-    entries_at,
-    is_null,
-    map_at,
-    map_values,
-    text_at,
-    texts_at,
-    with_values,
-    without,
-)
+from stack.compose.tree import Mapping, Node, Sequence, is_null
 
 DEFAULT_NETWORK = "default"
 NAMESPACES = ("network_mode", "ipc", "pid", "uts", "cgroup")
@@ -35,20 +20,20 @@ _OBJECTS = ("networks", "volumes", "configs", "secrets")
 
 def set_defaults(root: Mapping) -> Mapping:
     """Add the defaults of ports, secrets, dependencies, builds and device requests."""
-    return change_maps(root, "services.*", _with_defaults)
+    return root.change_maps("services.*", _with_defaults)
 
 
 def _with_defaults(service: Mapping) -> Mapping:
     for path, default in (
         ("pre_start.*", _with_defaults),
         ("ports.*", lambda port: _missing(port, mode="ingress", protocol="tcp")),
-        ("secrets.*", lambda one: _missing(one, target=f"/run/secrets/{text_at(one, 'source')}")),
+        ("secrets.*", lambda one: _missing(one, target=f"/run/secrets/{one.text_at('source')}")),
         ("depends_on.*", required_by_default),
         ("build", lambda build: _missing(build, context=".")),
     ):
-        service = change_maps(service, path, default)
+        service = service.change_maps(path, default)
     for path in ("gpus", "deploy.resources.reservations.devices"):
-        service = change_at(service, path, _requests)
+        service = service.change_at(path, _requests)
     return service
 
 
@@ -59,7 +44,7 @@ def required_by_default(dependency: Mapping) -> Mapping:
 
 def _missing(node: Mapping, **values: object) -> Mapping:
     missing = {name: value for name, value in values.items() if is_null(node.get(name))}
-    return with_values(node, missing)
+    return node.with_values(missing)
 
 
 def _requests(node: Node) -> Node:
@@ -69,37 +54,32 @@ def _requests(node: Node) -> Node:
     kept: dict[object, Node] = {}
     for index, item in enumerate(node.items):
         request = _request(item) if isinstance(item, Mapping) else item
-        is_for_all = text_at(request, "count") == "-1"
+        is_for_all = request.text_at("count") == "-1"
         kept.setdefault(content_of(request) if is_for_all else index, request)
     return Sequence(tuple(kept.values()), node.mark)
 
 
 def _request(request: Mapping) -> Mapping:
-    count = text_at(request, "count")
+    count = request.text_at("count")
     if re.fullmatch(r"-?[0-9]{1,9}", count):
-        return with_values(request, {"count": int(count)})
+        return request.with_values({"count": int(count)})
     is_for_all = is_null(request.get("count")) and is_null(request.get("device_ids"))
-    return with_values(request, {"count": -1}) if is_for_all or count == "all" else request
+    return request.with_values({"count": -1}) if is_for_all or count == "all" else request
 
 
 def normalise(root: Mapping, name: str) -> Mapping:
-    """Add what a project implies.
-
-    Args:
-        root: a tree in canonical form.
-        name: the project's name, the prefix of full names.
-    """
-    root = change_maps(root, "services.*", _service)
-    services = entries_at(root, "services").values()
-    if any(DEFAULT_NETWORK in entries_at(entry.value, "networks") for entry in services):
-        networks = map_at(root, "networks") or Mapping({}, root.mark)
+    """Add what a project in canonical form implies; its `name` is the prefix of full names."""
+    root = root.change_maps("services.*", _service)
+    services = root.entries_at("services").values()
+    if any(DEFAULT_NETWORK in entry.value.entries_at("networks") for entry in services):
+        networks = root.map_at("networks") or Mapping({}, root.mark)
         if DEFAULT_NETWORK not in networks.entries:
-            root = with_values(root, {"networks": with_values(networks, {DEFAULT_NETWORK: {}})})
+            root = root.with_values({"networks": networks.with_values({DEFAULT_NETWORK: {}})})
     for kind in _OBJECTS:
-        root = change_maps(
-            root, kind, lambda section: map_values(section, lambda key, one: _named(key, one, name))
+        root = root.change_maps(
+            kind, lambda section: section.map_values(lambda key, one: _named(key, one, name))
         )
-    return with_values(root, {"name": name})
+    return root.with_values({"name": name})
 
 
 def without_absent_dependencies(root: Mapping, disabled: Collection[str]) -> Mapping:
@@ -107,40 +87,40 @@ def without_absent_dependencies(root: Mapping, disabled: Collection[str]) -> Map
 
     def present(needed: Mapping) -> Mapping:
         absent = (name for name in needed.entries if name in disabled)
-        optional = (one for one in absent if text_at(needed.get(one), "required") == "false")
-        return without(needed, *optional)
+        optional = (one for one in absent if needed.below(one).text_at("required") == "false")
+        return needed.without(*optional)
 
-    return change_maps(root, "services.*.depends_on", present) if disabled else root
+    return root.change_maps("services.*.depends_on", present) if disabled else root
 
 
 def with_image_names(root: Mapping, project: str) -> Mapping:
     """Name the images of services that only have a ``build``: PROJECT-SERVICE, as Compose does."""
 
     def named(key: str, service: Mapping) -> Mapping:
-        if text_at(service, "image") or map_at(service, "build") is None:
+        if service.text_at("image") or service.map_at("build") is None:
             return service
-        return with_values(service, {"image": f"{project}-{key}".lower()})
+        return service.with_values({"image": f"{project}-{key}".lower()})
 
-    return change_services(root, named)
+    return root.change_services(named)
 
 
 def _named(key: str, node: Node, project: str) -> Node:
     if not isinstance(node, Mapping):
         node = Mapping({}, node.mark)
-    if text_at(node, "name") or isinstance(text_at(node, "external"), Unfilled):
+    if node.text_at("name") or isinstance(node.text_at("external"), Unfilled):
         return node
-    is_external = text_at(node, "external") == "true"
-    return with_values(node, {"name": key if is_external else f"{project}_{key}"})
+    is_external = node.text_at("external") == "true"
+    return node.with_values({"name": key if is_external else f"{project}_{key}"})
 
 
 def _service(service: Mapping) -> Mapping:
     changes: dict[str, object] = {}
-    is_placed = entries_at(service, "networks") or text_at(service, "network_mode")
+    is_placed = service.entries_at("networks") or service.text_at("network_mode")
     if not is_placed and "provider" not in service.entries:
         changes["networks"] = {DEFAULT_NETWORK: None}
-    if text_at(service, "pull_policy") == "if_not_present":
+    if service.text_at("pull_policy") == "if_not_present":
         changes["pull_policy"] = "missing"
-    known = entries_at(service, "depends_on")
+    known = service.entries_at("depends_on")
     implied: dict[str, object] = {}
     for name, restart in _implied(service):
         if name not in known:
@@ -148,24 +128,24 @@ def _service(service: Mapping) -> Mapping:
             implied.setdefault(name, how)
     if implied and not any("$" in name for name in (*known, *implied)):  # else not filled in yet
         # placed at the service: they are not written under depends_on
-        changes["depends_on"] = with_values(Mapping(dict(known), service.mark), implied)
-    return change_maps(with_values(service, changes), "build", _build)
+        changes["depends_on"] = Mapping(dict(known), service.mark).with_values(implied)
+    return service.with_values(changes).change_maps("build", _build)
 
 
 def _build(build: Mapping) -> Mapping:
-    has_dockerfile = text_at(build, "dockerfile") or text_at(build, "dockerfile_inline")
-    return build if has_dockerfile else with_values(build, {"dockerfile": "Dockerfile"})
+    has_dockerfile = build.text_at("dockerfile") or build.text_at("dockerfile_inline")
+    return build if has_dockerfile else build.with_values({"dockerfile": "Dockerfile"})
 
 
 def _implied(service: Mapping) -> Iterator[tuple[str, bool]]:
     """Services that this one depends on implicitly, and whether it restarts with them."""
-    for text in texts_at(service, "links"):
+    for text in service.texts_at("links"):
         name, colon, alias = text.partition(":")
         yield name if colon and ":" not in alias else text, True
     for key in NAMESPACES:
-        value = text_at(service, key)
+        value = service.text_at(key)
         if value.startswith("service:"):
             yield value.removeprefix("service:"), True
-    for text in texts_at(service, "volumes_from"):
+    for text in service.texts_at("volumes_from"):
         if not text.startswith("container:"):
             yield text.partition(":")[0], False

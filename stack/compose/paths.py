@@ -13,7 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from stack.compose.interpolation import Unfilled
-from stack.compose.tree import Mapping, Mark, Node, Scalar, change_at, change_maps, text_at, text_of
+from stack.compose.tree import Mapping, Mark, Node, Scalar
 
 _REMOTE = re.compile(
     r"(?:https?|git|ssh|git\+ssh|oci|docker-image|target|service)(?:://|:)|git@|github\.com/"
@@ -53,20 +53,20 @@ class BaseDirectory(msgspec.Struct, frozen=True):
 
 def resolve_paths(root: Mapping, base: BaseDirectory) -> Mapping:
     """Make the paths of a whole project absolute."""
-    root = change_maps(root, "services.*", lambda service: resolve_service_paths(service, base))
+    root = root.change_maps("services.*", lambda service: resolve_service_paths(service, base))
     for path in ("configs.*.file", "secrets.*.file"):
-        root = change_at(root, path, _resolver(base, base.path))
-    return change_maps(root, "volumes.*", lambda volume: _volume(volume, base))
+        root = root.change_at(path, _resolver(base, base.path))
+    return root.change_maps("volumes.*", lambda volume: _volume(volume, base))
 
 
 def resolve_service_paths(service: Mapping, base: BaseDirectory) -> Mapping:
     """Make the paths of one service absolute."""
     for path in ("build.context", "build.additional_contexts.*", "build.ssh.*", "label_file.*"):
-        service = change_at(service, path, _resolver(base, ""))
+        service = service.change_at(path, _resolver(base, ""))
     for path in ("env_file.*.path", "develop.watch.*.path"):
-        service = change_at(service, path, _resolver(base, base.path))
-    service = change_at(service, "volumes.*", lambda mount: _mount(mount, base))
-    return change_maps(service, "pre_start.*", lambda step: resolve_service_paths(step, base))
+        service = service.change_at(path, _resolver(base, base.path))
+    service = service.change_at("volumes.*", lambda mount: _mount(mount, base))
+    return service.change_maps("pre_start.*", lambda step: resolve_service_paths(step, base))
 
 
 def with_current_directory(root: Mapping, written: Mapping) -> Mapping:
@@ -75,7 +75,7 @@ def with_current_directory(root: Mapping, written: Mapping) -> Mapping:
 
     def find(node: Node) -> Node:
         source = node.get("source") if isinstance(node, Mapping) else node
-        marks.update([source.mark] if source and _IN_CURRENT.match(text_of(source)) else ())
+        marks.update([source.mark] if source and _IN_CURRENT.match(source.text) else ())
         return node
 
     def mark(node: Node) -> Node:
@@ -83,8 +83,8 @@ def with_current_directory(root: Mapping, written: Mapping) -> Mapping:
         return replace(node, is_relative=True) if is_found else node
 
     for path in _MOUNTED:
-        change_at(written, path.removesuffix(".source"), find)
-        root = change_at(root, path, mark) if marks else root
+        written.change_at(path.removesuffix(".source"), find)
+        root = root.change_at(path, mark) if marks else root
     return root
 
 
@@ -93,17 +93,17 @@ def _mount(mount: Node, base: BaseDirectory) -> Node:
         source, colon, rest = mount.text.partition(":")
         source = base.local(Unfilled(source) if "$" in source else source)
         return Scalar(Unfilled(source + colon + rest), mount.mark)
-    if not isinstance(mount, Mapping) or text_at(mount, "type") != "bind":
+    if not isinstance(mount, Mapping) or mount.text_at("type") != "bind":
         return mount
-    return change_at(mount, "source", _resolver(base, base.path))
+    return mount.change_at("source", _resolver(base, base.path))
 
 
 def _volume(volume: Mapping, base: BaseDirectory) -> Mapping:
-    options = volume.get("driver_opts")
-    is_bind = text_at(volume, "driver") == "local" and text_at(options, "o") == "bind"
-    if not is_bind or not text_at(options, "device"):
+    options = volume.below("driver_opts")
+    is_bind = volume.text_at("driver") == "local" and options.text_at("o") == "bind"
+    if not is_bind or not options.text_at("device"):
         return volume
-    return change_at(volume, "driver_opts.device", _resolver(base, ""))
+    return volume.change_at("driver_opts.device", _resolver(base, ""))
 
 
 def _resolver(base: BaseDirectory, empty: str) -> Callable[[Node], Node]:

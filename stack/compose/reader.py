@@ -23,6 +23,7 @@ from stack.compose.quantities import duration_ns, nano_cpus, size_bytes
 from stack.compose.shell_words import split_words
 from stack.compose.structure import one_of
 from stack.compose.tree import (
+    EMPTY,
     Mapping,
     Mark,
     Node,
@@ -31,10 +32,7 @@ from stack.compose.tree import (
     Sequence,
     fail,
     is_null,
-    items_at,
     kind_of,
-    text_of,
-    texts_at,
 )
 from stack.compose.typed_forms import usual_schedule
 from stack.engine_api.backup_policy import FORMER_KEYS
@@ -53,10 +51,10 @@ class Reader:
     def __init__(self, node: Node | None, path: str, row: Key = ANY) -> None:
         if not (isinstance(node, Mapping) or node is None or is_null(node)):
             raise fail(node.mark, path, f"must be a mapping, not {kind_of(node)}")
-        self.node = node if isinstance(node, Mapping) else None
+        self.node = node if isinstance(node, Mapping) else EMPTY
+        self.is_given = self.node is not EMPTY
         self.path = path
         self.row = row
-        self._entries = self.node.entries if self.node else {}
 
     def read(self, kind: type[S], lowest: int = 0, /, **given: Any) -> S:
         """Make a structure of the keys that have the names of its members.
@@ -73,7 +71,7 @@ class Reader:
     ) -> dict[str, Any]:
         """The values for `read`; those that the file does not set are left out."""
         found: dict[str, Any] = {}
-        for key, entry in self._entries.items():
+        for key, entry in self.node.entries.items():
             if key in kind.__struct_fields__ and key not in given and not is_null(entry.value):
                 value = self.row.child(key).value
                 is_integer = value in ("integer", "mode")
@@ -82,7 +80,7 @@ class Reader:
 
     def get(self, key: str) -> Node | None:
         """The value of a key; None if it is missing or null."""
-        entry = self._entries.get(key)
+        entry = self.node.entries.get(key)
         return None if entry is None or is_null(entry.value) else entry.value
 
     def has(self, key: str) -> bool:
@@ -91,7 +89,7 @@ class Reader:
 
     def mark(self, key: str) -> Mark:
         """The place of a key."""
-        return self._entries[key].key_mark
+        return self.node.entries[key].key_mark
 
     def fail(self, key: str, problem: str) -> ComposeError:
         """An error about a key."""
@@ -112,12 +110,12 @@ class Reader:
 
     def children(self) -> Iterator[tuple[str, Reader]]:
         """A reader for each value, all of which must be mappings or null."""
-        for name, entry in self._entries.items():
+        for name, entry in self.node.entries.items():
             yield name, Reader(entry.value, f"{self.path}.{name}", self.row.child(name))
 
     def string(self, key: str) -> str:
         """A string; numbers and booleans are formatted like in Go; "" if missing."""
-        return text_of(self.get(key))
+        return self.node.text_at(key)
 
     def choice(self, key: str, allowed: tuple[str, ...]) -> str:
         """One of the allowed strings; "" if missing."""
@@ -166,9 +164,9 @@ class Reader:
         """A schedule in the form that the managers know, who check it; "" if missing."""
         text = usual_schedule(self.string(key))
         if isinstance(self.get(key), Sequence | Mapping):
-            problem = f"must be one schedule, not {kind_of(self._entries[key].value)}"
+            problem = f"must be one schedule, not {kind_of(self.node.entries[key].value)}"
             raise self.fail(key, f'{problem}: write several times like "0 3,15 * * *"')
-        if key in self._entries and not text.strip():  # a job would run at once instead
+        if key in self.node.entries and not text.strip():  # a job would run at once instead
             raise self.fail(key, 'is empty: write it like "0 3 * * *", or remove the key')
         return text
 
@@ -182,11 +180,11 @@ class Reader:
 
     def strings(self, key: str) -> tuple[str, ...]:
         """A list of strings; () if missing."""
-        for item in items_at(self.node, key):
+        for item in self.node.items_at(key):
             if isinstance(item, Scalar) and item.value is None:  # the structure allows "!reset"
                 path = f"{self.path}.{key}"
                 raise fail(item.mark, path, "must be a list of strings, not of null")
-        return texts_at(self.node, key)
+        return self.node.texts_at(key)
 
     def words(self, key: str) -> tuple[str, ...]:
         """A command: a list of strings, or one string that is split; () if missing."""
@@ -199,7 +197,7 @@ class Reader:
         row = self.row.child(key).items or ANY
         return [
             (item.mark, Reader(item, f"{self.path}.{key}[{index}]", row))
-            for index, item in enumerate(items_at(self.node, key))
+            for index, item in enumerate(self.node.items_at(key))
         ]
 
     def string_map(self, key: str) -> dict[str, str]:
@@ -209,12 +207,12 @@ class Reader:
         """
         reader, row = self.below(key), self.row.child(key)
         keeps_nulls = not row.nullable or row.value != "text_map"
-        names = reader.node.entries if reader.node else ()
+        names = reader.node.entries
         return {name: reader.string(name) for name in names if keeps_nulls or reader.has(name)}
 
     def only(self, *known: str) -> Reader:
         """This reader, of a mapping of our own, if it has no other keys and no empty ones."""
-        for name in self._entries:
+        for name in self.node.entries:
             if name not in known:
                 near, own = near_key(name, known), near_key(name)
                 hint = f" (did you mean {near or usage(own)}?)" if near or own else ""

@@ -3,30 +3,14 @@
 from __future__ import annotations
 
 import json
-from typing import Any
+from typing import Any, NamedTuple
 
 from stack.compose.interpolation import Unfilled
 from stack.compose.keys import ANY, ROOT, Key
 from stack.compose.quantities import duration_ns, duration_text, size_bytes
 from stack.compose.shell_words import split_words
 from stack.compose.short_syntax import STARTED
-from stack.compose.tree import (
-    Mapping,
-    Node,
-    Scalar,
-    Sequence,
-    entries_at,
-    fail,
-    go_text,
-    is_null,
-    items_at,
-    map_at,
-    text_at,
-    text_of,
-    to_plain,
-    with_values,
-    without,
-)
+from stack.compose.tree import Mapping, Node, Scalar, Sequence, fail, go_text, is_null, to_plain
 
 Plain = Any
 
@@ -36,9 +20,7 @@ _SECTIONS = ("name", "services", "networks", "volumes", "secrets", "configs", "m
 def render(root: Mapping, *, extensions: bool) -> dict[str, Plain]:
     """Render a resolved project.
 
-    Args:
-        root: its tree.
-        extensions: keep ``x-`` keys everywhere, not only our own and those at the top level.
+    With `extensions`, ``x-`` keys stay everywhere, not only our own and those at the top level.
 
     Raises:
         ComposeError: a value has no canonical form, such as a duration without a unit.
@@ -83,7 +65,7 @@ def _written(node: Node, key: Key, path: str) -> Plain:
     if isinstance(node, Sequence):
         row, items = key.items or ANY, node.items
         if key.unique == "path":  # the later one has won, and would lose within one file
-            items = tuple({text_at(one, "path"): one for one in items[::-1]}.values())[::-1]
+            items = tuple({one.text_at("path"): one for one in items[::-1]}.values())[::-1]
         return [_written(item, row, f"{path}[{index}]") for index, item in enumerate(items)]
     shown = {
         name: _written(entry.value, key.child(name), f"{path}.{name}" if path else name)
@@ -170,23 +152,22 @@ def only_used(root: Mapping) -> Mapping:
     used: dict[str, set[str]] = {
         kind: set() for kind in ("networks", "volumes", "secrets", "configs", "models")
     }
-    for entry in entries_at(root, "services").values():
+    for entry in root.entries_at("services").values():
         service = entry.value
-        used["configs"].add(text_at(map_at(service, "credential_spec"), "config"))
-        for container in (service, *items_at(service, "pre_start")):
-            for mount in items_at(container, "volumes"):
-                if text_at(mount, "type") in ("volume", "cluster"):
-                    used["volumes"].add(text_at(mount, "source"))
+        used["configs"].add(service.below("credential_spec").text_at("config"))
+        for container in (service, *service.items_at("pre_start")):
+            for mount in container.items_at("volumes"):
+                if mount.text_at("type") in ("volume", "cluster"):
+                    used["volumes"].add(mount.text_at("source"))
             for kind in ("networks", "models"):
-                used[kind].update(entries_at(container, kind))
+                used[kind].update(container.entries_at(kind))
             for kind in ("secrets", "configs"):
-                used[kind].update(text_at(item, "source") for item in items_at(container, kind))
-        build = map_at(service, "build")
-        used["secrets"].update(text_at(item, "source") for item in items_at(build, "secrets"))
+                used[kind].update(item.text_at("source") for item in container.items_at(kind))
+        build = service.below("build")
+        used["secrets"].update(item.text_at("source") for item in build.items_at("secrets"))
     for kind, names in used.items():
-        section = map_at(root, kind)
-        if section is not None:
-            root = with_values(root, {kind: without(section, *(section.entries.keys() - names))})
+        if section := root.map_at(kind):
+            root = root.with_values({kind: section.without(*(section.entries.keys() - names))})
     return root
 
 
@@ -194,9 +175,8 @@ _NOTHING = object()
 """Stands for a value that is not printed."""
 
 
-class _Printer:
-    def __init__(self, *, extensions: bool) -> None:
-        self._extensions = extensions
+class _Printer(NamedTuple):
+    extensions: bool
 
     def value(self, node: Node, key: Key, path: str) -> Plain:
         """Render a value; `_NOTHING` if it is empty."""
@@ -216,7 +196,7 @@ class _Printer:
         if kind == "words":
             if isinstance(node, Scalar):
                 return None if node.value is None else list(split_words(node.text))
-            return [text_of(item) for item in node.items] if isinstance(node, Sequence) else []
+            return [item.text for item in node.items] if isinstance(node, Sequence) else []
         if isinstance(node, Scalar):
             return _scalar(node, key)
         if isinstance(node, Mapping):
@@ -224,11 +204,11 @@ class _Printer:
                 return self._map(node, key, path)
             if _has_no_name(node, key):
                 pairs = node.entries.items()
-                return [k if is_null(v.value) else f"{k}={text_of(v.value)}" for k, v in pairs]
+                return [k if is_null(v.value) else f"{k}={v.value.text}" for k, v in pairs]
             if kind in ("text_map", "option_map"):
                 empty = None if key.nullable and kind == "text_map" else ""
                 return {
-                    name: empty if is_null(entry.value) else text_of(entry.value)
+                    name: empty if is_null(entry.value) else entry.value.text
                     for name, entry in sorted(node.entries.items())
                 }
         elif kind == "list":
@@ -239,7 +219,7 @@ class _Printer:
             ]
             return [item for item in items if item is not _NOTHING]
         elif kind == "texts":
-            texts = [text_of(item) for item in node.items]
+            texts = [item.text for item in node.items]
             if key.form == "hosts":
                 texts.sort(key=lambda text: text.partition("=")[0])
             return texts
@@ -250,7 +230,7 @@ class _Printer:
         for name, entry in node.entries.items():
             below = f"{path}.{name}"
             if name.startswith("x-") and (key.children is not None and name not in key.children):
-                if self._extensions or name in key.own:
+                if self.extensions or name in key.own:
                     shown[name] = to_plain(entry.value)
                 continue
             row = key.child(name)

@@ -11,6 +11,7 @@ import re
 from collections.abc import Callable, Iterable
 from collections.abc import Mapping as AbstractMapping
 from functools import partial
+from typing import NamedTuple
 
 import msgspec
 
@@ -34,28 +35,7 @@ from stack.compose.short_syntax import expand
 from stack.compose.source import MAX_FILE_BYTES, Source
 from stack.compose.structure import check_required, check_structure
 from stack.compose.text_encoding import decode_text
-from stack.compose.tree import (
-    RESET,
-    Mapping,
-    Mark,
-    Node,
-    Notice,
-    Scalar,
-    Sequence,
-    change_at,
-    change_maps,
-    change_services,
-    entries_at,
-    fail,
-    items_at,
-    kind_of,
-    map_at,
-    map_list,
-    text_at,
-    texts_at,
-    with_values,
-    without,
-)
+from stack.compose.tree import RESET, Mapping, Mark, Node, Notice, Scalar, Sequence, fail, kind_of
 from stack.compose.variables import (
     check_encoding,
     fill_from_environment,
@@ -111,14 +91,14 @@ def resolve(source: Source, options: Options = Options()) -> Resolved:  # noqa: 
     name = _project_name(source, [tree for _, tree in documents], options)
     environment = {**source.environment, "COMPOSE_PROJECT_NAME": name}
     loader = _ProjectLoader(source, options.interpolates)
-    whole = normalise(loader.load(documents, source.directory, environment, ()), name)
+    whole = normalise(loader.load(documents, _Scope(source.directory, environment)), name)
     # Without any profile the one named "" is enabled; files use that for "by default".
     listed = source.environment.get("COMPOSE_PROFILES", "").split(",")
     active = _only_enabled(whole, options.profiles or map(str.strip, listed))
-    disabled = entries_at(whole, "services").keys() - entries_at(active, "services")
+    disabled = whole.entries_at("services").keys() - active.entries_at("services")
     active = without_absent_dependencies(active, disabled)
     if options.interpolates:
-        check_services(active, entries_at(whole, "services"))
+        check_services(active, whole.entries_at("services"))
         if options.reads_env_files:
             active = _with_env_and_label_files(active, environment, source, loader.warn)
     if not all(is_utf8(value) for value in (source.directory, *environment.values())):
@@ -144,17 +124,17 @@ def _only_enabled(root: Mapping, profiles: Iterable[str]) -> Mapping:
     enabled = set(profiles)
     disabled = [
         name
-        for name, entry in entries_at(root, "services").items()
-        if (own := texts_at(entry.value, "profiles"))
+        for name, entry in root.entries_at("services").items()
+        if (own := entry.value.texts_at("profiles"))
         and "*" not in enabled
         and enabled.isdisjoint(own)
     ]
-    return change_maps(root, "services", lambda services: without(services, *disabled))
+    return root.change_maps("services", lambda services: services.without(*disabled))
 
 
 def _all_profiles(root: Mapping) -> tuple[str, ...]:
-    services = entries_at(root, "services").values()
-    return tuple(sorted({name for entry in services for name in texts_at(entry.value, "profiles")}))
+    services = root.entries_at("services").values()
+    return tuple(sorted({name for entry in services for name in entry.value.texts_at("profiles")}))
 
 
 def _with_env_and_label_files(
@@ -176,13 +156,13 @@ def _with_env_and_label_files(
             return node
         steps = node.get("pre_start")
         if isinstance(steps, Sequence):
-            filled = map_list(steps, lambda index, one: service(f"{path}.pre_start[{index}]", one))
-            node = with_values(node, {"pre_start": filled})
+            filled = steps.map_list(lambda index, one: service(f"{path}.pre_start[{index}]", one))
+            node = node.with_values({"pre_start": filled})
         if "env_file" in node.entries:
             node = read_env_files(node, path, environment.get, read, warn)
         return read_label_files(node, path, environment.get, read, warn)
 
-    return change_services(root, lambda name, one: service(f"services.{name}", one))
+    return root.change_services(lambda name, one: service(f"services.{name}", one))
 
 
 def _read(name: str, content: bytes) -> list[Node]:
@@ -215,6 +195,14 @@ def _top_map(document: Node) -> Mapping:
     raise fail(document.mark, "", problem)
 
 
+class _Scope(NamedTuple):
+    """What a project has of its own, also an included one."""
+
+    directory: str
+    environment: dict[str, str]
+    including: tuple[str, ...] = ()  # the files that lead to it by ``include``, to find cycles
+
+
 class _ProjectLoader:
     """Loads the documents of a project, and the files they include or extend."""
 
@@ -227,33 +215,21 @@ class _ProjectLoader:
         self.contents: dict[str, str] = {}  # variables of includes that secrets and configs name
         self.notices: dict[Notice, None] = dict.fromkeys(source.notices)  # an ordered set
 
-    def load(
-        self,
-        documents: list[tuple[str, Mapping]],
-        directory: str,
-        environment: dict[str, str],
-        including: tuple[str, ...],
-    ) -> Mapping:
-        """Load a project, or one that another includes.
-
-        Args:
-            documents: each with the name of its file.
-            directory: the project's directory.
-            environment: its variables.
-            including: the files that lead to it by ``include``, to find cycles.
-        """
+    def load(self, documents: list[tuple[str, Mapping]], scope: _Scope) -> Mapping:
+        """Load a project, or one that another includes; each document has the name of its file."""
+        directory, environment, including = scope
         extender = Extender(
             lambda file, wanted: self._services_of(file, wanted, environment), self._source.home
         )
         root: Node = Mapping({}, documents[0][1].mark)
         for file, document in documents:
-            included = self._included(document, directory, environment, (*including, file))
-            tree = self._prepare(without(document, "include"), environment, root, included)
+            included = self._included(document, scope._replace(including=(*including, file)))
+            tree = self._prepare(document.without("include"), environment, root, included)
             tree = extender.extend_all(_merged(included, tree), file, directory)
             if "version" in tree.entries:
                 mark = tree.entries["version"].key_mark
                 self.warn(Notice(mark, "version: obsolete, ignored", harmless=True))
-                tree = without(tree, "version")
+                tree = tree.without("version")
             root = finish(merge_values(root, tree, ROOT, ""), ROOT)
         assert isinstance(root, Mapping)
         check_required(root)
@@ -276,14 +252,14 @@ class _ProjectLoader:
             tree = with_unfilled(tree)
             for path in _SHAPING:
                 fill = partial(interpolate_tree, lookup=environment.get, unset=self._warn_unset)
-                tree = change_at(tree, path, fill)
+                tree = tree.change_at(path, fill)
         tree = cast(tree, ROOT)
         assert isinstance(tree, Mapping)
         check_structure(tree)
         # These only hold anchors. `stack config` prints none, so its output would be refused.
         extensions = (item for item in tree.entries.items() if item[0].startswith("x-"))
         holders = [name for name, entry in extensions if meant_key(name, entry.value, ROOT)]
-        return with_current_directory(expand(without(tree, *holders)), document)
+        return with_current_directory(expand(tree.without(*holders)), document)
 
     def _documents(self, file: str) -> list[Node] | None:
         """The documents of an included or extended file, read once; None if it does not exist."""
@@ -303,44 +279,32 @@ class _ProjectLoader:
         for document in documents:
             tree = self._prepare(extended_part(_top_map(document), wanted), environment)
             root = tree if root is None else merge_values(root, tree, ROOT, "")
-        services = map_at(root, "services")
+        services = root.map_at("services") if root else None
         if services is None:
             raise ComposeError(f"{file}: the file has no services to extend")
-        return change_maps(services, "*.depends_on.*", required_by_default)  # as in Compose
+        return services.change_maps("*.depends_on.*", required_by_default)  # as in Compose
 
-    def _included(
-        self,
-        document: Mapping,
-        directory: str,
-        environment: dict[str, str],
-        including: tuple[str, ...],
-    ) -> Mapping:
+    def _included(self, document: Mapping, scope: _Scope) -> Mapping:
         """The services, networks and so on that a document includes; earlier includes win."""
         whole = Mapping({}, document.mark)
         if "include" not in document.entries:
             return whole
-        tree = self._prepare(_only(document, "include"), environment)
-        for index, item in enumerate(items_at(tree, "include")):
+        tree = self._prepare(_only(document, "include"), scope.environment)
+        for index, item in enumerate(tree.items_at("include")):
             if isinstance(item, Mapping):
-                loaded = self._include(item, f"include[{index}]", directory, environment, including)
+                loaded = self._include(item, f"include[{index}]", scope)
                 whole = _merged(_only(loaded, *_IMPORTED), whole)
         return whole
 
-    def _include(
-        self,
-        item: Mapping,
-        path: str,
-        directory: str,
-        environment: dict[str, str],
-        including: tuple[str, ...],
-    ) -> Mapping:
+    def _include(self, item: Mapping, path: str, scope: _Scope) -> Mapping:
+        directory, environment, including = scope
         base = BaseDirectory(directory, self._source.home)
-        files = [base.absolute(text) for text in texts_at(item, "path")]
+        files = [base.absolute(text) for text in item.texts_at("path")]
         if not files:
             raise fail(item.mark, path, "missing path")
         own_directory = posixpath.dirname(files[0])
-        if text_at(item, "project_directory"):
-            own_directory = base.absolute(text_at(item, "project_directory"))
+        if item.text_at("project_directory"):
+            own_directory = base.absolute(item.text_at("project_directory"))
         if files[0] in (base.absolute(one) for one in including):
             names = " -> ".join((*including, files[0]))
             raise fail(item.mark, path, f"include cycle: {names}")
@@ -356,22 +320,22 @@ class _ProjectLoader:
             if found is None:
                 raise fail(item.mark, path, f"file not found: {file}")
             documents.append((file, found))
-        env_files = [base.absolute(text) for text in texts_at(item, "env_file")]
+        env_files = [base.absolute(text) for text in item.texts_at("env_file")]
         own = {**self._env_values(item, path, env_files, own_directory, environment), **environment}
         if not self._interpolates and len(own) > len(environment):
             problem = "its own variables are not in the output: set them where that is loaded"
             self.warn(Notice(item.mark, f"{path}: {problem}"))
         if not any(found for _, found in documents):
             return Mapping({}, item.mark)
-        loaded = self.load(_top_maps(documents), own_directory, own, including)
+        loaded = self.load(_top_maps(documents), _Scope(own_directory, own, including))
         self._keep_contents(loaded, own)
         return loaded
 
     def _keep_contents(self, root: Mapping, environment: dict[str, str]) -> None:
         """Keep the variables that are the contents of an included project's secrets and configs."""
         for kind in ("secrets", "configs"):
-            for key, entry in entries_at(root, kind).items():
-                name = text_at(entry.value, "environment")
+            for key, entry in root.entries_at(kind).items():
+                name = entry.value.text_at("environment")
                 value = environment.get(name)
                 if value is not None and self.contents.setdefault(name, value) != value:
                     problem = f"variable {name} has another value in another include: rename it"
@@ -404,7 +368,7 @@ class _ProjectLoader:
 
 
 def _only(root: Mapping, *keys: str) -> Mapping:
-    return without(root, *root.entries.keys() - keys)
+    return root.without(*root.entries.keys() - keys)
 
 
 def _merged(included: Mapping, over: Mapping) -> Mapping:
@@ -414,9 +378,9 @@ def _merged(included: Mapping, over: Mapping) -> Mapping:
     merged = merge_values(included, over, ROOT, "")
     assert isinstance(merged, Mapping)
     for kind in over.entries.keys() & included.entries.keys():
-        if (section := map_at(merged, kind)) is not None:
-            entries = {**entries_at(over, kind), **section.entries}
-            merged = with_values(merged, {kind: Mapping(entries, section.mark, section.tag)})
+        if (section := merged.map_at(kind)) is not None:
+            entries = {**over.entries_at(kind), **section.entries}
+            merged = merged.with_values({kind: Mapping(entries, section.mark, section.tag)})
     return merged
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator
 from collections.abc import Mapping as AbstractMapping
-from typing import cast
 
 import msgspec
 from msgspec.structs import replace
@@ -19,7 +18,7 @@ from stack.compose.own_keys import SERVICE_KEYS
 from stack.compose.quantities import size_bytes
 from stack.compose.reader import ANY_INTEGER, Reader
 from stack.compose.shell_words import has_operators
-from stack.compose.tree import Mapping, Mark, Notice, Scalar, fail, items_at, text_of
+from stack.compose.tree import Mapping, Mark, Notice, Scalar, fail
 from stack.compose.typed_forms import schedule_doubt
 from stack.compose.types import (
     CredentialSpec,
@@ -36,7 +35,6 @@ from stack.compose.types import (
 from stack.compose.volume_keys import volume_notices
 from stack.engine_api.extensions import (
     BlockIo,
-    Condition,
     ContainerExtensions,
     Dependency,
     Device,
@@ -65,7 +63,6 @@ def read_service(name: str, reader: Reader, context: LoadContext) -> Service:
     """
     image = reader.string("image")
     if not image:
-        assert reader.node is not None
         raise fail(reader.node.mark, reader.path, "has no image")
     if reader.string("network_mode").startswith(("service:", "container:")):
         mode = reader.string("network_mode")
@@ -97,8 +94,10 @@ def read_service(name: str, reader: Reader, context: LoadContext) -> Service:
         deploy=read_deploy(reader, context.notice),
         configs=_file_references(reader, "configs"),
         secrets=_file_references(reader, "secrets"),
-        credential_spec=credentials.read(CredentialSpec) if credentials.node else None,
-        depends_on=_dependencies(reader.below("depends_on")),
+        credential_spec=credentials.read(CredentialSpec) if credentials.is_given else None,
+        depends_on={
+            key: one.read(Dependency) for key, one in reader.below("depends_on").children()
+        },
         post_start=_hooks(reader, "post_start", context),
         pre_start=_steps(name, reader, context),
         pre_stop=_hooks(reader, "pre_stop", context),
@@ -108,7 +107,7 @@ def read_service(name: str, reader: Reader, context: LoadContext) -> Service:
         links={alias or linked: linked for linked, _, alias in links},
         extra_hosts=tuple((host, address) for host, _, address in hosts),
         ulimits=_ulimits(reader.below("ulimits")),
-        logging=logging.read(Logging) if logging.node else None,
+        logging=logging.read(Logging) if logging.is_given else None,
         container=_container(reader),
     )
 
@@ -126,7 +125,7 @@ def _words(reader: Reader, key: str, context: LoadContext) -> tuple[str, ...]:
 
 
 def _healthcheck(reader: Reader, context: LoadContext) -> Healthcheck | None:
-    if reader.node is None:
+    if not reader.is_given:
         return None
     if not reader.boolean("disable"):
         return reader.read(Healthcheck)
@@ -157,11 +156,11 @@ def _port(mark: Mark, reader: Reader) -> Port:
 
 def _allowed(port: Reader) -> tuple[str, ...]:
     """Read ``x-allow``. A slip is an error, as it would leave the port open to all."""
-    keys = port.node.entries if port.node else {}
+    keys = port.node.entries
     if "x-allow" not in keys:
         return ()
-    items = items_at(port.node, "x-allow") or (keys["x-allow"].value,)
-    texts = [text_of(item).replace(",", " ").split() for item in items]
+    items = port.node.items_at("x-allow") or (keys["x-allow"].value,)
+    texts = [item.text.replace(",", " ").split() for item in items]
     if not all(texts):
         raise port.fail(
             "x-allow", "needs cluster, or networks such as 10.0.0.0/8, and no empty one"
@@ -228,17 +227,6 @@ def _file_references(reader: Reader, key: str) -> tuple[FileReference, ...]:
     )
 
 
-def _dependencies(reader: Reader) -> dict[str, Dependency]:
-    return {
-        name: Dependency(
-            condition=cast("Condition", item.string("condition") or "service_started"),
-            restart=bool(item.boolean("restart")),
-            required=item.boolean("required") is not False,
-        )
-        for name, item in reader.children()
-    }
-
-
 def _hooks(reader: Reader, key: str, context: LoadContext) -> tuple[Hook, ...]:
     # An empty list would be left out of the request, and refused in the words of the API.
     return tuple(
@@ -251,7 +239,7 @@ def _hooks(reader: Reader, key: str, context: LoadContext) -> tuple[Hook, ...]:
 
 def _ulimits(reader: Reader) -> tuple[Ulimit, ...]:
     limits = []
-    for name in sorted(reader.node.entries) if reader.node else ():
+    for name in sorted(reader.node.entries):
         if isinstance(reader.get(name), Scalar):
             soft = hard = reader.integer(name, -1)
         else:
@@ -273,7 +261,6 @@ def _steps(name: str, reader: Reader, context: LoadContext) -> tuple[PreStart, .
     """
     steps = []
     for mark, item in reader.maps("pre_start"):
-        assert reader.node is not None
         own_image = ("command", "entrypoint", "user") if item.has("image") else ()
         inherited = {
             key: entry
@@ -281,7 +268,8 @@ def _steps(name: str, reader: Reader, context: LoadContext) -> tuple[PreStart, .
             if key in STEP and key not in (*own_image, *_LIMITS)
         }
         base = Mapping(inherited, mark)
-        merged = finish(merge_values(base, item.node or base, _SERVICE, item.path), _SERVICE)
+        own = item.node if item.is_given else base
+        merged = finish(merge_values(base, own, _SERVICE, item.path), _SERVICE)
         notices: list[Notice] = []
         own_context = replace(context, notice=notices.append)
         container = read_service(name, Reader(merged, item.path, _SERVICE), own_context)

@@ -24,15 +24,9 @@ from stack.compose.tree import (
     Scalar,
     ScalarValue,
     Sequence,
-    change_maps,
     fail,
     is_null,
-    map_list,
-    map_values,
     placed,
-    text_at,
-    text_of,
-    with_values,
 )
 
 Fields = dict[str, "ScalarValue | Fields"]
@@ -64,14 +58,13 @@ def _expand(node: Node, key: Key, path: str) -> Node:
     if key.children is None and key.each is None and key.items is None:
         return node
     if isinstance(node, Mapping):
-        node = map_values(
-            node,
-            lambda name, value: _expand(value, key.child(name), f"{path}.{name}" if path else name),
+        node = node.map_values(
+            lambda name, value: _expand(value, key.child(name), f"{path}.{name}" if path else name)
         )
         return _external_name(node, path) if "external" in node.entries else node
     row = key.items
     if isinstance(node, Sequence) and row is not None and key.value == "list":
-        return map_list(node, lambda index, item: _expand(item, row, f"{path}[{index}]"))
+        return node.map_list(lambda index, item: _expand(item, row, f"{path}[{index}]"))
     return node
 
 
@@ -100,7 +93,7 @@ def _key_values(node: Node, path: str) -> Node:
 
 
 def _required(item: Mapping) -> Mapping:
-    return item if "required" in item.entries else with_values(item, {"required": True})
+    return item if "required" in item.entries else item.with_values({"required": True})
 
 
 def _names_with(node: Node, path: str, value: Fields) -> Node:
@@ -133,9 +126,9 @@ def _each(
         items: list[Node] = []
         for item in node.items:
             is_short = isinstance(item, Scalar) and item.value is not None
-            if is_short and not (splits and isinstance(text_of(item), Unfilled)):
+            if is_short and not (splits and isinstance(item.text, Unfilled)):
                 try:
-                    items.extend(placed(fields, item.mark) for fields in parse(text_of(item)))
+                    items.extend(placed(fields, item.mark) for fields in parse(item.text))
                 except ValueError as error:
                     raise fail(item.mark, path, str(error)) from None
             else:
@@ -148,16 +141,16 @@ def _each(
 
 
 def _env_files(node: Node, path: str) -> Node:
-    return change_maps(_each(lambda text: ({"path": text},))(node, path), "*", _required)
+    return _each(lambda text: ({"path": text},))(node, path).change_maps("*", _required)
 
 
 def _mounts(node: Node, path: str) -> Node:
     def cleaned(mount: Mapping) -> Mapping:
-        target = text_at(mount, "target")
+        target = mount.text_at("target")
         is_clean = isinstance(target, Unfilled) or target == _clean(target)
-        return mount if is_clean else with_values(mount, {"target": _clean(target)})
+        return mount if is_clean else mount.with_values({"target": _clean(target)})
 
-    return change_maps(_each(volume_entries, splits=True)(node, path), "*", cleaned)
+    return _each(volume_entries, splits=True)(node, path).change_maps("*", cleaned)
 
 
 def _hosts(node: Node, path: str) -> Node:
@@ -170,7 +163,7 @@ def _hosts(node: Node, path: str) -> Node:
             pairs += [(name, one.text, one) for one in addresses if isinstance(one, Scalar)]
     elif isinstance(node, Sequence):
         for item in node.items:
-            text = text_of(item)
+            text = item.text
             if isinstance(text, Unfilled):
                 texts[text] = item
                 continue
@@ -196,11 +189,11 @@ def _external_name(node: Mapping, path: str) -> Mapping:
         return node
     name = external.get("name")
     if is_null(name):
-        return with_values(node, {"external": True})
-    if text_at(node, "name") not in ("", text_at(external, "name")):
+        return node.with_values({"external": True})
+    if node.text_at("name") not in ("", external.text_at("name")):
         problem = "conflicts with 'name': remove one of them"
         raise fail(external.mark, f"{path}.external.name", problem)
-    return with_values(node, {"external": True, "name": name})
+    return node.with_values({"external": True, "name": name})
 
 
 _RANGE = re.compile(r"[0-9]{1,9}(?:-[0-9]{1,9})?")

@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterable
 
 from stack.compose.interpolation import Unfilled
-from stack.compose.keys import ROOT, Key
+from stack.compose.keys import ROOT, TEXT, Key
 from stack.compose.own_keys import extension_problem, near_key, usage
 from stack.compose.text_encoding import BLANKS, odd_blank
 from stack.compose.tree import (
@@ -24,7 +24,6 @@ from stack.compose.tree import (
     Sequence,
     fail,
     kind_of,
-    text_of,
     to_plain,
 )
 
@@ -56,7 +55,6 @@ _TYPE_NAMES = {
 _USUAL_CUTOFF = 0.6  # that of difflib
 _COLLECTION = r"(?:-|[A-Za-z_][\w.-]*(?P<sign>[:=]))(?P<next>[^ ])"
 """The beginning of a string that was meant as a list or a mapping."""
-_TEXT = Key(value="text")
 _PAIR = Key(value="text")  # NAME=VALUE
 _NAME = Key(value="text", accepts="string|number|boolean|null")
 _OPTION = Key(value="text", accepts="string|number")
@@ -72,7 +70,7 @@ def check_structure(node: Node, key: Key = ROOT, path: str = "") -> None:
     if node.tag == RESET:
         return
     accepted = (key.accepts or _USUAL_TYPES[key.value]).replace("|", " ").split()
-    if isinstance(text_of(node), Unfilled) and ("string" in accepted or key.value == "boolean"):
+    if isinstance(node.text, Unfilled) and ("string" in accepted or key.value == "boolean"):
         return
     if accepted and not _fits(node, accepted):
         raise fail(node.mark, path, _misfit(node, key, accepted))
@@ -99,12 +97,10 @@ def check_required(node: Node, key: Key = ROOT, path: str = "") -> None:
         if key.children is None and key.each is None:
             return
         for name, entry in node.entries.items():
-            if not isinstance(entry.value, Scalar):
-                check_required(entry.value, key.child(name), f"{path}.{name}" if path else name)
+            check_required(entry.value, key.child(name), f"{path}.{name}" if path else name)
     elif isinstance(node, Sequence) and key.items is not None:
         for index, item in enumerate(node.items):
-            if not isinstance(item, Scalar):
-                check_required(item, key.items, f"{path}[{index}]")
+            check_required(item, key.items, f"{path}[{index}]")
 
 
 def unknown_key(name: str, known: Iterable[str], row: Key | None = None) -> str:
@@ -250,8 +246,8 @@ def _item_row(key: Key) -> Key | None:
     if key.form == "key_values":
         return _PAIR
     if key.value in ("texts", "words", "text_map"):
-        return _TEXT
-    return _TEXT if key.form in ("names", "dependencies") else None
+        return TEXT
+    return TEXT if key.form in ("names", "dependencies") else None
 
 
 def _must_differ(key: Key) -> bool:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from collections.abc import Mapping as AbstractMapping
-from typing import TypeVar, cast
+from typing import Self, cast
 
 import msgspec
 
@@ -41,7 +41,67 @@ class Notice(msgspec.Struct, frozen=True):
         return f"{self.mark}: {self.text}"
 
 
-class Scalar(msgspec.Struct, frozen=True, eq=False, gc=False):
+class _Value(msgspec.Struct, frozen=True, eq=False):
+    """What can be asked of every node; one of another type than expected counts as empty."""
+
+    @property
+    def text(self) -> str:
+        """A scalar as a string; "" for anything else."""
+        return ""
+
+    def get(self, key: str) -> Node | None:
+        """The value of a key of a mapping; None if it is missing."""
+        entry = self.entries.get(key) if isinstance(self, Mapping) else None
+        return entry.value if entry else None
+
+    def map_at(self, key: str) -> Mapping | None:
+        """The mapping under a key; None if there is none."""
+        value = self.get(key)
+        return value if isinstance(value, Mapping) else None
+
+    def below(self, key: str) -> Mapping:
+        """The mapping under a key; `EMPTY` if there is none."""
+        return self.map_at(key) or EMPTY
+
+    def entries_at(self, key: str) -> AbstractMapping[str, Entry]:
+        """The entries of that mapping."""
+        return self.below(key).entries
+
+    def text_at(self, key: str) -> str:
+        """The scalar under a key as a string; "" if there is none."""
+        return (self.get(key) or EMPTY).text
+
+    def items_at(self, key: str) -> tuple[Node, ...]:
+        """The items of the list under a key; () if there is none."""
+        value = self.get(key)
+        return value.items if isinstance(value, Sequence) else ()
+
+    def texts_at(self, key: str) -> tuple[str, ...]:
+        """The scalars among those items as strings."""
+        return tuple(item.text for item in self.items_at(key) if isinstance(item, Scalar))
+
+    def change_at(self, path: str, change: Callable[[Node], Node]) -> Self:
+        """Return a tree with the values at a path replaced by those of `change`.
+
+        The path is like "services.*.ports.*"; a star stands for every value of a mapping or list.
+        """
+        first, _, rest = path.partition(".")
+
+        def changed(step: str | int, value: Node) -> Node:
+            if first not in ("*", step):
+                return value
+            return value.change_at(rest, change) if rest else change(value)
+
+        if isinstance(self, Mapping) and (first == "*" or first in self.entries):
+            return cast("Self", self.map_values(changed))
+        return cast("Self", self.map_list(changed)) if isinstance(self, Sequence) else self
+
+    def change_maps(self, path: str, change: Callable[[Mapping], Node]) -> Self:
+        """The same for values that are mappings; others are left alone."""
+        return self.change_at(path, lambda one: change(one) if isinstance(one, Mapping) else one)
+
+
+class Scalar(_Value, frozen=True, eq=False, gc=False):
     """A string, number, boolean or null."""
 
     value: ScalarValue
@@ -57,12 +117,17 @@ class Scalar(msgspec.Struct, frozen=True, eq=False, gc=False):
         return value if isinstance(value, str) else go_text(value)
 
 
-class Sequence(msgspec.Struct, frozen=True, eq=False):
+class Sequence(_Value, frozen=True, eq=False):
     """A list."""
 
     items: tuple[Node, ...]
     mark: Mark
     tag: str = ""
+
+    def map_list(self, change: Callable[[int, Node], Node]) -> Sequence:
+        """Return a list with every item replaced by that of `change`."""
+        items = tuple([change(index, item) for index, item in enumerate(self.items)])
+        return Sequence(items, self.mark, self.tag)
 
 
 class Entry(msgspec.Struct, frozen=True, eq=False):
@@ -72,21 +137,43 @@ class Entry(msgspec.Struct, frozen=True, eq=False):
     value: Node
 
 
-class Mapping(msgspec.Struct, frozen=True, eq=False):
+class Mapping(_Value, frozen=True, eq=False):
     """A mapping with string keys, in the order of the file."""
 
     entries: AbstractMapping[str, Entry]
     mark: Mark
     tag: str = ""
 
-    def get(self, key: str) -> Node | None:
-        """The value of a key; None if it is missing."""
-        entry = self.entries.get(key)
-        return entry.value if entry else None
+    def with_values(self, values: AbstractMapping[str, object]) -> Mapping:
+        """Return a mapping with some values set; new keys get the place of the mapping."""
+        entries = dict(self.entries)
+        for key, value in values.items():
+            mark = entries[key].key_mark if key in entries else self.mark
+            entries[key] = Entry(mark, placed(value, mark))
+        return Mapping(entries, self.mark, self.tag)
+
+    def without(self, *keys: str) -> Mapping:
+        """Return a mapping without some keys."""
+        left_out = set(keys)
+        entries = {key: entry for key, entry in self.entries.items() if key not in left_out}
+        return Mapping(entries, self.mark, self.tag)
+
+    def map_values(self, change: Callable[[str, Node], Node]) -> Mapping:
+        """Return a mapping with every value replaced by that of `change`."""
+        entries = {key: Entry(e.key_mark, change(key, e.value)) for key, e in self.entries.items()}
+        return Mapping(entries, self.mark, self.tag)
+
+    def change_services(self, change: Callable[[str, Mapping], Node]) -> Mapping:
+        """Return a project with every service replaced by that of `change`, given its name too."""
+
+        def changed(name: str, service: Node) -> Node:
+            return change(name, service) if isinstance(service, Mapping) else service
+
+        return self.change_maps("services", lambda services: services.map_values(changed))
 
 
 Node = Scalar | Sequence | Mapping
-N = TypeVar("N", bound=Node)
+EMPTY = Mapping({}, Mark(""))
 
 
 def is_null(node: Node | None) -> bool:
@@ -94,21 +181,14 @@ def is_null(node: Node | None) -> bool:
     return node is None or (isinstance(node, Scalar) and node.value is None)
 
 
+_KINDS = {bool: "a boolean", int: "a number", float: "a number", type(None): "null"}
+
+
 def kind_of(node: Node) -> str:
     """The type of a node, for messages."""
-    match node:
-        case Mapping():
-            return "a mapping"
-        case Sequence():
-            return "a list"
-        case Scalar(value=None):
-            return "null"
-        case Scalar(value=bool()):
-            return "a boolean"
-        case Scalar(value=int() | float()):
-            return "a number"
-        case Scalar():
-            return "a string"
+    if isinstance(node, Scalar):
+        return _KINDS.get(type(node.value), "a string")
+    return "a mapping" if isinstance(node, Mapping) else "a list"
 
 
 _NOT_FINITE = {"nan": "NaN", "inf": "+Inf", "-inf": "-Inf"}
@@ -150,100 +230,6 @@ def placed(value: object, mark: Mark) -> Node:
         return Sequence(tuple([placed(item, mark) for item in value]), mark)
     assert isinstance(value, Scalar | Sequence | Mapping)
     return value
-
-
-def with_values(node: Mapping, values: AbstractMapping[str, object]) -> Mapping:
-    """Return a mapping with some values set; new keys get the place of the mapping."""
-    entries = dict(node.entries)
-    for key, value in values.items():
-        mark = entries[key].key_mark if key in entries else node.mark
-        entries[key] = Entry(mark, placed(value, mark))
-    return Mapping(entries, node.mark, node.tag)
-
-
-def without(node: Mapping, *keys: str) -> Mapping:
-    """Return a mapping without some keys."""
-    left_out = set(keys)
-    entries = {key: entry for key, entry in node.entries.items() if key not in left_out}
-    return Mapping(entries, node.mark, node.tag)
-
-
-def map_values(node: Mapping, change: Callable[[str, Node], Node]) -> Mapping:
-    """Return a mapping with every value replaced by that of `change`."""
-    entries = {key: Entry(e.key_mark, change(key, e.value)) for key, e in node.entries.items()}
-    return Mapping(entries, node.mark, node.tag)
-
-
-def map_list(node: Sequence, change: Callable[[int, Node], Node]) -> Sequence:
-    """Return a list with every item replaced by that of `change`."""
-    items = tuple([change(index, item) for index, item in enumerate(node.items)])
-    return Sequence(items, node.mark, node.tag)
-
-
-def change_at(node: N, path: str, change: Callable[[Node], Node]) -> N:
-    """Return a tree with the values at a path replaced by those of `change`.
-
-    The path is like "services.*.ports.*"; a star stands for every value of a mapping or list.
-    """
-    first, _, rest = path.partition(".")
-
-    def changed(step: str | int, value: Node) -> Node:
-        if first not in ("*", step):
-            return value
-        return change_at(value, rest, change) if rest else change(value)
-
-    if isinstance(node, Mapping) and (first == "*" or first in node.entries):
-        return cast("N", map_values(node, changed))
-    return cast("N", map_list(node, changed)) if isinstance(node, Sequence) else node
-
-
-def change_maps(node: N, path: str, change: Callable[[Mapping], Node]) -> N:
-    """The same for values that are mappings; others are left alone."""
-    return change_at(node, path, lambda one: change(one) if isinstance(one, Mapping) else one)
-
-
-def change_services(root: Mapping, change: Callable[[str, Mapping], Node]) -> Mapping:
-    """Return a project with every service replaced by that of `change`, which gets its name too."""
-    return change_maps(
-        root,
-        "services",
-        lambda services: map_values(
-            services, lambda name, one: change(name, one) if isinstance(one, Mapping) else one
-        ),
-    )
-
-
-def map_at(node: Node | None, key: str) -> Mapping | None:
-    """The mapping under a key of a mapping; None if there is none."""
-    value = node.get(key) if isinstance(node, Mapping) else None
-    return value if isinstance(value, Mapping) else None
-
-
-def entries_at(node: Node | None, key: str) -> AbstractMapping[str, Entry]:
-    """The entries of the mapping under a key of a mapping; {} if there is none."""
-    value = map_at(node, key)
-    return value.entries if value is not None else {}
-
-
-def text_of(node: Node | None) -> str:
-    """A scalar as a string; "" for anything else."""
-    return node.text if isinstance(node, Scalar) else ""
-
-
-def text_at(node: Node | None, key: str) -> str:
-    """The scalar under a key of a mapping as a string; "" if there is none."""
-    return text_of(node.get(key)) if isinstance(node, Mapping) else ""
-
-
-def items_at(node: Node | None, key: str) -> tuple[Node, ...]:
-    """The items of the list under a key of a mapping; () if there is none."""
-    value = node.get(key) if isinstance(node, Mapping) else None
-    return value.items if isinstance(value, Sequence) else ()
-
-
-def texts_at(node: Node | None, key: str) -> tuple[str, ...]:
-    """The scalars among those items as strings."""
-    return tuple(item.text for item in items_at(node, key) if isinstance(item, Scalar))
 
 
 def to_plain(node: Node) -> object:

@@ -12,18 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from stack.compose.keys import ROOT, Key
-from stack.compose.tree import (
-    Entry,
-    Mapping,
-    Node,
-    Notice,
-    Sequence,
-    entries_at,
-    fail,
-    is_null,
-    items_at,
-    text_at,
-)
+from stack.compose.tree import Entry, Mapping, Node, Notice, Sequence, fail, is_null
 
 
 def check_keys(root: Mapping) -> list[Notice]:
@@ -33,20 +22,20 @@ def check_keys(root: Mapping) -> list[Notice]:
         ComposeError: a key that cannot be ignored without changing what the application does.
     """
     found = list(_check(root, ROOT, ""))
-    for name, entry in entries_at(root, "networks").items():
-        if isinstance(entry.value, Mapping) and text_at(entry.value, "external") != "true":
+    for name, entry in root.entries_at("networks").items():
+        if isinstance(entry.value, Mapping) and entry.value.text_at("external") != "true":
             found += _without_ipv6(entry.value, f"networks.{name}")
     return found
 
 
 def _without_ipv6(network: Mapping, path: str) -> Iterator[Notice]:
-    if text_at(network, "enable_ipv6") == "true":
+    if network.text_at("enable_ipv6") == "true":
         return
     problem = "not applied: containers get IPv4 addresses, and no others; add enable_ipv6: true"
-    if text_at(network, "enable_ipv4") == "false":
+    if network.text_at("enable_ipv4") == "false":
         yield Notice(network.entries["enable_ipv4"].key_mark, f"{path}.enable_ipv4: {problem}")
-    ranges = items_at(network.get("ipam"), "config")
-    if ranges and all(":" in text_at(one, "subnet") for one in ranges):
+    ranges = network.below("ipam").items_at("config")
+    if ranges and all(":" in one.text_at("subnet") for one in ranges):
         yield Notice(ranges[0].mark, f"{path}.ipam.config[0].subnet: {problem}")
 
 

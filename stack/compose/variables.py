@@ -8,24 +8,7 @@ from typing import Final
 from stack.compose.env_file import read_env_text, read_raw_env_text
 from stack.compose.interpolation import Lookup
 from stack.compose.text_encoding import decode_text
-from stack.compose.tree import (
-    Entry,
-    Mapping,
-    Node,
-    Notice,
-    Scalar,
-    Sequence,
-    change_maps,
-    entries_at,
-    fail,
-    is_null,
-    items_at,
-    map_values,
-    text_at,
-    text_of,
-    with_values,
-    without,
-)
+from stack.compose.tree import Entry, Mapping, Node, Notice, Scalar, Sequence, fail, is_null
 
 _HOOKS: Final = ("pre_start", "post_start", "pre_stop")
 """Keys of a service that have lists of commands with an `environment` of their own."""
@@ -41,7 +24,7 @@ def fill_from_environment(root: Mapping, lookup: Lookup) -> Mapping:
     """Look up the names that ``environment`` and ``build.args`` have without a value."""
 
     def looked_up(names: Mapping) -> Mapping:
-        return map_values(names, value)
+        return names.map_values(value)
 
     def value(name: str, node: Node) -> Node:
         found = lookup(name) if is_null(node) else None
@@ -49,11 +32,11 @@ def fill_from_environment(root: Mapping, lookup: Lookup) -> Mapping:
 
     def arguments(names: Mapping) -> Mapping:
         found = looked_up(names)
-        return without(found, *(name for name in found.entries if is_null(found.get(name))))
+        return found.without(*(name for name in found.entries if is_null(found.get(name))))
 
-    root = change_maps(root, "services.*.build.args", arguments)
+    root = root.change_maps("services.*.build.args", arguments)
     for owner in ("", *(f".{key}.*" for key in _HOOKS)):
-        root = change_maps(root, f"services.*{owner}.environment", looked_up)
+        root = root.change_maps(f"services.*{owner}.environment", looked_up)
     return root
 
 
@@ -93,7 +76,7 @@ def read_env_files(
         ComposeError: a required file is missing, or a file is invalid.
     """
     entries: dict[str, Entry] = {}
-    own = entries_at(service, "environment")
+    own = service.entries_at("environment")
 
     def outer(name: str) -> str | None:
         value = lookup(name)
@@ -104,15 +87,15 @@ def read_env_files(
         entry = entries.get(name)
         return _given(entry.value) if entry else None
 
-    for item in items_at(service, "env_file"):
-        file = text_at(item, "path")
+    for item in service.items_at("env_file"):
+        file = item.text_at("path")
         content = read(file)
         if content is None:
-            if text_at(item, "required") == "false":
+            if item.text_at("required") == "false":
                 continue
             raise fail(item.mark, f"{path}.env_file", f"file not found: {file}")
         text = decode_text(content, file)
-        match text_at(item, "format"):
+        match item.text_at("format"):
             case "":
                 found = read_env_text(text, file, outer, earlier, warn=warn)
             case "raw":
@@ -122,10 +105,10 @@ def read_env_files(
                 raise fail(item.mark, f"{path}.env_file", problem)
         for name, value in found.items():
             entries[name] = Entry(item.mark, Scalar(value, item.mark))
-    service = without(service, "env_file")
+    service = service.without("env_file")
     if not entries:
         return service
-    return with_values(service, {"environment": Mapping({**entries, **own}, service.mark)})
+    return service.with_values({"environment": Mapping({**entries, **own}, service.mark)})
 
 
 def _given(node: Node) -> str | None:
@@ -143,8 +126,8 @@ def read_label_files(
     if "label_file" not in service.entries:
         return service
     labels: dict[str, Entry] = {}
-    for item in items_at(service, "label_file"):
-        file = text_of(item)
+    for item in service.items_at("label_file"):
+        file = item.text
         content = read(file)
         if content is None:
             raise fail(item.mark, f"{path}.label_file", f"file not found: {file}")
@@ -152,6 +135,6 @@ def read_label_files(
         labels |= {
             name: Entry(item.mark, Scalar(value, item.mark)) for name, value in found.items()
         }
-    labels |= entries_at(service, "labels")
-    service = without(service, "label_file")
-    return with_values(service, {"labels": Mapping(labels, service.mark)}) if labels else service
+    labels |= service.entries_at("labels")
+    service = service.without("label_file")
+    return service.with_values({"labels": Mapping(labels, service.mark)}) if labels else service

@@ -14,7 +14,7 @@ from stack.compose.own_keys import POLICY_KEYS
 from stack.compose.quantities import duration_ns
 from stack.compose.reader import Reader
 from stack.compose.shell_words import has_operators
-from stack.compose.tree import Node, Notice, text_at, texts_at
+from stack.compose.tree import Node, Notice
 from stack.compose.typed_forms import schedule_doubt, usual_duration
 from stack.engine_api.backup_policy import FORMER_KEYS, BackupPolicy, policy_in
 from stack.engine_api.well_known import SCRATCH, SHARED, VOLUME_LABEL
@@ -35,7 +35,7 @@ def volume_keys(volume: Reader, *others: str) -> tuple[str, BackupPolicy]:
     """
     reader = volume.below("x-stack").only(*others, *VOLUME_KEYS)
     given: dict[str, str] = {}  # the key of each member, as the user has spelled it
-    for key in reader.node.entries if reader.node else ():
+    for key in reader.node.entries:
         if key in _KEYS and (first := given.setdefault(_KEYS[key], key)) != key:
             raise reader.fail(key, f"means the same as {first}: keep only one of them")
     policy = BackupPolicy(**{member: _value(reader, key) for member, key in given.items()})
@@ -64,9 +64,9 @@ def volume_notices(volume: Reader) -> Iterator[Notice]:
             yield reader.notice(key, doubt, harmless=True)
 
 
-def restore_risk(keys: Node | None) -> str:
+def restore_risk(keys: Node) -> str:
     """Return why the ``restore`` among a volume's keys may lose data unnoticed, else ""."""
-    command = " ".join((text_at(keys, "restore"), *texts_at(keys, "restore")))
+    command = " ".join((keys.text_at("restore"), *keys.texts_at("restore")))
     if re.search(r"\bpsql\b", command) and "ON_ERROR_STOP" not in command:
         return "psql continues after errors and exits with 0, so a restore can lose rows unnoticed"
     return ""

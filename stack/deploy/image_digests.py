@@ -19,7 +19,6 @@ from typing import Literal
 import msgspec
 
 from stack.compose.tree import Mapping as Tree
-from stack.compose.tree import entries_at, map_at, text_at
 from stack.deploy.plan import ObservedStack
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
@@ -161,9 +160,10 @@ def resolve_images(
 def buildable_images(wanted: StackSpec) -> dict[str, Buildable]:
     """Return the images of services with a ``build``; one without ``image`` is never pulled."""
     found: dict[str, Buildable] = {}
-    for key, entry in entries_at(wanted.tree, "services").items() if wanted.built_images else ():
-        if isinstance(entry.value, Tree) and map_at(entry.value, "build") is not None:
-            image, policy = text_at(entry.value, "image"), text_at(entry.value, "pull_policy")
+    tree = wanted.tree if wanted.built_images else None
+    for key, entry in tree.entries_at("services").items() if tree else ():
+        if isinstance(entry.value, Tree) and entry.value.map_at("build") is not None:
+            image, policy = entry.value.text_at("image"), entry.value.text_at("pull_policy")
             if policy != "build" and image == f"{wanted.name}-{key}".lower():
                 policy = "never"
             place = f"{entry.value.entries['build'].key_mark}: services.{key}.build"
