@@ -49,6 +49,8 @@ T = TypeVar("T")
 Loop = Callable[[], Coroutine[Any, Any, None]]
 """Work that runs until it is cancelled."""
 
+Findings = Callable[["ClusterState", "Timestamp"], Iterable["Finding"]]
+
 
 @dataclass(frozen=True, kw_only=True)
 class Feature:
@@ -71,7 +73,7 @@ class Feature:
     routes: Sequence[Route] = ()
     admission: Admission = field(default_factory=Admission)
     reconcilers: Sequence[Callable[[], Reconciler]] = ()
-    findings: Callable[[ClusterState, Timestamp], Iterable[Finding]] = lambda *_: ()
+    findings: Findings = lambda *_: ()
     metrics: StateMetrics = lambda *_: None
     service_members: ServiceMembers = lambda _: {}
     offer: FindOffer = lambda *_: None
@@ -115,6 +117,7 @@ class ManagerContext(_Context):
     new_id: NewId
     other_managers: Callable[[], list[str]]  # host:port
     duties: list[Loop] = field(default_factory=list)  # run while this manager leads
+    findings: list[Findings] = field(default_factory=list)  # that need more than the state
     pushed_images: Callable[[str], tuple[PushedImage, ...]] = lambda _: ()  # by name
 
 

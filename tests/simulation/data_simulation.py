@@ -19,6 +19,7 @@ from random import Random
 from typing import Any, NamedTuple, TypeVar
 
 from cluster.daemon.feature_list import FEATURES
+from cluster.features.backups.findings import backup_findings
 from cluster.locality.policies import policy_of
 from cluster.model.container import Mount
 from cluster.model.service import Service
@@ -396,7 +397,9 @@ class DataSimulation:
     def follow_advice(self) -> None:
         """Remove what the doctor advises to; nobody needs the backups that no service asks for."""
         state, now = self.cluster.state, self.cluster.clock.now()
-        remedies = " ".join(one.remedy for f in FEATURES for one in f.findings(state, now))
+        found = [one for feature in FEATURES for one in feature.findings(state, now)]
+        found += backup_findings(state, now, lambda *_, **__: "")
+        remedies = " ".join(one.remedy for one in found)
         for command in sorted(
             set(re.findall(r"stack ((?:backup|volume) rm[^,;`]*?_\S+)", remedies))
         ):

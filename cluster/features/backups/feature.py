@@ -10,6 +10,7 @@ from cluster.features.backups import convert
 from cluster.features.backups.findings import backup_findings, volume_findings
 from cluster.features.backups.leader.control import BackupControl
 from cluster.features.backups.leader.offsite import OffsiteBackups
+from cluster.features.backups.leader.turns import Turns
 from cluster.features.backups.node.fences import ASK_TIMEOUT_S
 from cluster.features.backups.node.hooks import BackupHooks
 from cluster.features.backups.node.restore_tests import RestoreTests
@@ -42,6 +43,7 @@ def _on_manager(manager: ManagerContext) -> None:
         store, requests, volumes, control.runs, images, manager.directories, clock
     )
     manager.duties.append(manager.add(saver).run)
+    manager.findings.append(partial(_findings, control.runs.turns))
     manager.server.handle(methods.RENEW_LEASE, control.recovery.lease)
     manager.volume_reports.additions.append(
         lambda state, node, report: with_backups(state, node, report.backups)
@@ -63,18 +65,16 @@ def _on_node(node: NodeContext) -> None:
     node.loops += steps.run, hooks.run
 
 
-def _findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
-    yield from volume_findings(state)
-    yield from restored_findings(state)
-    yield from backup_findings(state, now)
-    yield from restore_test_findings(state, now)
+def _findings(turns: Turns, state: ClusterState, now: Timestamp) -> Iterator[Finding]:
+    yield from backup_findings(state, now, turns.backup_delay)
+    yield from restore_test_findings(state, now, turns.test_delay)
 
 
 BACKUPS: Final = Feature(
     name="backups",
     routes=(*on_nodes.ROUTES, *offsite.ROUTES),
     admission=Admission(lambda tx, spec, _: check_backups(tx, spec)),
-    findings=_findings,
+    findings=lambda state, _: (*volume_findings(state), *restored_findings(state)),
     metrics=convert.add_backups,
     offer=offer_for,
     on_restore=after_restore,

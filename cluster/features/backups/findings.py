@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from cluster.features.backups.rules.groups import backed_up_names, backup_sets, left_backups
 from cluster.features.backups.rules.health import healths
 from cluster.features.backups.rules.lost_volumes import age_of
 from cluster.features.backups.rules.offsite import PAUSED
-from cluster.features.backups.rules.offsite_health import offsite_statuses
+from cluster.features.backups.rules.offsite_health import LATE, offsite_statuses
 from cluster.features.backups.rules.plans import lack_of_nodes, targets
 from cluster.features.backups.rules.retention import has_shrunk, room_warnings, shrink_warning
 from cluster.locality.homes import homes_of, left_volumes
@@ -25,8 +25,10 @@ from cluster.model.volume_recovery import ASIDE_LABEL
 from cluster.store.state import ClusterState
 
 
-def backup_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
-    """Yield what is wrong with the backups of all volumes."""
+def backup_findings(
+    state: ClusterState, now: Timestamp, delay_of: Callable[..., str]
+) -> Iterator[Finding]:
+    """Yield what is wrong with the backups of all volumes; see `Turns.backup_delay`."""
     relayed: dict[NodeId, str] = {}
     lacked_room = room_warnings(state, now)
     for one in healths(state):
@@ -37,7 +39,7 @@ def backup_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
                 age = age_of(newest.taken_at, now).text
                 text += f": the newest is {age} old, on {newest.node.shown_name}"
             is_safe = bool(one.sets) and now - one.sets[0].taken_at <= one.max_age_ns
-            remedy = one.home.backup_error or (
+            remedy = "; ".join(filter(None, (one.home.backup_error, delay_of(one.name)))) or (
                 "wait until its node is ready and a backup has arrived; for a large volume raise"
                 " every, or `stack backup rate`"
             )
@@ -63,7 +65,9 @@ def backup_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
         if there.trouble and (there.reason != PAUSED or not there.name):
             what = f"volume {there.name}" if there.name else "the cluster"
             is_bad = now - there.saved.at > there.max_age_ns and there.reason != PAUSED
-            text, remedy = f"{what} {there.trouble}", there.reason or "wait until it has arrived"
+            late = delay_of(there.name, is_offsite=True) or "wait for it, or raise every"
+            reason = late if there.reason == LATE else there.reason
+            text, remedy = f"{what} {there.trouble}", reason or "wait until it has arrived"
             yield _finding("error" if is_bad else "warning", NodeId(""), "", text, remedy)
     yield from _stale_findings(state, now)
 

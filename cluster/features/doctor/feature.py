@@ -15,7 +15,8 @@ from cluster.rpc import methods
 
 
 def _on_manager(manager: ManagerContext) -> None:
-    findings = [feature.findings for feature in manager.features]
+    findings = manager.findings  # later features add to it
+    findings += [feature.findings for feature in manager.features]
     manager.add(Doctor(manager.store, manager.dispatcher, manager.clock, manager.new_id, findings))
 
 

@@ -16,6 +16,7 @@ from cluster.features.backups.leader.runs import BackupRuns
 from cluster.features.backups.rules.groups import BackupSet
 from cluster.features.backups.rules.lost_volumes import lost_with
 from cluster.features.volumes.leader.control import VolumeControl
+from cluster.features.volumes.leader.transfers import Report
 from cluster.locality.homes import check_free
 from cluster.model.ids import NewId
 from cluster.model.node import Node
@@ -39,13 +40,11 @@ class BackupControl:
         """Add the loops to `volumes`, and the backups to its listing."""
         self._store = store
         self._volumes = volumes
-        self._tests = RestoreTests(store, requests, clock, new_id)
         self.runs = BackupRuns(store, requests, clock, new_id)
-        self.runs.under_test = self._tests.under_test
+        self._tests = RestoreTests(store, requests, self.runs, clock, new_id)
         self._restores = BackupRestores(store, requests, volumes.transfers, self.runs)
         self.recovery = VolumeRecovery(store, requests, volumes.transfers, clock)
-        fail_over = partial(self.recover, node=None, is_automatic=True)
-        volumes.loops += partial(self.recovery.run, fail_over), self._tests.run, self.runs.run
+        volumes.loops += partial(self.recovery.run, self._fail_over), self._tests.run, self.runs.run
         volumes.listings.append(_listing)
 
     def back_up(self, name: str) -> str:
@@ -56,10 +55,17 @@ class BackupControl:
         """Begin a restore test of the newest backups of a volume."""
         return self._volumes.start((), partial(self._tests.verify, name))
 
-    def recover(self, name: str, node: Node | None, *, is_automatic: bool = False) -> str:
+    def recover(self, name: str, node: Node | None) -> str:
         """Begin to replace a lost volume by its newest backup, or by the one on `node`."""
-        work = partial(self.recovery.recover, name, node, is_automatic=is_automatic)
+        work = partial(self.recovery.recover, name, node)
         return self._volumes.start(lost_with(self._store.view(), name), work)
+
+    def _fail_over(self, name: str) -> None:
+        async def work(report: Report) -> None:
+            async with self.runs.turns.failovers.turn((name,)):
+                await self.recovery.recover(name, None, report, is_automatic=True)
+
+        self._volumes.start(lost_with(self._store.view(), name), work)
 
     def plan(
         self, name: str, backup_id: str, node: Node | None

@@ -12,7 +12,7 @@ import secrets
 import shutil
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
@@ -26,6 +26,7 @@ from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unauthent
 from cluster.features.backups import steps
 from cluster.features.backups.leader.recovery import expect_data, leave_behind
 from cluster.features.backups.leader.runs import BackupRuns
+from cluster.features.backups.leader.turns import silent
 from cluster.features.backups.node.restic import Restic
 from cluster.features.backups.rules import offsite as rules
 from cluster.features.backups.rules.groups import Group, backed_up_names, restoring_service
@@ -52,8 +53,6 @@ from cluster.task_group import TaskGroup
 LOOK_S: Final = 2.0
 CHECK_TIMEOUT_S: Final = 30.0
 PRUNE_EVERY_S: Final = 24 * 3600.0
-AT_ONCE: Final = 2
-"""Groups of volumes that are saved or fetched at a time, in the whole cluster."""
 
 _BACKUP: Final = "cluster.backup"
 
@@ -96,7 +95,7 @@ class OffsiteBackups:
     _clock: Clock
 
     def __post_init__(self) -> None:
-        self._turns = asyncio.Semaphore(AT_ONCE)
+        self._turns = self._runs.turns
         self._busy: set[str] = set()  # names whose repositories are in use
         self._retries: dict[str, rules.Retry] = {}  # by the first name of a job
         self._saved_places: object = None  # in the last backup of the cluster from here
@@ -119,7 +118,9 @@ class OffsiteBackups:
                     tasks.create_task(self._attempt(job), name="off-site backup")
                 await asyncio.sleep(LOOK_S)
 
-    async def _attempt(self, job: rules.Job, *, is_ordered: bool = False) -> str:
+    async def _attempt(
+        self, job: rules.Job, report: Report = silent, *, is_ordered: bool = False
+    ) -> str:
         """Do a job whose names are marked as busy; record why it has failed.
 
         Returns that with its hint, for a user who has asked for the job; "" if it has not failed.
@@ -129,7 +130,7 @@ class OffsiteBackups:
         try:
             match job:
                 case Group():
-                    await self._save(job, is_ordered=is_ordered)
+                    await self._save(job, report, is_ordered=is_ordered)
                 case rules.ClusterBackup():
                     await self._back_up(is_ordered=is_ordered)
                 case rules.Fetch():
@@ -191,19 +192,28 @@ class OffsiteBackups:
         """Begin `save_now`, and return the ID of the job."""
         return self._volumes.start((), partial(self.save_now, names))
 
-    async def save_now(self, names: Sequence[str], report: Report = lambda _: None) -> None:
+    async def save_now(self, names: Sequence[str], report: Report = silent) -> None:
         """Back up the groups of these volumes, or without names all of them and the cluster."""
         rules.the_offsite(self._store.view(), writes=True)
-        errors = []
-        for job in rules.ordered_jobs(self._store.view(), names):
+
+        async def save(job: rules.Job) -> str:
             what = ", ".join(job.names) or "the cluster's state and images"
             if not self._busy.isdisjoint(job.names):
                 report(f"waiting for an earlier backup of {what}")
+                if delay := self._turns.backup_delay(job.names[0], is_offsite=True):
+                    report(delay)
             while not self._busy.isdisjoint(job.names):  # noqa: ASYNC110
                 await asyncio.sleep(LOOK_S / 10)
             self._busy.update(job.names)
             report(f"uploading {what}")
-            errors.append(await self._attempt(job, is_ordered=True))
+            return await self._attempt(job, report, is_ordered=True)
+
+        groups = rules.groups_with(self._store.view(), names)
+        async with TaskGroup() as tasks:
+            saves = [tasks.create_task(save(group)) for group in groups]
+        errors = [one.result() for one in saves]
+        if not names:
+            errors.append(await save(rules.ClusterBackup()))
         if any(errors):
             raise FailedPrecondition("; ".join(dict.fromkeys(filter(None, errors))))
 
@@ -243,15 +253,20 @@ class OffsiteBackups:
             raise FailedPrecondition(f"the leader lacks image {lacking[0]}: see `stack image ls`")
         await self._forget(setting, CLUSTER, setting.line, is_ordered=is_ordered)
 
-    async def _save(self, group: Group, *, is_ordered: bool) -> None:
-        async with self._turns:
+    async def _save(self, group: Group, report: Report, *, is_ordered: bool) -> None:
+        async def take_turn() -> None:
+            await held.enter_async_context(self._turns.uploads.turn(group.names, report))
+            if rules.the_offsite(self._store.view()).destination != setting.destination:
+                raise Unavailable("the destination has changed meanwhile")
+
+        async with self._turns.offsite_runs.turn(group.names, report), AsyncExitStack() as held:
             setting = rules.the_offsite(self._store.view(), writes=True)
             for name in group.names:
                 await self._admit_nodes(setting, name)
             lines = {}
             # backups on nodes must not wait for the destination; they take companions along
             is_shared = backed_up_names(self._store.view()).isdisjoint(group.names)
-            async with self._runs.frozen(group, is_shared=is_shared) as frozen:
+            async with self._runs.frozen(group, take_turn, is_shared=is_shared) as frozen:
                 for name, record in frozen.records.items():
                     there = setting.for_node(name)
                     size = 0 if record.is_empty else max(1, record.size_bytes)
@@ -312,7 +327,7 @@ class OffsiteBackups:
                 raise FailedPrecondition(error_text([error])) from error
 
         _node_for(self._store.view(), names)  # says at once what it waits for
-        async with self._turns:
+        async with self._turns.uploads.turn(names):
             chosen = await self.choose(names, "")
             node = await self._store.update(lambda tx: _begin_restore(tx, names))
             job_id = self._volumes.start(names, work)

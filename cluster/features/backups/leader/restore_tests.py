@@ -2,13 +2,13 @@
 
 Every node with a backup reads all its files. Then one of them starts the service on a clone
 (`node.restore_tests`). The result is stored last, so a new leader does
-what the last one has not finished. One restore test runs at a time in the whole cluster.
+what the last one has not finished. `turns` limits how many run at a time.
 """
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
+import math
 from collections.abc import Iterator
 from functools import partial
 from typing import Final
@@ -17,12 +17,18 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.clock import Clock
-from cluster.dispatcher.node_requests import NodeRequests, time_limit
-from cluster.errors import ClusterError, FailedPrecondition, NotLeader, Unavailable
+from cluster.dispatcher.node_requests import NodeRequests
+from cluster.errors import ClusterError, FailedPrecondition, Unavailable
 from cluster.features.backups import steps
+from cluster.features.backups.leader.runs import BackupRuns, watch_command
+from cluster.features.backups.leader.turns import silent
 from cluster.features.backups.rules.groups import BackupSet, Group, backup_sets
 from cluster.features.backups.rules.health import backed_up_group, max_age_ns
-from cluster.features.backups.rules.restore_tests import due_restore_test, note_restore_test
+from cluster.features.backups.rules.restore_tests import (
+    due_restore_tests,
+    note_restore_test,
+    time_limit_s,
+)
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S
 from cluster.features.volumes.leader.transfers import Report
 from cluster.features.volumes.paths import next_task
@@ -33,12 +39,13 @@ from cluster.model.container import ContainerSpec
 from cluster.model.hooks import has_project_files
 from cluster.model.ids import ConfigId, NewId, SecretId
 from cluster.model.node import Node
-from cluster.model.restore_test import START_TIMEOUT_S, RestoreTestOrder, RestoreTestResult
+from cluster.model.restore_test import RestoreTestOrder, RestoreTestResult
 from cluster.model.service import Service
 from cluster.model.volume import RestoreTest
 from cluster.model.volume_mounts import volumes_of_slot
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
+from cluster.task_group import TaskGroup, run_beside
 from stack.engine_api.project_files import FEATURE as FILES
 
 LOOK_EVERY_S: Final = 5.0
@@ -51,31 +58,40 @@ class RestoreTests:
     """Carries out the restore tests while this manager leads."""
 
     def __init__(
-        self, store: ClusterStore, requests: NodeRequests, clock: Clock, new_id: NewId
+        self,
+        store: ClusterStore,
+        requests: NodeRequests,
+        runs: BackupRuns,
+        clock: Clock,
+        new_id: NewId,
     ) -> None:
         """Work on the nodes in `store` through `requests`."""
         self._store = store
         self._requests = requests
         self._clock = clock
         self._new_id = new_id
-        self._turn = asyncio.Lock()
-        self.under_test: list[BackupSet] = []  # backup runs leave them alone
+        self._turns = runs.turns
+        self._under_test = runs.under_test
 
     async def run(self) -> None:
         """Run the restore tests that are due, until cancelled."""
-        tried_s: dict[str, float] = {}
-        while True:
-            await asyncio.sleep(LOOK_EVERY_S)
-            while name := due_restore_test(
-                self._store.view(), tried_s, self._clock.now(), self._clock.monotonic_s()
-            ):
-                tried_s[name] = self._clock.monotonic_s()
-                try:
-                    await self.verify(name, lambda _: None)
-                except NotLeader:
-                    raise
-                except ClusterError as error:
-                    log.warning("backups are not verified", volume=name, error=error.text)
+        ended_s: dict[str, float] = {}
+
+        async def test(name: str) -> None:
+            try:
+                async with self._turns.nightly_tests.turn(self._newest(name)[0].names):
+                    await self.verify(name, silent)
+            except ClusterError as error:
+                log.warning("backups are not verified", volume=name, error=error.text)
+            ended_s[name] = self._clock.monotonic_s()
+
+        async with TaskGroup() as tasks:
+            while True:
+                await asyncio.sleep(LOOK_EVERY_S)
+                now, now_s = self._clock.now(), self._clock.monotonic_s()
+                for name in due_restore_tests(self._store.view(), ended_s, now, now_s):
+                    ended_s[name] = math.inf
+                    tasks.create_task(test(name), name="restore test")
 
     async def verify(self, name: str, report: Report) -> None:
         """Verify the newest backups of a volume and the rest of its group, and store the result.
@@ -84,9 +100,7 @@ class RestoreTests:
             FailedPrecondition: the restore test has failed, or there is no backup.
             Unavailable: a node went away, and nothing is known.
         """
-        if self._turn.locked():
-            report("waiting for another restore test to end")
-        async with self._turn:
+        async with self._turns.tests.turn(self._newest(name)[0].names, report):
             began = self._newest(name)
             try:
                 test = await self._test(*began, report)
@@ -109,13 +123,16 @@ class RestoreTests:
         return group, [one for one in sets if one.taken_at >= recent]
 
     async def _test(self, group: Group, sets: list[BackupSet], report: Report) -> RestoreTest:
-        self.under_test[:] = sets
+        self._under_test.extend(sets)
         try:
-            test = await self._verify(sets, report) or await self._start(group, sets, report)
+            async with self._turns.reads.turn(group.names, report):
+                damage = await self._verify(sets, report)
+            test = damage or await self._start(group, sets, report)
             test = replace(test, taken_at=test.taken_at or sets[0].taken_at)
             await self._store.update(partial(note_restore_test, backups=sets[0].backups, test=test))
         finally:
-            self.under_test.clear()
+            for one in sets:
+                self._under_test.remove(one)
         return test
 
     async def _verify(self, sets: list[BackupSet], report: Report) -> RestoreTest | None:
@@ -150,7 +167,8 @@ class RestoreTests:
             there = chosen.node.shown_name
             report(f"starting {name} on a clone of the backup on {there}")
             order = _order(self._store.view(), group, chosen, service, slot, self._new_id())
-            result = await self._ask(chosen.node, order)
+            watches = (watch_command(self._store, *one) for one in order.restore.items())
+            result = await run_beside(self._ask(chosen.node, order, time_limit_s(chosen)), *watches)
             if result.error or result.reached == "nothing":
                 return RestoreTest(
                     error=f"{name} on a clone of the backup on {there}: {result.error}"
@@ -161,16 +179,19 @@ class RestoreTests:
             tests.append(RestoreTest(reached=result.reached, note=note, taken_at=chosen.taken_at))
         return min(tests, key=lambda one: ("checksums", "started", "healthy").index(one.reached))
 
-    async def _ask(self, node: Node, order: RestoreTestOrder) -> RestoreTestResult:
+    async def _ask(self, node: Node, order: RestoreTestOrder, limit_s: float) -> RestoreTestResult:
         data, step = msgspec.msgpack.encode(order), steps.RunRestoreTest()
-        limit_s = 12 * START_TIMEOUT_S  # pulling, cloning and restoring too
-        async with time_limit(node, limit_s), self._requests.open(node, step) as request:
-            for start in range(0, len(data), _PART_BYTES):
-                await request.send(data[start : start + _PART_BYTES])
-            await request.send_end()
-            with contextlib.suppress(msgspec.DecodeError):
+        try:
+            async with asyncio.timeout(limit_s), self._requests.open(node, step) as request:
+                for start in range(0, len(data), _PART_BYTES):
+                    await request.send(data[start : start + _PART_BYTES])
+                await request.send_end()
                 return msgspec.json.decode(await request.result(), type=RestoreTestResult)
-        raise Unavailable(f"node {node.shown_name} gave no result")
+        except TimeoutError:  # the node removes the container
+            late = f"it did not finish within {limit_s / 60:.0f} minutes"
+            return RestoreTestResult(error=f"{late}: check that restore and the health check end")
+        except msgspec.DecodeError:
+            raise Unavailable(f"node {node.shown_name} gave no result") from None
 
 
 def _ids(sets: list[BackupSet]) -> set[tuple[str, str]]:

@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections import defaultdict
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from typing import Final, NamedTuple
@@ -23,8 +23,15 @@ from cluster.clock import Clock
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, NotFound, Unavailable
 from cluster.features.backups import steps
+from cluster.features.backups.leader.turns import Turns, silent
 from cluster.features.backups.rules import plans, retention
-from cluster.features.backups.rules.groups import BackupSet, Group, backups_with_id, left_backups
+from cluster.features.backups.rules.groups import (
+    BackupSet,
+    Group,
+    backups_with_id,
+    group_of,
+    left_backups,
+)
 from cluster.features.volumes.leader.pipes import NODE_TIMEOUT_S, TRANSFER_TIMEOUT_S, pipe
 from cluster.features.volumes.leader.transfers import Report
 from cluster.features.volumes.rules import common_source
@@ -38,14 +45,10 @@ from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import BACKUPS_FEATURE, FrozenVolume, Measures, VolumeBackup
 from cluster.store.audit_log import record_volume
 from cluster.store.transaction import ClusterStore
-from cluster.task_group import TaskGroup
+from cluster.task_group import TaskGroup, run_beside
 from stack.engine_api.backup_policy import rate_of
 
 LOOK_EVERY_S: Final = 1.0
-AT_ONCE: Final = 8
-OF_ONE_STACK: Final = 4
-"""Runs in the whole cluster, and of one stack: its dumps may take as long as they like."""
-
 SPARE_TARGETS: Final = 2
 """So many nodes may fail in a run, and the next ones are tried."""
 
@@ -62,6 +65,16 @@ class Frozen(NamedTuple):
     records: Mapping[str, VolumeBackup]
 
 
+async def watch_command(store: ClusterStore, name: str, command: tuple[str, ...]) -> None:
+    """Raise `Unavailable` once a volume has lost this `dump` or `restore`, which may hang."""
+    while True:
+        await asyncio.sleep(LOOK_EVERY_S)
+        group = group_of(store.view(), name)
+        policy = group.members[name].policy if group else None
+        if policy is None or command not in (policy.dump, policy.restore):
+            raise Unavailable(f"the commands of volume {name} have changed meanwhile", RUN_AGAIN)
+
+
 class BackupRuns:
     """Carries out backup runs while this manager leads."""
 
@@ -73,8 +86,7 @@ class BackupRuns:
         self._requests = requests
         self._clock = clock
         self._new_id = new_id
-        self._slots = asyncio.Semaphore(AT_ONCE)
-        self._shares = defaultdict[str, asyncio.Semaphore](lambda: asyncio.Semaphore(OF_ONE_STACK))
+        self.turns = Turns(store)
         self._locks = defaultdict[str, asyncio.Lock](asyncio.Lock)  # by volume
         self._last: dict[tuple[str, ...], plans.LastRun] = {}  # by group
         self._mirrored: dict[str, NodeId] = {}  # where volumes have a lasting mirror
@@ -101,7 +113,7 @@ class BackupRuns:
             ClusterError: no run can begin, or it has failed.
         """
         group = plans.group_to_back_up(self._store.view(), name, self._clock.now())
-        async with self._turn(group, report):
+        async with self.suspended(group.names, report), self.turns.runs.turn(group.names, report):
             await self._until_reported(group)  # this run builds on the backups of the last one
             present = plans.group_to_back_up(self._store.view(), name, self._clock.now())
             if present.names != group.names:
@@ -118,20 +130,28 @@ class BackupRuns:
         """Wait until no run has one of the volumes, and let none begin until the context ends."""
         if any(self._locks[one].locked() for one in names):
             report("waiting for another backup run to end")
+            if delay := self.turns.backup_delay(names[0]):
+                report(delay)
         async with AsyncExitStack() as held:
             for name in sorted(names):  # so two never wait for each other
                 await held.enter_async_context(self._locks[name])
             yield
 
     @asynccontextmanager
-    async def frozen(self, group: Group, *, is_shared: bool = True) -> AsyncIterator[Frozen]:
+    async def frozen(
+        self, group: Group, take_turn: Callable[[], Awaitable[None]], *, is_shared: bool = True
+    ) -> AsyncIterator[Frozen]:
         """Keep the volumes of a group at one moment, or their dumps, until the context ends.
 
+        `take_turn` is awaited after the dumps, which may never end, and before any file is read.
         The lasting mirror `is_shared`: it is quickly brought up to date, but others wait for it.
 
         Raises:
             ClusterError: the volumes cannot be frozen, or their data must not replace a backup.
         """
+        policies = {name: desired.policy for name, desired in group.members.items()}
+        if not any(policy.dump for policy in policies.values()):
+            await take_turn()
         state, names = self._store.view(), group.names
         source, homes = common_source(state, names, self._clock.now()), homes_of(state)
         if not source.supports(BACKUPS_FEATURE):
@@ -140,24 +160,27 @@ class BackupRuns:
             check_free(state, name)
             if name not in homes:
                 raise Unavailable(f"no task has used volume {name} yet")
-        policies = {name: desired.policy for name, desired in group.members.items()}
         dumps = {n: plans.dumping_task(state, group, n, source) for n in names if policies[n].dump}
         run_id = self._new_id()
         ask = partial(self._requests.ask, source, timeout_s=TRANSFER_TIMEOUT_S)
         async with AsyncExitStack() as begun:
-            for name in names:
+            taken_at = plans.next_moment(state, group, self._clock.now())
+            for name, task_id in dumps.items():
                 mirror: TransferStep = KeepMirror(volume=name, transfer_id=run_id)
-                if is_shared and name not in dumps:
+                await begun.enter_async_context(self._requests.begun(source, mirror))
+                command = policies[name].dump
+                dump = steps.Dump(volume=name, transfer_id=run_id, task_id=task_id, command=command)
+                await run_beside(ask(dump, int), watch_command(self._store, name, command))
+            if dumps:
+                await take_turn()
+            for name in (files := tuple(name for name in names if name not in dumps)):
+                mirror = KeepMirror(volume=name, transfer_id=run_id)
+                if is_shared:
                     self._mirrored[name] = source.id
                     keep_s = 2 * group.every_ns / SECOND_NS + NODE_TIMEOUT_S
                     mirror = steps.LendMirror(volume=name, transfer_id=run_id, keep_s=keep_s)
                 await begun.enter_async_context(self._requests.begun(source, mirror))
-            taken_at = plans.next_moment(self._store.view(), group, self._clock.now())
-            for name, task_id in dumps.items():
-                command = policies[name].dump
-                dump = steps.Dump(volume=name, transfer_id=run_id, task_id=task_id, command=command)
-                await ask(dump, int)
-            if files := tuple(name for name in names if name not in dumps):
+            if files:
                 limit_s = max(policies[name].max_pause_s for name in files)
                 await ask(Freeze(volumes=files, transfer_id=run_id, pause_s=limit_s), float)
             records = {}
@@ -197,14 +220,8 @@ class BackupRuns:
         return list({node.id: node for node, _ in found}.values())
 
     async def _run_due(self, group: Group) -> None:
-        async with self._turn(group, lambda _: None):
-            await self._run_and_record(group, lambda _: None)
-
-    @asynccontextmanager
-    async def _turn(self, group: Group, report: Report) -> AsyncIterator[None]:
-        """Wait until no other run has a volume of the group, and there is room for one more."""
-        async with self.suspended(group.names, report), self._shares[group.stack], self._slots:
-            yield
+        async with self.suspended(group.names, silent), self.turns.runs.turn(group.names):
+            await self._run_and_record(group, silent)
 
     async def _until_reported(self, group: Group) -> None:
         last = self._last.get(group.names)
@@ -225,14 +242,16 @@ class BackupRuns:
         """Renew the backups of a group; return what has gone wrong."""
         errors: list[ClusterError] = []
         kept: dict[NodeId, list[VolumeBackup]] = {}
+        held, turn = AsyncExitStack(), self.turns.transfers.turn(group.names, report)
         try:
             state = self._store.view()
             source = common_source(state, group.names, self._clock.now())
-            nodes = plans.targets(state, group, source)[: group.backups + SPARE_TARGETS]
-            if not nodes:
+            if not plans.targets(state, group, source):
                 return plans.lack_of_nodes(state, group, 0)
-            async with self.frozen(group) as frozen:
-                for node in nodes:
+            async with self.frozen(group, partial(held.enter_async_context, turn)) as frozen:
+                if not (nodes := plans.targets(self._store.view(), group, frozen.source)):
+                    return plans.lack_of_nodes(self._store.view(), group, 0)
+                for node in nodes[: group.backups + SPARE_TARGETS]:
                     try:
                         if len(kept) < group.backups:
                             kept[node.id] = await self._fit_in(group, frozen, node, report)
@@ -250,6 +269,8 @@ class BackupRuns:
             await self._relieve(group, report)
         except ClusterError as error:
             errors.append(error)
+        finally:
+            await held.aclose()
         if text := plans.error_text(errors):
             log.warning("a backup run failed", volumes=",".join(group.names), error=text)
         return text
@@ -356,4 +377,5 @@ class BackupRuns:
         if node := self._store.view().node(node_id):
             with contextlib.suppress(ClusterError):  # it goes by itself, later
                 step = steps.RemoveMirror(volume=name)
-                await self._requests.carry_out(node, step, timeout_s=NODE_TIMEOUT_S)
+                async with self.turns.transfers.turn((name,)):
+                    await self._requests.carry_out(node, step, timeout_s=NODE_TIMEOUT_S)

@@ -137,6 +137,19 @@ def _groups(
     return groups, {name: group for group in groups for name in group.names}
 
 
+def owner_of(state: ClusterState, name: str) -> str:
+    """Return whose share the work on a volume uses, as users are told it.
+
+    Stacks that the same deploy tokens cover have one owner. So a token gains no share by making
+    stacks, and cannot use that of a stack which it may not deploy.
+    """
+    group = group_of(state, name)
+    stack = group.stack if group else ""
+    if tokens := sorted(t.name for t in state.tokens if t.covers(stack) and not t.is_read_only):
+        return f"deploy token {' and '.join(tokens)}"
+    return f"stack {stack}" if stack else "work outside stacks"
+
+
 def restoring_service(state: ClusterState, name: str) -> str:
     """Return the name of the service that reads a dump of a volume, "" if none has a policy."""
     desired = desired_backups(state).get(name)

@@ -192,11 +192,6 @@ def due_jobs(
     return [job for job in free if retries.get(job.names[0], Retry()).until_s <= now_s]
 
 
-def ordered_jobs(state: ClusterState, names: Sequence[str]) -> list[Job]:
-    """Return the jobs that back up the named volumes, or everything; raises as `groups_with`."""
-    return [*groups_with(state, names), *([] if names else [ClusterBackup()])]
-
-
 def circumstances(state: ClusterState) -> object:
     """Return a value that changes when a job that has failed may work, as with a new node."""
     setting = offsite_of(state)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -19,6 +19,8 @@ from cluster.locality.homes import homes_of
 from cluster.model.offsite import CLUSTER, Saved
 from cluster.model.units import Timestamp
 from cluster.store.state import ClusterState
+
+LATE: Final = "`stack cluster doctor` shows why"
 
 
 class OffsiteStatus(NamedTuple):
@@ -54,5 +56,5 @@ def offsite_statuses(state: ClusterState, now: Timestamp) -> Iterator[OffsiteSta
         elif (name == CLUSTER or name in homes) and (
             now - (saved.at or max(asked_at, setting.line)) > max_age_ns
         ):
-            trouble, reason = "has no recent off-site backup", "wait for it, or raise every"
+            trouble, reason = "has no recent off-site backup", LATE
         yield OffsiteStatus(name, saved, max_age_ns, trouble, reason)

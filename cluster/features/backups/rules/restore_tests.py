@@ -5,12 +5,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final
 
 from msgspec.structs import replace
 
 from cluster.features.backups.rules.groups import (
+    BackupSet,
     DesiredBackup,
     Group,
     desired_backups,
@@ -34,21 +35,24 @@ LATE_NS: Final = 6 * 3600 * SECOND_NS
 _MOST_CHARACTERS: Final = 600
 
 
-def due_restore_test(
-    state: ClusterState, tried_s: Mapping[str, float], now: Timestamp, now_s: float
-) -> str:
-    """Return the volume whose group is to be tested next, "" if none is due.
+def due_restore_tests(
+    state: ClusterState, ended_s: Mapping[str, float], now: Timestamp, now_s: float
+) -> list[str]:
+    """Return a volume of each group that is to be tested.
 
-    `tried_s` has the monotonic time at which the last test of each began. The one that has waited
-    longest comes first, so a test that ends without a result holds up no other.
+    `ended_s` has the monotonic time at which the last test of each ended; infinity until it has.
     """
-    due = [
+    return [
         name
         for group in groups_of(state)
         for name in [n for n in group.names if _is_due(state, group, n, now)][:1]
-        if name not in tried_s or now_s - tried_s[name] >= RETRY_S
+        if name not in ended_s or now_s - ended_s[name] >= RETRY_S
     ]
-    return min(due, key=lambda name: tried_s.get(name, -1), default="")
+
+
+def time_limit_s(tested: BackupSet) -> float:
+    """Return how long a node may take to pull, clone, start and restore: one to six hours."""
+    return min(3600 + sum(one.size_bytes for one in tested.backups) / 100_000, 6 * 3600)
 
 
 def _is_due(state: ClusterState, group: Group, name: str, now: Timestamp) -> bool:
@@ -81,7 +85,9 @@ def note_restore_test(tx: Transaction, backups: Iterable[VolumeBackup], test: Re
             set_home(tx, backup.volume, replace(home, restore_test=replace(result, at=tx.now)))
 
 
-def restore_test_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
+def restore_test_findings(
+    state: ClusterState, now: Timestamp, delay_of: Callable[[str], str]
+) -> Iterator[Finding]:
     """Yield the volumes whose last restore test has failed, or whose next one is overdue."""
     for name, desired in desired_backups(state).items():
         home, due = homes_of(state).get(name), next_restore_test(state, name, desired, now)
@@ -92,7 +98,7 @@ def restore_test_findings(state: ClusterState, now: Timestamp) -> Iterator[Findi
             remedy = f"fix the cause, then: stack backup verify {name}"
         elif home is not None and 0 < due < now - LATE_NS:
             severity, text = "warning", f"its restore test of {time_text(due)} has not taken place"
-            remedy = f"see why: stack backup verify {name}"
+            remedy = delay_of(name) or f"see why: stack backup verify {name}"
         else:
             continue
         yield finding(severity, "volumes", home, f"volume {name}: {text}", remedy)

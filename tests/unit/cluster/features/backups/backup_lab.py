@@ -147,4 +147,7 @@ class Lab:
 
     def findings(self, later_s: int = 0) -> list[str]:
         now = Timestamp(SystemClock().now() + later_s * SECOND_NS)
-        return [one.text for one in backup_findings(self.store.view(), now)]
+        return [
+            one.text
+            for one in backup_findings(self.store.view(), now, self.runs.turns.backup_delay)
+        ]

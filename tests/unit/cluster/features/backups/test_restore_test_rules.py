@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from cluster.features.backups.rules.groups import desired_backups
 from cluster.features.backups.rules.restore_tests import (
-    due_restore_test,
+    due_restore_tests,
     next_restore_test,
     note_restore_test,
     restore_test_findings,
@@ -53,7 +53,7 @@ def due(state: ClusterState, hours: float) -> Timestamp:
 
 
 def said(state: ClusterState, hours: float) -> str:
-    return " ".join(one.text for one in restore_test_findings(state, at(hours)))
+    return " ".join(one.text for one in restore_test_findings(state, at(hours), lambda _: ""))
 
 
 def test_a_restore_test_is_due_each_night_until_it_has_a_result_and_is_reported_when_late() -> None:
@@ -90,7 +90,7 @@ def test_the_restore_test_of_former_data_does_not_count() -> None:
 
 def test_a_restore_test_without_a_result_is_tried_again_after_five_minutes() -> None:
     state = backed_up_since_noon()
-    assert due_restore_test(state, {}, at(26), 0) == ""
-    assert due_restore_test(state, {}, at(27), 0) == "data"
-    assert due_restore_test(state, {"data": 10}, at(28), 309) == ""
-    assert due_restore_test(state, {"data": 10}, at(28), 310) == "data"
+    assert due_restore_tests(state, {}, at(26), 0) == []
+    assert due_restore_tests(state, {}, at(27), 0) == ["data"]
+    assert due_restore_tests(state, {"data": 10}, at(28), 309) == []
+    assert due_restore_tests(state, {"data": 10}, at(28), 310) == ["data"]

@@ -100,7 +100,12 @@ class Days(SystemClock):
             await self.lab.store.update(lambda tx, n=name, h=done: set_home(tx, n, h))
 
     def findings(self) -> list[str]:
-        return [f"{f.text}: {f.remedy}" for f in backup_findings(self.lab.store.view(), self.now())]
+        return [
+            f"{f.text}: {f.remedy}"
+            for f in backup_findings(
+                self.lab.store.view(), self.now(), self.lab.runs.turns.backup_delay
+            )
+        ]
 
 
 @pytest.fixture
@@ -210,8 +215,7 @@ async def test_a_run_keeps_the_backup_that_is_being_verified_and_has_been(
         return ""
 
     lab.ask(backups=1, keep_days=0, verify=False)
-    tests = RestoreTests(lab.store, lab.requests, days, counting_ids("t"))
-    lab.runs.under_test = tests.under_test
+    tests = RestoreTests(lab.store, lab.requests, lab.runs, days, counting_ids("t"))
     lab.b.steps.handle(plain(VerifyChecksums, read_slowly))
     await days.run(0, 1)
     await tests.verify("data", lab.said.append)
@@ -232,7 +236,7 @@ async def test_a_node_that_is_too_old_for_project_files_comes_last_and_starts_no
 
     lab.b.steps.handle(plain(VerifyChecksums, read))
     await days.run(0, 1)
-    await RestoreTests(lab.store, lab.requests, days, counting_ids("t")).verify(
+    await RestoreTests(lab.store, lab.requests, lab.runs, days, counting_ids("t")).verify(
         "data", lab.said.append
     )
     assert "db was not started" in lab.said[-1]

@@ -32,7 +32,6 @@ from cluster.features.backups.rules import offsite as offsite_rules
 from cluster.features.backups.rules import plans
 from cluster.features.backups.rules.groups import (
     MOST_OF_VOLUME,
-    Group,
     backup_sets,
     with_backups,
 )
@@ -56,7 +55,6 @@ from cluster.model.volume import (
 )
 from cluster.rpc.bounded_stream import BoundedStream
 from stack.engine_api.backup_policy import RATE_LABEL
-from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.support.builders import counting_ids, make_node, make_task
 from tests.support.volume_trees import MIB, digest, fill
 from tests.unit.cluster.features.backups.backup_lab import NAMES, Lab
@@ -187,7 +185,11 @@ async def test_another_node_takes_over_and_the_surplus_goes(lab: Lab) -> None:
     lab.ask(backups=3)
     assert plans.is_due(lab.store.view(), lab.group, SystemClock().now())
     assert await lab.back_up() == ""
-    short = next(backup_findings(lab.store.view(), Timestamp(now + 600 * SECOND_NS)))
+    short = next(
+        backup_findings(
+            lab.store.view(), Timestamp(now + 600 * SECOND_NS), lab.runs.turns.backup_delay
+        )
+    )
     assert "has 2 of 3 backups" in short.text
     assert "and has 2: add one, or ask for fewer" in short.remedy
     assert not plans.is_due(lab.store.view(), lab.group, SystemClock().now())
@@ -384,32 +386,6 @@ async def test_a_node_that_forbids_exec_runs_no_dump(lab: Lab, tmp_path: Path) -
     step = Dump(volume="data", transfer_id="t", task_id="t", command=("dump",))
     with pytest.raises(PermissionDenied, match="--forbid exec"):
         await lab.a.steps.carry_out(step, Mock(), Mock())
-
-
-async def test_runs_of_one_stack_that_never_end_leave_room_for_others(
-    lab: Lab, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    desired, home = lab.group.members["data"], homes_of(lab.store.view())["data"]
-    groups = []
-    for number, stack in enumerate(["slow"] * runs.AT_ONCE + ["other"]):
-        spec = replace(desired.service.spec, labels={NAMESPACE_LABEL: stack})
-        own = desired._replace(service=replace(desired.service, spec=spec))
-        groups.append(Group({f"{stack}_{number}": own}))
-    homes = {one.names[0]: home for one in groups}
-    lab.store.put(replace(lab.store.view().cluster, volume_homes=homes))
-    begun: list[Group] = []
-
-    async def never_end(group: Group, _: object) -> None:
-        begun.append(group)
-        await asyncio.Event().wait()
-
-    monkeypatch.setattr(plans, "groups_of", lambda _: groups)
-    monkeypatch.setattr(lab.runs, "_back_up", never_end)
-    running = asyncio.ensure_future(lab.runs.run())
-    for _ in range(20):
-        await asyncio.sleep(0)
-    running.cancel()
-    assert groups[-1] in begun
 
 
 @pytest.mark.parametrize("is_restore", [False, True])
