@@ -13,11 +13,12 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.errors import InvalidArgument
-from cluster.model.ids import VOLUME_NAME
+from cluster.model.ids import VOLUME_NAME, NodeId
 from cluster.model.spec_struct import ObjectStruct, SpecStruct
 from cluster.model.units import Timestamp
 
 FEATURE: Final = "elsewhere"
+RELAY_FEATURE: Final = "offsite relay"
 CLUSTER: Final = ""
 """In place of a volume's name: the cluster's backup with the pushed images."""
 
@@ -58,7 +59,8 @@ class Offsite(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     `line` is the time from which this cluster writes there, 0 after a restore. Snapshots carry
     it, or the later time at which a volume got other data, and only those of the present line are
-    ever removed. `keep` has restic's rules, such as {"daily": 7}.
+    ever removed. `keep` has restic's rules, such as {"daily": 7}. `older_nodes` still get the
+    credentials, as their release needs them; it is None if an older leader has stored the setting.
     """
 
     destination: Destination
@@ -67,6 +69,7 @@ class Offsite(ObjectStruct, frozen=True, kw_only=True, gc=False):
     keep: Mapping[str, int]
     is_paused: bool = False
     saved: Mapping[str, Saved] = {}  # by volume
+    older_nodes: tuple[NodeId, ...] | None = None
 
     def __repr__(self) -> str:
         """Leave the key out."""

@@ -48,6 +48,7 @@ PASSED_OVER: Final = frozenset(
         "NodeDescription.network_mounts",
         "NodeDescription.wireguard",
         "NodeVolume.writers",
+        "Offsite.older_nodes",  # an older leader gives the credentials to all nodes anyway
         "PlainEndpoint.address6",
         "PortExtensions.allow",
         "PortExtensions.allow_at",

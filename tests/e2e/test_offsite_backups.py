@@ -61,6 +61,9 @@ volumes:
 secrets:
   word: {environment: WORD}
 """
+NO_BUCKET = (  # workers do without it
+    "table inet test { chain out { type filter hook output priority 0; tcp dport 9000 drop; }; }"
+)
 TIMEOUT_S = 6
 IMPATIENT_CLIENT = f"""
 import stack.engine.transport as transport
@@ -149,6 +152,7 @@ def test_a_destroyed_cluster_comes_back_on_other_hosts(
     def join(host: int) -> None:
         token = cluster.token(host=cluster.asked)
         stack("cluster", "join", "--token", token, cluster.address(cluster.asked), host=host)
+        lab.enter(host, "nft", NO_BUCKET)
 
     stack("cluster", "init", "--advertise-addr", cluster.address(OLD_MANAGER))
     cluster.docker("swarm", "update", "--dispatcher-heartbeat", "5s")

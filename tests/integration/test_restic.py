@@ -178,7 +178,7 @@ async def test_each_fault_of_a_destination_is_named(
     data: Path, small_disk: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     there, state = Destination(url=str(small_disk), password=PASSWORD), tmp_path / "state"
-    with pytest.raises(NotFound, match="no repository: all nodes must have the same share"):
+    with pytest.raises(NotFound, match="no repository: all managers must have the same share"):
         await Restic(there.repository("data"), state).open()
     await Restic(there, state).create()
     cheapen_key(small_disk, PASSWORD)

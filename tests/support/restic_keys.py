@@ -41,6 +41,18 @@ def create_repository(repository: Path, *passwords: str) -> None:
         _add_key(repository, password, json.dumps(master).encode())
 
 
+def encrypted(repository: Path, password: str, plain: bytes) -> bytes:
+    """Return a file of a repository, as anyone with one of its passwords can make it."""
+    for path in (repository / "keys").iterdir():
+        file = json.loads(path.read_bytes())
+        sealed, key = b64decode(file["data"]), _derived(password, b64decode(file["salt"]), file)
+        if b'"encrypt"' in (opened := _crypt(key, sealed[:16], sealed[16:-16])):
+            master = json.loads(opened)
+            parts = master["encrypt"], master["mac"]["k"], master["mac"]["r"]
+            return _sealed(b"".join(map(b64decode, parts)), plain)
+    raise AssertionError("the password opens no key")
+
+
 def _add_key(repository: Path, password: str, master: bytes) -> None:
     salt = os.urandom(64)
     data = _sealed(_derived(password, salt, _CHEAP), master)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Iterator
 from functools import partial
 from typing import Final
@@ -10,6 +11,7 @@ from cluster.features.backups import convert
 from cluster.features.backups.findings import backup_findings, volume_findings
 from cluster.features.backups.leader.control import BackupControl
 from cluster.features.backups.leader.offsite import OffsiteBackups
+from cluster.features.backups.leader.relay import SCRATCH
 from cluster.features.backups.leader.turns import Turns
 from cluster.features.backups.node.fences import ASK_TIMEOUT_S
 from cluster.features.backups.node.hooks import BackupHooks
@@ -27,6 +29,7 @@ from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.node.steps import VolumeSteps
 from cluster.model.diagnosis import Finding
 from cluster.model.offsite import FEATURE as OFFSITE
+from cluster.model.offsite import RELAY_FEATURE
 from cluster.model.units import Timestamp
 from cluster.model.volume import BACKUPS_FEATURE
 from cluster.model.volume_recovery import FEATURE as RECOVERY
@@ -42,6 +45,7 @@ def _on_manager(manager: ManagerContext) -> None:
     saver = OffsiteBackups(
         store, requests, volumes, control.runs, images, manager.directories, clock
     )
+    shutil.rmtree(manager.directories.tasks / SCRATCH, ignore_errors=True)  # of a killed stackd
     manager.duties.append(manager.add(saver).run)
     manager.findings.append(partial(_findings, control.runs.turns))
     manager.server.handle(methods.RENEW_LEASE, control.recovery.lease)
@@ -61,7 +65,7 @@ def _on_node(node: NodeContext) -> None:
     node.executor.spared = tests.running
     node.volume_reports.list_backups = steps.directories.list
     steps.directories.on_change = node.volume_reports.report_soon
-    node.capabilities += OFFSITE, BACKUPS_FEATURE, RECOVERY
+    node.capabilities += OFFSITE, RELAY_FEATURE, BACKUPS_FEATURE, RECOVERY
     node.loops += steps.run, hooks.run
 
 

@@ -6,6 +6,8 @@ A backup run is a transfer, and also uses `KeepMirror`, `Freeze` and `Push` of
 
 from __future__ import annotations
 
+from typing import ClassVar
+
 import msgspec
 
 from cluster.features.volumes.steps import GroupStep, PipedStep, TransferStep
@@ -39,11 +41,17 @@ class Describe(TransferStep, frozen=True, kw_only=True, tag="describe"):
     """Returns the `FrozenVolume` in the mirror."""
 
 
-class SaveOffsite(TransferStep, frozen=True, kw_only=True, tag="backup"):
-    """Saves the mirror as a snapshot in an off-site repository."""
+class OffsiteStep(TransferStep, frozen=True, kw_only=True):
+    """A step that runs restic; if it `is_relayed`, it has no credentials: see `node.relay`."""
 
+    is_bulk: ClassVar[bool] = True
     repository: Destination
     snapshot: OffsiteSnapshot = msgspec.field(name="saved")
+    is_relayed: bool = False
+
+
+class SaveOffsite(OffsiteStep, frozen=True, kw_only=True, tag="backup"):
+    """Saves the mirror as a snapshot in an off-site repository."""
 
 
 class CheckRestic(NodeStep, frozen=True, kw_only=True, tag="restic"):
@@ -126,11 +134,9 @@ class CheckRestored(TransferStep, frozen=True, kw_only=True, tag="check restored
     service: str = ""
 
 
-class FetchOffsite(TransferStep, frozen=True, kw_only=True, tag="fetch"):
+class FetchOffsite(OffsiteStep, frozen=True, kw_only=True, tag="fetch"):
     """Fills the staging directory from an off-site snapshot."""
 
-    repository: Destination
-    snapshot: OffsiteSnapshot = msgspec.field(name="saved")
     service: str = ""
 
 

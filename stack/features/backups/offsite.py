@@ -101,7 +101,7 @@ def set_destination(
     """Set the destination, its credentials and the retention.
 
     DESTINATION is s3:https://HOST/BUCKET with keys in $AWS_ACCESS_KEY_ID and
-    $AWS_SECRET_ACCESS_KEY, sftp:USER@HOST:/DIRECTORY, or a /DIRECTORY that all nodes share. Keep
+    $AWS_SECRET_ACCESS_KEY, sftp:USER@HOST:/DIRECTORY, or a /DIRECTORY that managers share. Keep
     the passphrase, of at least 16 characters, outside the cluster: you cannot restore without it.
     """
     try:

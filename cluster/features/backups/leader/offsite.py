@@ -1,8 +1,8 @@
 """Makes off-site backups of volumes, the cluster's state and its images, and restores them.
 
 The leader alone has the administrator's password. It creates repositories, saves the backup and the
-images, and removes old snapshots. A node gets, with each step, a password for one volume only.
-`rules.offsite` decides.
+images, and removes old snapshots. A node gets, with each step, a password for one volume only, and
+a worker reaches the destination through `relay`. `rules.offsite` decides.
 """
 
 from __future__ import annotations
@@ -21,10 +21,11 @@ from msgspec.structs import replace
 
 from cluster.api.local_node import NodeDirectories
 from cluster.clock import Clock
-from cluster.dispatcher.node_requests import NodeRequests
+from cluster.dispatcher.node_requests import NodeRequests, time_limit
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unauthenticated, Unavailable
 from cluster.features.backups import steps
 from cluster.features.backups.leader.recovery import expect_data, leave_behind
+from cluster.features.backups.leader.relay import relay
 from cluster.features.backups.leader.runs import BackupRuns
 from cluster.features.backups.leader.turns import silent
 from cluster.features.backups.node.restic import Restic
@@ -41,8 +42,7 @@ from cluster.locality.homes import homes_of
 from cluster.locality.restored import await_reports, name_for_commands
 from cluster.log import log
 from cluster.model.node import Node
-from cluster.model.node_step import NodeStep
-from cluster.model.offsite import CLUSTER, FEATURE, Destination, Offsite, OffsiteSnapshot, Saved
+from cluster.model.offsite import CLUSTER, Destination, Offsite, OffsiteSnapshot, Saved
 from cluster.model.units import Timestamp
 from cluster.replication.backup_file import decrypt_backup, encrypt_backup
 from cluster.store.formats import use_format
@@ -116,6 +116,13 @@ class OffsiteBackups:
                 for job in rules.due_jobs(state, self._retries, self._busy, now, now_s, places):
                     self._busy.update(job.names)
                     tasks.create_task(self._attempt(job), name="off-site backup")
+                if rules.without_upgraded_nodes(state) != rules.offsite_of(state):
+                    with suppress(ClusterError):
+                        await self._store.update(
+                            lambda tx: rules.write_offsite(
+                                tx, rules.without_upgraded_nodes(tx.state)
+                            )
+                        )
                 await asyncio.sleep(LOOK_S)
 
     async def _attempt(
@@ -168,18 +175,22 @@ class OffsiteBackups:
                 " or restore that one with `stack cluster restore --from` on a node in no cluster"
             )
         keep = keep or (former.keep if former else rules.DEFAULT_KEEP)
+        older = rules.with_destination(former, destination).older_nodes if former else ()
         if former is not None and found:
             saved = former.saved if former.destination.url == destination.url else {}
-            return replace(former, destination=destination, keep=keep, saved=saved)
-        key = secrets.token_hex(32)
-        return Offsite(destination=destination, key=key, line=self._clock.now(), keep=keep)
+            return replace(
+                former, destination=destination, keep=keep, saved=saved, older_nodes=older
+            )
+        key, line = secrets.token_hex(32), self._clock.now()
+        return Offsite(destination=destination, key=key, line=line, keep=keep, older_nodes=older)
 
     async def check_nodes(self) -> list[str]:
-        """Return a warning for each node that cannot run restic."""
+        """Return a warning for each node that cannot run restic, or must be upgraded first."""
 
         async def check(node: Node) -> str:
             try:
-                await self._carry_out(node, steps.CheckRestic(), CHECK_TIMEOUT_S)
+                rules.needs_relay(self._store.view(), node)
+                await self._requests.carry_out(node, steps.CheckRestic(), timeout_s=CHECK_TIMEOUT_S)
             except ClusterError as error:
                 return str(error)
             return ""
@@ -267,6 +278,8 @@ class OffsiteBackups:
             # backups on nodes must not wait for the destination; they take companions along
             is_shared = backed_up_names(self._store.view()).isdisjoint(group.names)
             async with self._runs.frozen(group, take_turn, is_shared=is_shared) as frozen:
+                # nodes can push that time ahead by their reports, and the retention rules go by it
+                at = min(frozen.taken_at, self._clock.now())
                 for name, record in frozen.records.items():
                     there = setting.for_node(name)
                     size = 0 if record.is_empty else max(1, record.size_bytes)
@@ -276,13 +289,11 @@ class OffsiteBackups:
                             f" is right, run `stack backup offsite run {name}`"
                         )
                     lines[name] = Timestamp(max(setting.line, record.generation))
-                    new = OffsiteSnapshot(
-                        at=frozen.taken_at, line=lines[name], is_dump=record.is_dump
-                    )
+                    new = OffsiteSnapshot(at=at, line=lines[name], is_dump=record.is_dump)
                     step = steps.SaveOffsite(
                         volume=name, transfer_id=frozen.run_id, repository=there, snapshot=new
                     )
-                    await self._carry_out(frozen.source, step, TRANSFER_TIMEOUT_S)
+                    await self._carry_out(frozen.source, step)
                     await self._note(setting, (name,), at=new.at, size_bytes=size, error="")
             for name, line in lines.items():
                 await self._forget(setting, name, line, is_ordered=is_ordered)
@@ -358,7 +369,7 @@ class OffsiteBackups:
                 snapshot=chosen[name],
                 service=restoring_service(state, name),
             )
-            await self._carry_out(node, fetch, TRANSFER_TIMEOUT_S)
+            await self._carry_out(node, fetch)
             if is_awaited and tuple(chosen) not in rules.awaited(self._store.view()):
                 raise FailedPrecondition(f"volume {name} has got other data meanwhile")
 
@@ -376,10 +387,17 @@ class OffsiteBackups:
     def _restic(self, destination: Destination, name: str) -> Restic:
         return Restic(destination.repository(name), self._state_dir.tasks)
 
-    async def _carry_out(self, node: Node, step: NodeStep, timeout_s: float) -> None:
-        if not node.supports(FEATURE):
-            raise FailedPrecondition(f"node {node.shown_name} has an older release: upgrade it")
-        await self._requests.carry_out(node, step, timeout_s=timeout_s)
+    async def _carry_out(self, node: Node, step: steps.OffsiteStep) -> None:
+        """Have a node save or fetch a snapshot; only this method hands out credentials."""
+        if not rules.needs_relay(self._store.view(), node):
+            await self._requests.carry_out(node, step, timeout_s=TRANSFER_TIMEOUT_S)
+            return
+        there, new = step.repository, step.snapshot if isinstance(step, steps.SaveOffsite) else None
+        if new is not None:
+            await Restic(there, self._state_dir.tasks).unlock()
+        step = replace(step, repository=replace(there, credentials={}), is_relayed=True)
+        async with time_limit(node, TRANSFER_TIMEOUT_S), self._requests.open(node, step) as request:
+            await relay(request, there, new, self._state_dir.tasks)
 
 
 def _printable(text: str) -> str:

@@ -12,7 +12,7 @@ import os
 import re
 import shutil
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import IO, Final
@@ -47,6 +47,7 @@ _RETRIES: Final = 4
 _UNREADABLE: Final = 3  # an exit status
 _MOST_OUTPUT_BYTES: Final = 1 << 30
 _MOST_MESSAGE_BYTES: Final = 1 << 20
+_LITTLE_MEMORY: Final = ("env", "GOMAXPROCS=2", "prlimit", f"--data={1 << 30}")
 _RETRY: Final = re.compile(r"^(.*) returned error, retrying after \S+ (.*)", re.MULTILINE)
 _MISSING: Final = re.compile(r"config.{0,400}(no such file|not exist)")
 _OF_HOST: Final = (
@@ -88,9 +89,10 @@ def find_restic() -> Path:
 class Restic:
     """One repository. All methods raise `FailedPrecondition` with restic's reason."""
 
-    def __init__(self, repository: Destination, state_dir: Path) -> None:
-        """Use `repository`; restic keeps its cache, which is encrypted, below `state_dir`."""
+    def __init__(self, repository: Destination, state_dir: Path, relay: str = "") -> None:
+        """Use `repository`, or its `relay`; restic keeps its encrypted cache below `state_dir`."""
         self._repository = repository
+        self._relay = relay
         self._url = repository.url + repository.below
         self._cache = state_dir / "restic"
 
@@ -129,7 +131,7 @@ class Restic:
             valid = (one for one in found if all(0 <= n < 1 << 63 for n in (one.line, one.at)))
             return sorted(valid, key=lambda one: (one.line, one.at))
         except ValueError as error:
-            raise self._error(f"its list of snapshots is invalid: {error}") from None
+            raise self.error(f"its list of snapshots is invalid: {error}") from None
 
     async def save(
         self,
@@ -140,9 +142,9 @@ class Restic:
     ) -> None:
         """Add a snapshot with a directory, `but` for some patterns, and with further `files`."""
         check_mounts(directory)
-        await self.unlock()
-        time = datetime.fromtimestamp(new.at // SECOND_NS, UTC).strftime("%F %T")
-        tags = f"line={new.line},cluster={new.cluster_id}" + ",dump" * new.is_dump
+        if not self._relay:
+            await self.unlock()
+        time, tags = f"{_time_of(new):%F %T}", ",".join(_tags_of(new))
         try:
             await self._run(
                 "backup", "--quiet", "--cleanup-cache", "--host=stackyard", f"--time={time}",
@@ -177,6 +179,42 @@ class Restic:
         """Return one of the further files of a snapshot."""
         return await self._run("dump", "--quiet", "--no-lock", "--", snapshot, f"/{name}")
 
+    async def blobs(self) -> bytes:
+        """Return a line for each piece of data that the indexes list."""
+        return await self._run("list", "blobs", "--no-lock")
+
+    async def inspect(self, *arguments: str) -> bytes:
+        """Run a command that reads a worker's file, which may unpack to any size."""
+        return await self._run(*arguments, "--no-lock", "--no-cache", under=_LITTLE_MEMORY)
+
+    @contextlib.asynccontextmanager
+    async def start(
+        self,
+        command: Sequence[str],
+        directory: Path | None,
+        *,
+        is_writable: bool,
+        files: Mapping[str, bytes] = {},
+    ) -> AsyncIterator[tuple[ChildProcess, IO[bytes]]]:
+        """Run a program that has the credentials; yield it and the file with its messages."""
+        variables, extras = self._surroundings(files)
+        host = closed_host(directory or self._cache, is_writable=is_writable, extras=extras)
+        with contextlib.ExitStack() as stack:
+            errors = stack.enter_context(os.fdopen(os.memfd_create("messages"), "r+b", 0))
+            self._cache.mkdir(mode=0o700, parents=True, exist_ok=True)
+            namespace = await in_thread(stack.enter_context, host)  # a share may hang
+            # it must not outlive stackd, and save a directory that is being removed
+            entering = ("setpriv", "--pdeathsig=KILL", "nsenter", f"--mount={path_of(namespace)}")
+            process = ChildProcess(
+                (*entering, *command), errors, pass_fds=(namespace,), env=variables
+            )
+            stack.callback(process.close)
+            try:
+                yield process, errors
+            finally:
+                process.kill()
+                await process.wait()
+
     async def _run(
         self,
         *arguments: str,
@@ -184,53 +222,38 @@ class Restic:
         is_writable: bool = False,
         files: Mapping[str, bytes] = {},
         timeout_s: float = 24 * 3600.0,
+        under: Sequence[str] = (),
     ) -> bytes:
         """Run restic, and return its output."""
-        command, variables, extras = self._surroundings(files)
-        host = closed_host(directory or self._cache, is_writable=is_writable, extras=extras)
-        with contextlib.ExitStack() as stack:
-            errors = stack.enter_context(os.fdopen(os.memfd_create("messages"), "rb"))
-            try:
-                async with asyncio.timeout(timeout_s):
-                    self._cache.mkdir(mode=0o700, parents=True, exist_ok=True)
-                    namespace = await in_thread(stack.enter_context, host)  # a share may hang
-                    # it must not outlive stackd, and save a directory that is being removed
-                    entering = ("setpriv", "--pdeathsig=KILL", "nsenter")
-                    process = ChildProcess(
-                        (*entering, f"--mount={path_of(namespace)}", *command, *arguments),
-                        errors,
-                        pass_fds=(namespace,),
-                        env=variables,
-                    )
-                    stack.callback(process.close)
-                    try:
-                        watch = self._watch(process, errors)
-                        output = await run_beside(self._output(process), watch)
-                    finally:
-                        process.kill()
-                        status = await process.wait()
-            except TimeoutError:
-                raise self._error(f"no response within {timeout_s:.0f} s") from None
-            except OSError as error:
-                if isinstance(error, FileNotFoundError) and "destination" in str(error.filename):
-                    raise self._error("the directory is missing: mount it on all nodes") from None
-                raise self._error(error.strerror or str(error)) from None
-            if status == _UNREADABLE:
-                raise _Incomplete(str(self._error(_text(errors))))
-            if status:
-                raise self._failure(_text(errors) or f"restic ended with status {status}")
-            return output
+        options = ["--cacert=/CA_CERT"] * ("CA_CERT" in self._repository.credentials)
+        options += ["--option=rest.connections=2"] * bool(self._relay)  # more would only wait
+        command = (*under, "/restic", *options, *arguments)
+        started = self.start(command, directory, is_writable=is_writable, files=files)
+        try:
+            async with asyncio.timeout(timeout_s), started as (process, errors):
+                output = await run_beside(self._output(process), self._watch(process, errors))
+                status, said = await process.wait(), messages_in(errors)
+        except TimeoutError:
+            raise self.error(f"no response within {timeout_s:.0f} s") from None
+        except OSError as error:
+            if isinstance(error, FileNotFoundError) and "destination" in str(error.filename):
+                raise self.error("the directory is missing: mount it on all managers") from None
+            raise self.error(error.strerror or str(error)) from None
+        if status == _UNREADABLE:
+            raise _Incomplete(str(self.error(said)))
+        if status:
+            raise self._failure(said or f"restic ended with status {status}")
+        return output
 
-    def _surroundings(
-        self, files: Mapping[str, bytes]
-    ) -> tuple[Sequence[str], Mapping[str, str], Extras]:
-        """Return how restic is called, its environment, and what it sees of the host."""
+    def _surroundings(self, files: Mapping[str, bytes]) -> tuple[Mapping[str, str], Extras]:
+        """Return restic's environment, and what it sees of the host."""
         url, given = self._repository.url, self._repository.credentials
-        is_directory = url.startswith("/")
+        is_directory = url.startswith("/") and not self._relay
+        place = ("/destination" if is_directory else url) + self._repository.below
         variables = {
             **{name: value for name, value in given.items() if name not in _FILES},
             **ENVIRONMENT,
-            "RESTIC_REPOSITORY": ("/destination" if is_directory else url) + self._repository.below,
+            "RESTIC_REPOSITORY": self._relay or place,
             "RESTIC_PASSWORD_FILE": "/password",
             "RESTIC_CACHE_DIR": "/cache",
             "TMPDIR": "/cache",
@@ -247,7 +270,7 @@ class Restic:
                 **files,
             },
         )
-        return ("/restic", *["--cacert=/CA_CERT"] * ("CA_CERT" in given)), variables, extras
+        return variables, extras
 
     async def _output(self, process: ChildProcess) -> bytes:
         process.end_input()
@@ -255,7 +278,7 @@ class Restic:
         while data := await process.read():
             output += data
             if len(output) > _MOST_OUTPUT_BYTES:
-                raise self._error(f"restic returns more than {_MOST_OUTPUT_BYTES >> 20} MiB")
+                raise self.error(f"restic returns more than {_MOST_OUTPUT_BYTES >> 20} MiB")
         await process.wait()
         return bytes(output)
 
@@ -268,34 +291,50 @@ class Restic:
             if (moved := process.moved_bytes()) is None or moved - moved_before > _STALL_BYTES:
                 moved_before, since_s = moved or 0, loop.time()
             elif loop.time() - since_s >= STALL_S:
-                raise self._error(f"it has stopped responding: no progress for {STALL_S:.0f} s")
-            retries = _RETRY.findall(_text(errors))
+                raise self.error(f"it has stopped responding: no progress for {STALL_S:.0f} s")
+            retries = _RETRY.findall(messages_in(errors))
             for request, count in Counter(request for request, _ in retries).most_common(1):
                 if count >= _RETRIES:
                     raise self._failure(f"{request}: {dict(retries)[request]}")
             if os.fstat(errors.fileno()).st_size > _MOST_MESSAGE_BYTES:
-                raise self._failure(_text(errors))
+                raise self._failure(messages_in(errors))
 
     def _failure(self, said: str) -> Exception:
         if "wrong password" in said:
             return Unauthenticated(f"{self._url}: the password is wrong")
         if _MISSING.search(said):
-            hint = ": all nodes must have the same share there" * self._url.startswith("/")
+            hint = ": all managers must have the same share there" * self._url.startswith("/")
             return NotFound(f"{self._url}: there is no repository{hint}")
         if "unable to start the sftp session" in said:  # restic often loses what ssh says
             said = f"ssh cannot log in: check the address, the key and the host's key ({said})"
         said = said.partition("Is there a repository")[0].replace("/destination/", "")
         said = said.partition('{"message_type"')[0]
-        return self._error(" ".join(dict.fromkeys(said.replace("Fatal: ", "").splitlines())))
+        return self.error(" ".join(dict.fromkeys(said.replace("Fatal: ", "").splitlines())))
 
-    def _error(self, text: str) -> FailedPrecondition:
+    def error(self, text: str) -> FailedPrecondition:
+        """Return an error that names the repository and shows no secret."""
         for secret in (self._repository.password, *self._repository.credentials.values()):
             text = text.replace(secret, "***")
         return FailedPrecondition(f"{self._url}: {' '.join(text[:400].split())}")
 
 
-def _text(errors: IO[bytes]) -> str:
+def is_snapshot(shown: bytes, new: OffsiteSnapshot) -> bool:
+    """Whether `cat snapshot` shows what `save` makes of `new`, in all that `forget` goes by."""
+    found = map(msgspec.json.decode(shown, type=dict).get, ("time", "tags", "hostname", "paths"))
+    return list(found) == [f"{_time_of(new):%FT%TZ}", _tags_of(new), "stackyard", [DIRECTORY]]
+
+
+def messages_in(errors: IO[bytes]) -> str:
+    """Return the messages of a program that `Restic.start` runs."""
     return os.pread(errors.fileno(), _MOST_MESSAGE_BYTES, 0).decode(errors="replace")
+
+
+def _time_of(new: OffsiteSnapshot) -> datetime:
+    return datetime.fromtimestamp(new.at // SECOND_NS, UTC)
+
+
+def _tags_of(new: OffsiteSnapshot) -> list[str]:
+    return [f"line={new.line}", f"cluster={new.cluster_id}", *["dump"] * new.is_dump]
 
 
 def _parsed(snapshot: _Snapshot) -> OffsiteSnapshot:

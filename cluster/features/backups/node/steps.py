@@ -19,6 +19,7 @@ from cluster.features.backups.node.checksums import Known, list_files, read_list
 from cluster.features.backups.node.directories import CHECKSUMS, FILES, BackupDirectories
 from cluster.features.backups.node.dumps import check_dump, stage_dump, why_failed
 from cluster.features.backups.node.recovery import set_aside, take_backup
+from cluster.features.backups.node.relay import relayed
 from cluster.features.backups.node.restic import Restic, find_restic
 from cluster.features.volumes.node.files import disk_usage, in_thread, mark_of, remove_tree, room_at
 from cluster.features.volumes.node.handlers import (
@@ -39,6 +40,7 @@ from stack.engine_api.well_known import TASK_ID_LABEL
 from stack.engine_api.wording import format_size
 
 DUMP_SILENT_S: Final = 1800.0
+_DIRECT: Final = contextlib.nullcontext("")
 
 
 class BackupSteps:
@@ -63,7 +65,7 @@ class BackupSteps:
             plain(steps.RemoveMirror, lambda step: self._unmirror(step.volume)),
             plain(steps.Dump, self._dump),
             plain(steps.Describe, self._describe),
-            plain(steps.SaveOffsite, self._save_offsite),
+            streaming(steps.SaveOffsite, self._save_offsite),
             plain(steps.CheckRestic, lambda _: in_thread(lambda: bool(find_restic()))),
             streaming(steps.ExpectBackups, self._expect),
             streaming(steps.ReceiveBackup, self._receive),
@@ -74,7 +76,7 @@ class BackupSteps:
             plain(steps.RestoreBackup, self._restore),
             streaming(steps.SendBackup, self._send),
             plain(steps.CheckRestored, self._check_restored),
-            plain(steps.FetchOffsite, self._fetch),
+            streaming(steps.FetchOffsite, self._fetch),
             plain(steps.SetAside, self._set_aside),
         )
 
@@ -171,9 +173,10 @@ class BackupSteps:
             is_empty=not listing.known,
         )
 
-    async def _save_offsite(self, step: steps.SaveOffsite) -> None:
+    async def _save_offsite(self, step: steps.SaveOffsite, received: Received, send: Send) -> None:
         files = self._volumes.mirror(step.transfer_id, step.volume).files
-        await Restic(step.repository, self._state_dir).save(files, step.snapshot)
+        async with relayed(received, send) if step.is_relayed else _DIRECT as relay:
+            await Restic(step.repository, self._state_dir, relay).save(files, step.snapshot)
 
     # -- at the target -----------------------------------------------------------------------
 
@@ -262,9 +265,10 @@ class BackupSteps:
         if step.record.is_dump:
             await in_thread(stage_dump, staged, step.service)
 
-    async def _fetch(self, step: steps.FetchOffsite) -> None:
-        restic = Restic(step.repository, self._state_dir)
-        staged = await self._volumes.fill(step, lambda into: restic.fetch(step.snapshot, into))
+    async def _fetch(self, step: steps.FetchOffsite, received: Received, send: Send) -> None:
+        async with relayed(received, send) if step.is_relayed else _DIRECT as relay:
+            restic = Restic(step.repository, self._state_dir, relay)
+            staged = await self._volumes.fill(step, lambda into: restic.fetch(step.snapshot, into))
         if step.snapshot.is_dump:
             await in_thread(stage_dump, staged, step.service)
 

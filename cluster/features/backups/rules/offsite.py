@@ -18,7 +18,16 @@ from cluster.locality.homes import homes_of, set_home
 from cluster.locality.paths import path_homes
 from cluster.locality.restored import doubt_about, unreported_nodes
 from cluster.model.ids import NodeId
-from cluster.model.offsite import CLUSTER, Destination, Offsite, OffsiteSnapshot, Saved
+from cluster.model.node import Node
+from cluster.model.offsite import (
+    CLUSTER,
+    FEATURE,
+    RELAY_FEATURE,
+    Destination,
+    Offsite,
+    OffsiteSnapshot,
+    Saved,
+)
 from cluster.model.spec_struct import Labels
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import VolumeHome
@@ -135,6 +144,40 @@ def write_offsite(tx: Transaction, setting: Offsite | None) -> None:
     tx.update(replace(tx.state.cluster, offsite=setting))
 
 
+def with_destination(setting: Offsite, destination: Destination) -> Offsite:
+    """Return the setting for a destination; no worker ever gets new credentials."""
+    is_same = destination.credentials == setting.destination.credentials
+    return replace(
+        setting, destination=destination, older_nodes=setting.older_nodes if is_same else ()
+    )
+
+
+def without_upgraded_nodes(state: ClusterState) -> Offsite | None:
+    """Return the setting with those of its `older_nodes` that are still older; none is added."""
+    if (setting := offsite_of(state)) is None:
+        return None
+    nodes = state.nodes if setting.older_nodes is None else map(state.node, setting.older_nodes)
+    older = (node.id for node in nodes if node and not node.supports(RELAY_FEATURE))
+    return replace(setting, older_nodes=tuple(older))
+
+
+def needs_relay(state: ClusterState, node: Node) -> bool:
+    """Whether a node reaches the destination through the leader, and gets no credentials.
+
+    Raises:
+        FailedPrecondition: it would have to, and says that it cannot.
+    """
+    setting, known = without_upgraded_nodes(state), state.node(node.id)
+    is_manager = known is not None and known.role == known.spec.role == "manager"
+    is_relayed = not (is_manager or (setting and node.id in (setting.older_nodes or ())))
+    if not (known or node).supports(RELAY_FEATURE if is_relayed else FEATURE):
+        raise FailedPrecondition(
+            f"node {node.shown_name} has an older release, which cannot make off-site backups"
+            " without the destination's credentials: run `stack cluster upgrade`"
+        )
+    return is_relayed
+
+
 def pause(tx: Transaction, *, is_replaced: bool = False) -> None:
     """Stop writing to the destination; the line ends if another cluster has begun one."""
     setting = the_offsite(tx.state)
@@ -153,7 +196,7 @@ def after_restore(tx: Transaction, source: Destination | None) -> None:
         return
     destination = source or setting.destination
     saved = {name: replace(one, error="") for name, one in setting.saved.items()}
-    paused = replace(setting, destination=destination, is_paused=True, line=0, saved=saved)
+    paused = replace(with_destination(setting, destination), is_paused=True, line=0, saved=saved)
     write_offsite(tx, paused)
     for name, desired in desired_backups(tx.state).items() if source else ():
         if desired.policy.offsite:

@@ -11,7 +11,16 @@ from cluster.features.backups.rules.groups import desired_backups
 from cluster.features.backups.rules.offsite_health import offsite_statuses
 from cluster.locality.homes import homes_of, report_volumes, use_volume
 from cluster.model.container import ContainerSpec, Mount, VolumeOptions
-from cluster.model.offsite import CLUSTER, Destination, Offsite, OffsiteSnapshot, Saved
+from cluster.model.node import Node, NodeDescription
+from cluster.model.offsite import (
+    CLUSTER,
+    FEATURE,
+    RELAY_FEATURE,
+    Destination,
+    Offsite,
+    OffsiteSnapshot,
+    Saved,
+)
 from cluster.model.task_state import TaskState
 from cluster.model.timetable import Timetable
 from cluster.model.units import Timestamp
@@ -215,3 +224,30 @@ def test_a_job_waits_while_its_volume_is_busy_and_longer_after_each_failure() ->
         retry = retry.after_failure(1000)
         assert due(retry, 999 + wait_s, CLUSTER) == []
         assert due(retry, 1000 + wait_s, CLUSTER) == [("data",)]
+
+
+def test_only_managers_and_workers_that_were_always_older_get_credentials() -> None:
+    def node(name: str, *features: str) -> Node:
+        return replace(make_node(name), description=NodeDescription(features=(FEATURE, *features)))
+
+    def seen(setting: Offsite | None, one: Node) -> Offsite | None:
+        return rules.without_upgraded_nodes(
+            make_state(replace(make_cluster(), offsite=setting), one)
+        )
+
+    def is_relayed(setting: Offsite | None, one: Node) -> bool:
+        return rules.needs_relay(make_state(replace(make_cluster(), offsite=setting), one), one)
+
+    old, new = node("n1"), node("n1", RELAY_FEATURE)
+    during = seen(SETTING, old)
+    assert during is not None
+    assert not is_relayed(during, old)
+    assert not is_relayed(rules.with_destination(during, THERE), old)
+    assert is_relayed(during, new)
+    demoted = replace(new, role="manager")
+    assert is_relayed(during, demoted)
+    assert not is_relayed(during, replace(demoted, spec=replace(new.spec, role="manager")))
+    replaced = rules.with_destination(during, replace(THERE, credentials=S3))
+    for setting, one in ((seen(during, new), old), (during, node("n2")), (replaced, old)):
+        with pytest.raises(FailedPrecondition, match="stack cluster upgrade"):
+            is_relayed(seen(setting, one), one)

@@ -1,0 +1,127 @@
+"""Opens the files of a repository for `relay`: in a directory, over sftp or in `s3`."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import secrets
+from collections.abc import AsyncIterator, Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import IO, Final, Protocol, TypeVar
+
+import aiohttp
+
+from cluster.durable_files import TEMPORARY_SUFFIX, replace_file
+from cluster.features.backups.leader.s3 import Bucket
+from cluster.features.backups.node.restic import Restic, messages_in
+from cluster.features.volumes.node.child_process import ChildProcess
+from cluster.features.volumes.node.confinement import DIRECTORY, closed_directory, path_of
+from cluster.features.volumes.node.files import in_thread
+from cluster.model.offsite import Destination
+
+T = TypeVar("T")
+_SFTP: Final = re.compile(r"sftp:(?://([^/]+)/|(.+):)(.+)")
+
+
+class RepositoryFiles(Protocol):
+    """The files below the top of a repository; all methods raise `OSError`."""
+
+    async def sizes(self, directory: str) -> dict[str, int]:
+        """Return the sizes of the files in a directory by name, none if it is missing."""
+
+    async def read(self, path: str) -> bytes:
+        """Return a file."""
+
+    async def write(self, path: str, data: bytes) -> None:
+        """Store a file; a failure never leaves a part of it under that name."""
+
+
+@contextlib.asynccontextmanager
+async def open_files(repository: Destination, scratch: Path) -> AsyncIterator[RepositoryFiles]:
+    """Connect to the destination; `scratch` is a directory for temporary files."""
+    if repository.url.startswith("s3:"):
+        async with aiohttp.ClientSession() as session:
+            bucket = Bucket(repository, session)
+            await bucket.find_region()
+            yield bucket
+    elif found := _SFTP.fullmatch(repository.url + repository.below):
+        command = ("sftp", "-b", "-", f"sftp://{found[1]}" if found[1] else found[2])
+        started = Restic(repository, scratch).start(command, scratch, is_writable=True)
+        async with started as (process, errors):
+            yield _Sftp(process, errors, Path(found[3]), scratch / "file")
+    else:
+        yield _Directory(repository)
+
+
+@dataclass
+class _Directory:
+    """Works in threads that open the directory themselves, as they may outlive the run."""
+
+    repository: Destination
+
+    async def sizes(self, directory: str) -> dict[str, int]:
+        return await self._at(
+            directory, lambda at: {f.name: f.stat().st_size for f in at.glob("*")}
+        )
+
+    async def read(self, path: str) -> bytes:
+        return await self._at(path, Path.read_bytes)
+
+    async def write(self, path: str, data: bytes) -> None:
+        def create(file: Path) -> None:
+            file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+            try:
+                if not file.exists():
+                    replace_file(file, [data])
+            finally:
+                file.with_suffix(TEMPORARY_SUFFIX).unlink(missing_ok=True)
+
+        await self._at(path, create)
+
+    async def _at(self, path: str, work: Callable[[Path], T]) -> T:
+        def confined() -> T:
+            with closed_directory(Path(self.repository.url)) as top:
+                return work(Path(path_of(top) + self.repository.below, path))
+
+        return await in_thread(confined)
+
+
+@dataclass
+class _Sftp:
+    """Drives OpenSSH's ``sftp``, which ends when a command without a leading "-" fails."""
+
+    process: ChildProcess
+    errors: IO[bytes]
+    top: Path
+    file: Path  # in its `DIRECTORY`
+
+    async def sizes(self, directory: str) -> dict[str, int]:
+        rows = map(str.split, await self._run(f"-ls -ln -- {self.top / directory}"))
+        return {Path(row[8]).name: int(row[4]) for row in rows if len(row) == 9}
+
+    async def read(self, path: str) -> bytes:
+        await self._run(f"get -- {self.top / path} {DIRECTORY}/file")
+        return await in_thread(self.file.read_bytes)
+
+    async def write(self, path: str, data: bytes) -> None:
+        await in_thread(self.file.write_bytes, data)
+        temporary = self.top / f"upload-{secrets.token_hex(8)}"
+        await self._run(
+            f"-rm -- {self.top}/upload-*",  # of a run that has failed
+            *(f"-mkdir -- {self.top / one}" for one in Path(path).parents[-2::-1]),
+        )
+        await self._run(
+            f"put -f -- {DIRECTORY}/file {temporary}",
+            f"rename -- {temporary} {self.top / path}",
+        )
+
+    async def _run(self, *commands: str) -> list[str]:
+        self.errors.truncate(self.errors.seek(0))
+        await self.process.write("".join(f"@{one}\n" for one in (*commands, "lpwd")).encode())
+        output = bytearray()
+        while not output.endswith(b"Local working directory: /\n"):
+            if not (data := await self.process.read()):
+                raise OSError(f"sftp has failed: {messages_in(self.errors)}")
+            output += data
+        return output.decode(errors="replace").splitlines()

@@ -1,0 +1,124 @@
+"""Lists, reads and writes the files of a repository in an S3 bucket, for `repository_files`.
+
+Requests are signed with AWS Signature Version 4.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import hmac
+import io
+import ssl
+import time
+from base64 import b64encode
+from typing import Final
+from urllib.parse import quote, urlencode
+from xml.etree import ElementTree as ET
+
+import aiohttp
+from yarl import URL
+
+from cluster.model.offsite import Destination
+
+_RETRY_AFTER_S: Final = (0, 1, 3, 9)
+
+
+class Bucket:
+    """The `RepositoryFiles` at an ``s3:`` destination."""
+
+    def __init__(self, repository: Destination, session: aiohttp.ClientSession) -> None:
+        """Send nothing yet; `find_region` comes first."""
+        address = repository.url.removeprefix("s3:") + repository.below
+        url = URL(address if "://" in address else f"https://{address}")
+        self._url, self._prefix = url.with_path(url.parts[1]), "/".join(url.parts[2:])
+        if str(url.host).endswith(".aliyuncs.com"):  # it takes no bucket in the path
+            self._url = url.origin().with_host(f"{url.parts[1]}.{url.host}")
+        self._given, self._session = repository.credentials, session
+        self._region = self._given.get("AWS_DEFAULT_REGION", "us-east-1")
+        authority = self._given.get("CA_CERT", "").encode("ascii", "ignore").decode()
+        self._tls = ssl.create_default_context(cadata=authority or None)
+
+    async def find_region(self) -> None:
+        """Ask for the bucket's region unless it was given, as restic does."""
+        if "AWS_DEFAULT_REGION" not in self._given:
+            response, body = await self._send("GET", "", {"location": ""}, b"")
+            named = _xml(body).findtext("." if response.ok else "{*}Region", "").strip()
+            region = named or response.headers.get("x-amz-bucket-region", self._region)
+            self._region = "eu-west-1" if region == "EU" else region
+        if str(self._url.host).startswith("s3") and str(self._url.host).endswith(".amazonaws.com"):
+            self._url = self._url.with_host(f"s3.dualstack.{self._region}.amazonaws.com")
+
+    async def sizes(self, directory: str) -> dict[str, int]:
+        """Return the sizes of the files in a directory, by name."""
+        query, found = {"list-type": "2", "prefix": f"{self._prefix}/{directory}/"}, {}
+        while True:
+            page = _xml(await self._request("GET", "", query))
+            for one in page.iterfind("{*}Contents"):
+                name = one.findtext("{*}Key", "").rpartition("/")[2]
+                found[name] = int(one.findtext("{*}Size", "0"))
+            if not (token := page.findtext("{*}NextContinuationToken")):
+                return found
+            query["continuation-token"] = token
+
+    async def read(self, path: str) -> bytes:
+        """Return a file."""
+        return await self._request("GET", f"{self._prefix}/{path}", {})
+
+    async def write(self, path: str, data: bytes) -> None:
+        """Store a file."""
+        await self._request("PUT", f"{self._prefix}/{path}", {}, data)
+
+    async def _request(
+        self, verb: str, key: str, query: dict[str, str], data: bytes = b""
+    ) -> bytes:
+        why = ""
+        for wait_s in _RETRY_AFTER_S:
+            await asyncio.sleep(wait_s)
+            try:
+                response, body = await self._send(verb, key, query, data)
+            except aiohttp.ClientError as error:
+                why = str(error)
+                continue
+            if response.status == 200:
+                return body
+            why = _xml(body).findtext("{*}Message") or f"HTTP status {response.status}"
+        raise OSError(why)
+
+    async def _send(
+        self, verb: str, key: str, query: dict[str, str], data: bytes
+    ) -> tuple[aiohttp.ClientResponse, bytes]:
+        now = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
+        path = quote(f"{self._url.path.rstrip('/')}/{key}")
+        asked = urlencode(sorted(query.items()), quote_via=quote)
+        digest = (await asyncio.to_thread(hashlib.sha256, data)).hexdigest()
+        md5 = await asyncio.to_thread(hashlib.md5, data, usedforsecurity=False)
+        headers = {  # sorted, as they are signed
+            "content-md5": b64encode(md5.digest()).decode(),  # buckets with Object Lock need it
+            "host": str(self._url.host_port_subcomponent),
+            "x-amz-content-sha256": digest,
+            "x-amz-date": now,
+        }
+        names, scope = ";".join(headers), f"{now[:8]}/{self._region}/s3/aws4_request"
+        lines = (verb, path, asked, *map(":".join, headers.items()), "", names, digest)
+        summary = hashlib.sha256("\n".join(lines).encode()).hexdigest()
+        signature = f"AWS4{self._given['AWS_SECRET_ACCESS_KEY']}".encode()
+        for part in (*scope.split("/"), f"AWS4-HMAC-SHA256\n{now}\n{scope}\n{summary}"):
+            signature = hmac.digest(signature, part.encode(), "sha256")
+        headers["authorization"] = (
+            f"AWS4-HMAC-SHA256 Credential={self._given['AWS_ACCESS_KEY_ID']}/{scope},"
+            f" SignedHeaders={names}, Signature={signature.hex()}"
+        )
+        url = URL(f"{self._url.origin()}{path}?{asked}", encoded=True)
+        body = io.BytesIO(data) if data else None
+        async with self._session.request(
+            verb, url, headers=headers, data=body, ssl=self._tls, allow_redirects=False
+        ) as response:
+            return response, await response.read()
+
+
+def _xml(body: bytes) -> ET.Element:
+    try:
+        return ET.fromstring(body)  # noqa: S314 - expat limits entities, and loads no external ones
+    except ET.ParseError:  # such as the error page of a proxy
+        return ET.Element("none")

@@ -1,0 +1,45 @@
+"""What the leader tells a worker that is to make an off-site backup."""
+
+from __future__ import annotations
+
+import os
+from unittest.mock import AsyncMock, Mock
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from cluster.clock import SystemClock
+from cluster.features.backups.leader import offsite
+from cluster.features.backups.rules.offsite import write_offsite
+from cluster.features.backups.steps import SaveOffsite
+from cluster.features.volumes.node.handlers import plain
+from cluster.model.offsite import FEATURE, RELAY_FEATURE, Destination, Offsite
+from tests.support.builders import seconds
+from tests.unit.cluster.features.backups.backup_lab import Lab
+
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: it mounts")
+
+
+async def test_a_worker_gets_no_credentials_and_cannot_choose_the_time(
+    lab: Lab, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    there = Destination(url="sftp:me@host:/a", password="hush", credentials={"SSH_KEY": "hush"})
+    setting, clock = Offsite(destination=there, key="hush", line=1, keep={}), SystemClock()
+    await lab.store.update(lambda tx: write_offsite(tx, setting))
+    await lab.back_up()
+    lab.ask(offsite=True)
+    for node in lab.store.view().nodes:
+        features = (*node.description.features, FEATURE, RELAY_FEATURE)
+        ahead = tuple(replace(one, taken_at=clock.now() + seconds(10**6)) for one in node.backups)
+        description = replace(node.description, features=features)
+        lab.store.put(replace(node, description=description, backups=ahead))
+    # tests/integration/test_offsite_relay.py has the real ones
+    monkeypatch.setattr(offsite, "Restic", lambda *_: AsyncMock())
+    monkeypatch.setattr(offsite, "relay", lambda request, *_: request.result())
+    lab.a.steps.handle(plain(SaveOffsite, save := AsyncMock(return_value=None)))
+    saver = offsite.OffsiteBackups(lab.store, lab.requests, Mock(), lab.runs, Mock(), Mock(), clock)
+    await saver.save_now(["data"])
+    [step] = save.call_args.args
+    assert b"hush" not in msgspec.msgpack.encode(step)
+    assert step.snapshot.at <= clock.now()
