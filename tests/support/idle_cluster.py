@@ -7,7 +7,7 @@ dispatcher, gRPC over mutual TLS, joining, agents.  Only containers are not; see
     python -m tests.support.idle_cluster agents DIRECTORY PORT NUMBER [FIRST]
 
 FIRST numbers the agents of several such processes.  Each prints one line when it is ready and ends when its standard input does.  The API is served on
-DIRECTORY/api.sock.
+DIRECTORY/api.sock.  IDLE_LOG_LEVEL=warning shows why sessions end.
 """
 
 from __future__ import annotations
@@ -18,14 +18,16 @@ import gc
 import os
 import random
 import sys
-from collections.abc import Mapping
+from collections.abc import AsyncIterator, Mapping
 from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import TypeVar
 
 from cluster.agent.node_networks import NodeNetworks
+from cluster.agent.query_responder import QueryResponder
 from cluster.agent.session import Session
 from cluster.agent.task_dependencies import TaskDependencies
+from cluster.agent.volume_reports import VolumeReports
 from cluster.agent.worker import Worker
 from cluster.api.local_node import (
     InitRequest,
@@ -43,21 +45,30 @@ from cluster.daemon.cluster_init import join_cluster
 from cluster.daemon.config import DaemonConfig
 from cluster.daemon.feature_list import FEATURES
 from cluster.daemon.manager_role import ManagerRole
+from cluster.daemon.old_python import fix_timeouts
 from cluster.daemon.process import extensions_of, new_id
+from cluster.daemon.process_settings import raise_file_limit
 from cluster.daemon.stackd_command import SWITCH_INTERVAL_S
 from cluster.daemon.state_dir import Membership, StateDir
 from cluster.daemon.worker_role import RoleContext
-from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
+from cluster.errors import FailedPrecondition, NotFound, Unavailable
 from cluster.log import configure_logging
 from cluster.model.cluster import ClusterSpec
-from cluster.model.diagnosis import Finding
+from cluster.model.diagnosis import (
+    DiagnosisOrder,
+    Finding,
+    NetworkDiagnosis,
+    NodeDiagnosis,
+    PeerReach,
+)
 from cluster.model.ids import NodeId
 from cluster.model.network_view import NodeView
-from cluster.model.usage import UsageOrder
+from cluster.model.usage import UsageOrder, UsageReport
 from cluster.replication.bootstrap import create_cluster
 from cluster.rpc import methods
+from cluster.rpc.bounded_stream import BoundedStream
 from cluster.rpc.channel import NodeChannel
-from cluster.rpc.messages import ManagerAddress, ReportRequest, SessionMessage
+from cluster.rpc.messages import ManagerAddress, SessionMessage
 from cluster.rpc.settings import SESSION_OPTIONS
 from cluster.store.transaction import ClusterStore
 from tests.support import idle_usage
@@ -71,7 +82,6 @@ T = TypeVar("T")
 HOST = "127.0.0.1"
 JOINING_AT_ONCE = 8
 JOIN_PAUSE_S = 0.5
-REPORT_TIMEOUT_S = 8.0
 
 
 class LoneManager:
@@ -215,6 +225,29 @@ class IdleNetworkProcess(FakeNetworkProcess):
         return await super().put_view(view)
 
 
+class NoVolumes:
+    """The volumes of an engine that never has any."""
+
+    async def list(self) -> tuple[()]:
+        return ()
+
+    @contextlib.asynccontextmanager
+    async def changes(self) -> AsyncIterator[AsyncIterator[str]]:
+        yield BoundedStream[str](1)
+
+
+async def _diagnose(order: DiagnosisOrder) -> NodeDiagnosis:
+    """Report that all managers and peers respond."""
+    now = SystemClock().now()
+    peers = tuple(PeerReach(index=p.index, has_small=True, has_large=True) for p in order.peers)
+    return NodeDiagnosis(
+        asked_at=now,
+        answered_at=now,
+        managers=dict.fromkeys(order.managers, ""),
+        network=NetworkDiagnosis(mtu=1450, peers=peers),
+    )
+
+
 class IdleAgent:
     """A node's agent without an engine."""
 
@@ -242,24 +275,16 @@ class IdleAgent:
     async def run(self) -> None:
         """Keep a session and run tasks until cancelled."""
         memory = local_state(self._tasks_dir)
-        orders: asyncio.Queue[tuple[NodeId, UsageOrder]] = asyncio.Queue()
-        received: set[str] = set()
 
         def receive(message: SessionMessage) -> None:
             self.registered.set()
-            for order in message.usage:
-                if order.id not in received:
-                    orders.put_nowait((message.node.id, order))
-            received.clear()
-            received.update(order.id for order in message.usage)
+            queries.receive(message)
+            volumes.follow(message.session_id)
 
-        async def report_usage() -> None:
-            while True:
-                node_id, order = await orders.get()
-                used = idle_usage.answer(order, node_id, worker.tasks.values())
-                request = ReportRequest(order_id=order.id, answer=used)
-                with contextlib.suppress(ClusterError):  # the leader does without
-                    await session.call(methods.REPORT_USAGE, request, timeout_s=REPORT_TIMEOUT_S)
+        async def usage(order: UsageOrder) -> UsageReport:
+            assert self._credentials is not None
+            node_id = self._credentials.identity.node_id
+            return idle_usage.answer(order, node_id, worker.tasks.values())
 
         networks = NodeNetworks(IdleNetworkProcess(), nothing_to_remove)
         worker = Worker(self._executor, memory, SystemClock(), self._files, networks)
@@ -274,10 +299,14 @@ class IdleAgent:
             manager_addr="",
             on_message=receive,
         )
+        volumes, queries = VolumeReports(session, NoVolumes()), QueryResponder(session)
+        queries.handle(UsageOrder, usage, methods.REPORT_USAGE)
+        queries.handle(DiagnosisOrder, _diagnose, methods.REPORT_DIAGNOSIS)
         async with asyncio.TaskGroup() as group:
             group.create_task(worker.run())
             group.create_task(session.run())
-            group.create_task(report_usage())
+            group.create_task(queries.run())
+            group.create_task(volumes.run())
 
     def _connect(self, addr: str) -> NodeChannel:
         assert self._credentials is not None
@@ -298,7 +327,9 @@ def main() -> None:
     """Be what the command line says."""
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")  # as the daemon does
     sys.setswitchinterval(SWITCH_INTERVAL_S)
-    configure_logging("error")
+    configure_logging(os.environ.get("IDLE_LOG_LEVEL", "error"))
+    raise_file_limit()
+    fix_timeouts()
     match sys.argv[1:]:
         case ["manager", directory, port]:
             asyncio.run(manage(Path(directory), int(port)))

@@ -12,7 +12,13 @@ from msgspec.structs import replace
 
 from cluster.model.ids import TaskId
 from cluster.model.logs import LogLine, LogOptions
-from cluster.model.node import NETWORK_PLUGIN, EngineDescription, EnginePlugin, NodeDescription
+from cluster.model.node import (
+    ANNOUNCES_RESTART,
+    NETWORK_PLUGIN,
+    EngineDescription,
+    EnginePlugin,
+    NodeDescription,
+)
 from cluster.model.observed_container import ObservedContainer
 from cluster.model.placement import Platform
 from cluster.model.resources import Resources
@@ -32,7 +38,7 @@ class IdleExecutor:
         self._description = NodeDescription(
             hostname=hostname,
             stackd_version=LAST_RELEASE,
-            features=(FEATURE,),
+            features=(FEATURE, ANNOUNCES_RESTART),
             platform=Platform(architecture="x86_64", os="linux"),
             resources=Resources(nano_cpus=64_000_000_000, memory_bytes=256 * GIB),
             engine=EngineDescription(

@@ -34,6 +34,10 @@ class IdleApi:
         self._connection.sock = socket.socket(socket.AF_UNIX)
         self._connection.sock.connect(str(path))
 
+    def close(self) -> None:
+        """End the connection."""
+        self._connection.close()
+
     def call(self, method: str, path: str, body: object = None) -> Any:
         """Make a request and return the decoded answer."""
         text = None if body is None else json.dumps(body)
@@ -85,8 +89,7 @@ class IdleProcesses:
 
     def cpu_s(self) -> float:
         """Return the CPU seconds of the manager so far."""
-        fields = Path(f"/proc/{self.manager.pid}/stat").read_text().rpartition(")")[2].split()
-        return (int(fields[11]) + int(fields[12])) / TICKS
+        return cpu_s_of(self.manager.pid)
 
     def rss_mib(self) -> float:
         """Return the manager's memory."""
@@ -95,35 +98,66 @@ class IdleProcesses:
 
     def _start(self, *words: str) -> subprocess.Popen[str]:
         role, *rest = words
-        python = self._checkout / ".venv/bin/python"
-        command = [str(python), "-m", "tests.support.idle_cluster", role]
-        command += [str(self.directory), str(self._port), *rest]
-        process = subprocess.Popen(
-            command, cwd=self._checkout, text=True, stdin=subprocess.PIPE, stdout=subprocess.PIPE
-        )
-        self._started.append(process)
-        assert process.stdout is not None
-        if not process.stdout.readline():
-            sys.exit(f"{role} did not start")
-        return process
+        self._started.append(start_idle(self._checkout, role, self.directory, self._port, *rest))
+        return self._started[-1]
+
+
+def start_idle(checkout: Path, *words: object) -> subprocess.Popen[str]:
+    """Start a checkout's `tests.support.idle_cluster`, and return once it is ready."""
+    command = [checkout / ".venv/bin/python", "-m", "tests.support.idle_cluster", *words]
+    process = subprocess.Popen(
+        list(map(str, command)),
+        cwd=checkout,
+        text=True,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+    )
+    assert process.stdout is not None
+    if not process.stdout.readline():
+        sys.exit(f"{words[0]} did not start")
+    return process
+
+
+def cpu_s_of(pid: int) -> float:
+    """Return the CPU seconds of a process so far."""
+    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    return (int(fields[11]) + int(fields[12])) / TICKS
 
 
 class _EmptyEngine(http.server.BaseHTTPRequestHandler):
     def do_GET(self) -> None:
-        version = {"Version": "28.0.0", "ApiVersion": "1.48", "MinAPIVersion": "1.24"}
-        known = {"version": version, "networks": []}
+        known = {
+            "version": {"Version": "28.0.0", "ApiVersion": "1.48", "MinAPIVersion": "1.24"},
+            "info": {
+                "ServerVersion": "28.0.0",
+                "OSType": "linux",
+                "Architecture": "x86_64",
+                "DockerRootDir": str(Path(str(self.server.server_address)).parent),
+            },
+            "_ping": "OK",
+            "networks": [],
+            "json": [],  # containers and images
+            "volumes": {"Volumes": []},
+        }
         word = self.path.partition("?")[0].rpartition("/")[2]
+        if word == "events":
+            self.wfile.write(b"HTTP/1.0 200 OK\r\n\r\n")
+            self.rfile.read()
+            return
         status = "200 OK" if word in known else "404 Not Found"
         body = json.dumps(known.get(word, {"message": "not found"}))
-        self.wfile.write(f"HTTP/1.0 {status}\r\n\r\n{body}".encode())
+        self.wfile.write(
+            f"HTTP/1.0 {status}\r\nContent-Type: application/json\r\n\r\n{body}".encode()
+        )
 
 
 @contextlib.contextmanager
 def empty_engine(directory: Path) -> Iterator[None]:
-    """Give the manager in a directory an engine without networks, as commands for stacks list them."""
+    """Give the manager in a directory an engine without containers, networks and volumes."""
     with socketserver.ThreadingUnixStreamServer(
         str(directory / "no-engine.sock"), _EmptyEngine
     ) as server:
+        server.daemon_threads = True
         threading.Thread(target=server.serve_forever, args=(0.05,)).start()
         try:
             yield
@@ -131,13 +165,13 @@ def empty_engine(directory: Path) -> Iterator[None]:
             server.shutdown()
 
 
-def until(condition: Callable[[], object]) -> None:
+def until(condition: Callable[[], object], every_s: float = LOOK_S) -> None:
     """Look until a condition holds."""
     deadline = time.monotonic() + LIMIT_S
     while not condition():
         if time.monotonic() > deadline:
             sys.exit("waited too long")
-        time.sleep(LOOK_S)
+        time.sleep(every_s)
 
 
 def filters(**wanted: str) -> str:
