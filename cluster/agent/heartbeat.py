@@ -21,12 +21,13 @@ CALL_EVERY: Final = 30
 class HeartbeatTurns:
     """Decides which heartbeats of a session are calls.
 
-    The others take a tenth of the time (`cluster.rpc.heartbeat_connection`). After one of them has
-    failed, all are calls for a while.
+    The others take a tenth of the time (`cluster.rpc.heartbeat_connection`), and do not wait behind
+    the calls of other nodes. So the first is no call, nor is the one after a call that was late.
+    After one of them has failed, all are calls for a while.
     """
 
     def __init__(self) -> None:
-        self._skips = 0  # how many may follow without a call
+        self._skips = CALL_EVERY - 1  # how many may follow without a call
         self._calls = 0  # how many must follow as calls
 
     def may_skip_call(self) -> bool:
@@ -41,9 +42,9 @@ class HeartbeatTurns:
         self._skips -= 1
         self._calls = 0
 
-    def called(self) -> None:
-        """Record that a call succeeded."""
-        self._calls = max(0, self._calls - 1)
+    def called(self, *, is_late: bool = False) -> None:
+        """Record that a call succeeded, or got no response in time."""
+        self._calls = 0 if is_late else max(0, self._calls - 1)
         self._skips = 0 if self._calls else CALL_EVERY - 1
 
 

@@ -8,9 +8,11 @@ keep running as they were last assigned.
 from __future__ import annotations
 
 import asyncio
+import itertools
 import random
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import KW_ONLY, dataclass
+from functools import partial
 from typing import NoReturn, Protocol, TypeVar
 
 import msgspec
@@ -19,8 +21,8 @@ from cluster.agent.assignments import expect_sequence
 from cluster.agent.heartbeat import HeartbeatTurns, send_heartbeat
 from cluster.agent.log_publisher import LogPublisher
 from cluster.agent.worker import Worker
-from cluster.clock import Clock
-from cluster.errors import ClusterError, OutOfSequence, Unavailable, Unimplemented
+from cluster.clock import Clock, pause_ns
+from cluster.errors import ClusterError, NotLeader, OutOfSequence, Unavailable, Unimplemented
 from cluster.log import log
 from cluster.model.generation import generation_of
 from cluster.model.ids import NetworkId
@@ -28,7 +30,7 @@ from cluster.model.node import NodeDescription
 from cluster.model.units import SECOND_NS
 from cluster.rpc import methods
 from cluster.rpc.channel import NodeChannel
-from cluster.rpc.error_status import LeaderRedirect, NotConnected
+from cluster.rpc.error_status import DeadlineExceeded, LeaderRedirect, NotConnected
 from cluster.rpc.messages import (
     AcknowledgeViewRequest,
     AssignmentsRequest,
@@ -327,7 +329,9 @@ class Session:
         next manager is tried instead.
         """
         timeouts = 0
-        if addr == self._reported_leader or self._known_addrs() == [addr]:
+        if len(self.worker.managers or self.seeds) == 1:  # perhaps known by several addresses
+            timeouts = sum(self._timeouts.values())
+        elif addr == self._reported_leader:
             timeouts = self._timeouts.get(addr, 0)
         grown_s = self.times.first_response_s * float(1 << min(timeouts, 16))
         return max(min(self.times.max_first_response_s, grown_s), self._response_timeout_s())
@@ -443,7 +447,11 @@ class Session:
                 if period_ns is not None:
                     turns.skipped_call()
                     return period_ns
-            response = await link.call(methods.HEARTBEAT, request, timeout_s=timeout_s)
+            try:
+                response = await link.call(methods.HEARTBEAT, request, timeout_s=timeout_s)
+            except DeadlineExceeded:
+                turns.called(is_late=True)
+                raise
             turns.called()
             return response.period_ns
 
@@ -475,11 +483,9 @@ class Session:
 
     async def _report(self, link: NodeChannel, session_id: str) -> None:
         async def send(updates: tuple[TaskStatusUpdate, ...]) -> None:
-            request = UpdateTaskStatusRequest(
-                session_id=session_id, updates=updates, sent_at=self.clock.now()
-            )
-            await link.call(
-                methods.UPDATE_TASK_STATUS, request, timeout_s=self.times.status_timeout_s
+            request = partial(UpdateTaskStatusRequest, session_id=session_id, updates=updates)
+            await self._deliver(
+                link, methods.UPDATE_TASK_STATUS, lambda: request(sent_at=self.clock.now())
             )
 
         await self.worker.reporter.run(send)
@@ -489,11 +495,25 @@ class Session:
             request = AcknowledgeViewRequest(
                 session_id=session_id, revision=revision, failed=failed
             )
-            await link.call(
-                methods.ACKNOWLEDGE_VIEW, request, timeout_s=self.times.status_timeout_s
-            )
+            await self._deliver(link, methods.ACKNOWLEDGE_VIEW, lambda: request)
 
         await self.worker.acknowledge_views(send)
+
+    async def _deliver(
+        self, link: NodeChannel, method: Method[Request, Empty], request: Callable[[], Request]
+    ) -> None:
+        """Repeat a report until the manager responds; heartbeats show whether it is gone."""
+        for failures in itertools.count(1):
+            timeout_s = max(self.times.status_timeout_s, self._response_timeout_s())
+            try:
+                await link.call(method, request(), timeout_s=timeout_s * min(failures, 4))
+            except NotLeader:
+                raise
+            except Unavailable as error:
+                log.warning("cannot report to the leader, retrying", error=str(error))
+                await asyncio.sleep(pause_ns(failures) / SECOND_NS)
+            else:
+                return
 
     async def _watch_description(self, reported: NodeDescription, note: str) -> NoReturn:
         while True:

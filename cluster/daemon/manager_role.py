@@ -220,7 +220,7 @@ class ManagerRole:
         return node.id if node else None
 
     def _other_managers(self) -> list[str]:
-        found = (node.manager_status for node in self.store.view().nodes)
+        found = (node.manager_status for node in self.store.view().nodes.find("manager", ""))
         return [one.addr for one in found if one is not None and one.addr != self._own_addr]
 
     def connect(self, addr: str, options: Options = CHANNEL_OPTIONS) -> NodeChannel:

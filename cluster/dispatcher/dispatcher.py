@@ -19,8 +19,8 @@ A node (`cluster.agent.session`) must
 
 The dispatcher guarantees that
 
-* a node is marked down when it has been silent for four periods. Time in which this process itself
-  was stopped does not count; see `heartbeats`;
+* a node is marked down when it has been silent for four periods. Time in which this process was
+  stopped, or calls and writes had to wait, does not count; see `_Term.mark_late_nodes`;
 * a node has one session: a newer one ends the streams of the older one;
 * a stream always gets to the current state, but may skip intermediate ones;
 * a status report is durable before the response (`status_writer`). Reports on tasks that were
@@ -35,7 +35,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncGenerator, Callable, Iterable, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from random import Random
 from typing import Any, Final
@@ -101,17 +101,16 @@ from cluster.store.change import Change, Deleted
 from cluster.store.encryption import with_own_key
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Committed, Subscription, Transaction
-from cluster.task_group import TaskGroup, wait_at_most
+from cluster.task_group import TaskGroup
 
 LINE_TIMEOUT_S: Final = 10.0
 """For how long a node gets the order to open a line."""
 
 _POLL_INTERVAL_S: Final = 1.0
-_SHORTEST_STALL_S: Final = 0.1
-"""A coroutine that wakes so much later than planned was in a process that did not run."""
+_SHORTEST_DELAY_S: Final = 0.2
+"""A manager that keeps calls waiting for less than this keeps up."""
 
-_CATCH_UP_S: Final = 1.0
-"""The longest time to process messages that were queued meanwhile."""
+_LOGGED_DELAY_S: Final = 1.0
 
 _PEERS_AT_ONCE: Final = 10
 _PEERS_A_SECOND: Final = 50
@@ -137,10 +136,13 @@ class Dispatcher:
     """Whether a node may be silent by this manager's fault; it is not down then."""
     responds: restarts.HostResponds = restarts.never_responds
     """Asks the host of a node whose stackd may be restarting."""
+    catch_up: Callable[[], Awaitable[None]] = lambda: asyncio.sleep(0)
+    """Returns when the calls that have arrived so far have reached their handlers."""
     _term: _Term | None = field(default=None, init=False)
 
     def serve_on(self, server: RpcServer) -> None:
         """Add the handlers to a server that is not started yet."""
+        self.catch_up = server.catch_up
         server.handle_stream(methods.SESSION, self.session)
         server.handle_stream(methods.ASSIGNMENTS, self.assignments)
         server.handle(methods.HEARTBEAT, self.heartbeat)
@@ -172,7 +174,7 @@ class Dispatcher:
                 self._term = term
                 async with TaskGroup() as group:
                     group.create_task(term.follow(feed))
-                    group.create_task(term.mark_late_nodes(self.is_shut_out))
+                    group.create_task(term.mark_late_nodes(self.is_shut_out, self.catch_up))
                     group.create_task(term.update_peers())
                     group.create_task(term.restarts.run())
                     group.create_task(term.statuses.run())
@@ -376,11 +378,11 @@ class _Term:
         self._clock = clock
         self._new_id = new_id
         self._heartbeats = Heartbeats(dice)
-        self._deadline_added = asyncio.Event()
         self._sessions: dict[NodeId, Session] = {}
         self.by_key: dict[str, Session] = {}  # the same sessions by their heartbeat keys
         self._managers = {node.id for node in start.nodes if node.manager_status is not None}
         self._peers_changed = asyncio.Event()
+        self._with_old_peers: set[NodeId] = set()
         self.queries = NodeQueries(self._sessions, clock)
         self._known_period_s = self._period_s()
 
@@ -416,17 +418,17 @@ class _Term:
         session = Session(node_id, self._new_id(), self._new_id())
         session.drained = self._draining.drained_on(node_id)
 
+        def start_deadline() -> None:
+            now_s = self._clock.monotonic_s()
+            self._heartbeats.open_session(node_id, session.id, now_s, self._beat_period_s())
+
         def work(tx: Transaction) -> int:
             node = tx.state.node(node_id)
             if node is None:
                 raise not_a_member(node_id)
             if node.description is None:
                 node = drop_former_nodes(tx, node, request.description.hostname)
-            # the deadline starts here, so that the node cannot be marked down in between
-            self._heartbeats.open_session(
-                node_id, session.id, self._clock.monotonic_s(), self._beat_period_s()
-            )
-            self._deadline_added.set()
+            start_deadline()  # so that the node is not marked down during the write
             self.restarts.forget(node_id)
             described = msgspec.structs.replace(
                 node,
@@ -441,6 +443,7 @@ class _Term:
         if kept := await self._store.update(work):
             log.info("node keeps tasks that ran while it was down", node=node_id, tasks=kept)
         self._heartbeats.check(node_id, session.id)  # a later registration may have been faster
+        start_deadline()  # the node could send no heartbeat during the write
         self._end_session(node_id, NotFound("the session was replaced by a newer one"))
         self._sessions[node_id] = self.by_key[session.heartbeat_key] = session
         log.info("node registered", node=node_id, addr=request.addr)
@@ -488,23 +491,30 @@ class _Term:
         )
         return round(period_s * SECOND_NS)
 
-    async def mark_late_nodes(self, is_shut_out: Callable[[NodeId], bool]) -> None:
-        """Mark nodes down whose deadline has passed; those that are shut out get a new one."""
+    async def mark_late_nodes(
+        self, is_shut_out: Callable[[NodeId], bool], catch_up: Callable[[], Awaitable[None]]
+    ) -> None:
+        """Mark nodes down whose deadline has passed; those that are shut out get a new one.
+
+        While a node is overdue, each round waits in the queues in which its heartbeat or
+        registration would wait: those of calls and of writes. Only the sleep between two rounds
+        counts as silence, so a slower manager waits longer, and every round gets nearer to the end.
+        """
         while True:
-            deadline_s = self._heartbeats.next_deadline_s()
-            poll_s = self._clock.monotonic_s() + _POLL_INTERVAL_S
-            wake_s = poll_s if deadline_s is None else min(poll_s, deadline_s)
-            is_reached = await self._reached(wake_s)
-            lost_s = self._clock.monotonic_s() - wake_s
-            if lost_s > _SHORTEST_STALL_S:
-                self._heartbeats.extend(lost_s + min(lost_s, _CATCH_UP_S))
-                if lost_s > _CATCH_UP_S:
-                    log.warning("this process was stopped for a while", seconds=round(lost_s, 1))
-                continue
-            if not is_reached:
-                continue
+            now_s, period_s = self._clock.monotonic_s(), self._beat_period_s()
+            poll_s = now_s + min(_POLL_INTERVAL_S, period_s)
+            wake_s = max(now_s, min(poll_s, self._heartbeats.next_deadline_s() or poll_s))
+            await asyncio.sleep(wake_s - now_s)
+            if self._heartbeats.is_any_overdue(wake_s, period_s):
+                await catch_up()
+                await update_with_retries(self._store, lambda _: [])
             now_s = self._clock.monotonic_s()
-            late = self._heartbeats.take_late(now_s, self._beat_period_s())
+            if (lost_s := now_s - wake_s) > _SHORTEST_DELAY_S:
+                self._heartbeats.excuse(lost_s, now_s, period_s)
+                if lost_s > _LOGGED_DELAY_S:
+                    log.warning("this manager was busy or stopped", seconds=round(lost_s, 1))
+                wake_s = now_s
+            late = self._heartbeats.take_late(wake_s, period_s)
             for node_id in filter(is_shut_out, late):
                 self._await_return(node_id)
             if late := [node_id for node_id in late if node_id not in self._heartbeats]:
@@ -547,11 +557,12 @@ class _Term:
             self._apply(committed)
 
     async def update_peers(self) -> None:
-        """Let all nodes check their views after a change of peers: the more nodes, the slower."""
+        """Let nodes check their views after a change of peers: the more nodes, the slower."""
         while True:
             await self._peers_changed.wait()
             self._peers_changed.clear()
-            sessions = tuple(self._sessions.values())
+            sessions = tuple(filter(None, map(self._sessions.get, sorted(self._with_old_peers))))
+            self._with_old_peers.clear()
             for first in range(0, len(sessions), _PEERS_AT_ONCE):
                 some = sessions[first : first + _PEERS_AT_ONCE]
                 for session in some:
@@ -576,10 +587,11 @@ class _Term:
         before, state = self.views.state, committed.state
         affected = self.views.apply(committed.changes, committed.state)
         for node_id in (
-            self._sessions if affected.is_all else affected.nodes & self._sessions.keys()
+            self._sessions if affected.is_all else filter(self.has_session, affected.nodes)
         ):
             self._sessions[node_id].tasks_changed.set()
-        if affected.is_peers:
+        if affected.later:
+            self._with_old_peers |= affected.later
             self._peers_changed.set()
         self._draining.apply(committed.changes, committed.state)
         for change in committed.changes:
@@ -635,7 +647,6 @@ class _Term:
 
     def _await_return(self, node_id: NodeId) -> None:
         self._heartbeats.expect_return(node_id, self._clock.monotonic_s(), self._beat_period_s())
-        self._deadline_added.set()
 
     def _grant_restart(self, node: Node) -> None:
         period_s = max(self._beat_period_s(), restarts.GRACE_S / RETURN_FACTOR)
@@ -662,12 +673,6 @@ class _Term:
         if session is not None:
             del self.by_key[session.heartbeat_key]
             session.end(reason)
-
-    async def _reached(self, until_s: float) -> bool:
-        """Wait until a time; return False earlier when there may be a nearer deadline."""
-        await wait_at_most(until_s - self._clock.monotonic_s(), self._deadline_added.wait())
-        self._deadline_added.clear()
-        return self._clock.monotonic_s() >= until_s
 
     def _beat_period_s(self) -> float:
         return beat_period_s(self._period_s(), len(self._store.view().nodes))

@@ -2,6 +2,9 @@
 
 Pure: random numbers and the time, in seconds of a monotonic clock, are arguments. The period varies
 by a tenth at every heartbeat, so that nodes that registered together spread out.
+
+Silence counts only while the manager keeps up. `dispatcher` measures for how long it did not, and
+`excuse` adds that time to all deadlines.
 """
 
 from __future__ import annotations
@@ -9,9 +12,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+import msgspec
+
 from cluster.errors import NotFound
 from cluster.model.ids import NodeId
-from cluster.model.spec_struct import ObjectStruct
 
 GRACE_FACTOR: Final = 4.0
 """A node is down after this many periods (`Cluster.heartbeat_period_ns`) without a heartbeat."""
@@ -31,6 +35,11 @@ more nodes late.
 BEATS_A_SECOND: Final = 250
 """The highest rate of heartbeats: the period grows with the number of nodes."""
 
+SPARE_PERIODS: Final = 30.0
+"""The most that one silence is extended by, beyond the time that the manager has lost. So a dead
+node is found even if the manager is never idle."""
+
+_OVERDUE_PERIODS: Final = 1.5
 _JITTER: Final = 0.1
 
 
@@ -39,9 +48,11 @@ def beat_period_s(period_s: float, nodes: int) -> float:
     return max(period_s, nodes / BEATS_A_SECOND)
 
 
-class _Watched(ObjectStruct, frozen=True, kw_only=True, gc=False):
+class _Watched(msgspec.Struct, kw_only=True, gc=False):
     session_id: str  # "" for a node that has not registered yet
+    heard_s: float
     deadline_s: float
+    spared_s: float = 0.0  # see `SPARE_PERIODS`
     is_extended: bool = False  # its deadline was extended once
 
 
@@ -58,13 +69,14 @@ class Heartbeats:
 
     def expect_return(self, node_id: NodeId, now_s: float, period_s: float) -> None:
         """Give a node without a session the longer grace period to open one."""
-        grace_s = max(RETURN_FACTOR * period_s, SHORTEST_RETURN_S)
-        self._nodes[node_id] = _Watched(session_id="", deadline_s=now_s + grace_s)
+        self._nodes[node_id] = _Watched(
+            session_id="", heard_s=now_s, deadline_s=now_s + _return_s(period_s)
+        )
 
     def open_session(self, node_id: NodeId, session_id: str, now_s: float, period_s: float) -> None:
         """Watch a session, in place of the node's earlier one."""
         self._nodes[node_id] = _Watched(
-            session_id=session_id, deadline_s=now_s + GRACE_FACTOR * period_s
+            session_id=session_id, heard_s=now_s, deadline_s=now_s + GRACE_FACTOR * period_s
         )
 
     def beat(self, node_id: NodeId, session_id: str, now_s: float, period_s: float) -> float:
@@ -75,9 +87,7 @@ class Heartbeats:
         """
         self.check(node_id, session_id)
         next_s = period_s * (1.0 - _JITTER + 2.0 * _JITTER * self._draw())
-        self._nodes[node_id] = _Watched(
-            session_id=session_id, deadline_s=now_s + GRACE_FACTOR * next_s
-        )
+        self.open_session(node_id, session_id, now_s, next_s)
         return next_s
 
     def check(self, node_id: NodeId, session_id: str) -> None:
@@ -105,11 +115,8 @@ class Heartbeats:
         if silent >= max(MANY_AT_ONCE, MUCH_AT_ONCE * len(self._nodes)):
             first = {n for n in late if not self._nodes[n].is_extended}
             for node_id in first:
-                self._nodes[node_id] = _Watched(
-                    session_id=self._nodes[node_id].session_id,
-                    deadline_s=now_s + GRACE_FACTOR * period_s,
-                    is_extended=True,
-                )
+                self._nodes[node_id].deadline_s = now_s + GRACE_FACTOR * period_s
+                self._nodes[node_id].is_extended = True
             late = [n for n in late if n not in first]
         for node_id in late:
             del self._nodes[node_id]
@@ -119,11 +126,31 @@ class Heartbeats:
         """Return the earliest deadline, None without nodes."""
         return min((watched.deadline_s for watched in self._nodes.values()), default=None)
 
-    def extend(self, lost_s: float) -> None:
-        """Extend all deadlines by the time in which this manager received no heartbeats."""
-        for node_id, watched in self._nodes.items():
-            self._nodes[node_id] = _Watched(
-                session_id=watched.session_id,
-                deadline_s=watched.deadline_s + lost_s,
-                is_extended=watched.is_extended,
-            )
+    def is_any_overdue(self, now_s: float, period_s: float) -> bool:
+        """Whether a node has missed a heartbeat, or its deadline."""
+        since_s = now_s - _OVERDUE_PERIODS * period_s
+        return any(w.heard_s < since_s or w.deadline_s <= now_s for w in self._nodes.values())
+
+    def extend(self, seconds: float) -> None:
+        """Extend all deadlines."""
+        for watched in self._nodes.values():
+            watched.deadline_s += seconds
+
+    def excuse(self, lost_s: float, now_s: float, period_s: float) -> None:
+        """Extend all deadlines, as this manager has kept the nodes waiting for the last `lost_s`.
+
+        After more than a period they may have hung up, and get the time to register again.
+        """
+        return_by_s = now_s + _return_s(period_s)
+        for watched in self._nodes.values():
+            watched.deadline_s += min(lost_s, now_s - watched.heard_s)
+            wanted_s = return_by_s - watched.deadline_s
+            if lost_s < period_s:
+                wanted_s = min(wanted_s, lost_s)
+            spare_s = max(0.0, min(wanted_s, SPARE_PERIODS * period_s - watched.spared_s))
+            watched.deadline_s += spare_s
+            watched.spared_s += spare_s
+
+
+def _return_s(period_s: float) -> float:
+    return max(RETURN_FACTOR * period_s, SHORTEST_RETURN_S)

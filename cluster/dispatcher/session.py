@@ -104,7 +104,7 @@ def session_message(
         raise NotFound(f"node {session.node_id} is not in the store")
     managers = tuple(
         ManagerAddress(node_id=manager.id, addr=manager.manager_status.addr)
-        for manager in state.nodes
+        for manager in state.nodes.find("manager", "")
         if manager.manager_status is not None
     )
     period_s = beat_period_s(cluster.heartbeat_period_ns / SECOND_NS, len(state.nodes))

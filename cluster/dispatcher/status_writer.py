@@ -20,6 +20,9 @@ from cluster.store.transaction import ClusterStore, Transaction
 
 _LARGEST_BATCH: Final = 1000
 
+_PAUSE_A_NODE_S: Final = 0.000_05
+_SHORTEST_PAUSE_S: Final = 0.001
+
 _Report = tuple[Sequence[TaskStatusUpdate], asyncio.Future[None]]
 """What one node reported at once, and a future that is done when it is durable."""
 
@@ -48,7 +51,9 @@ def in_leaders_time(
 class StatusWriter:
     """Groups reports into store updates; without load a report is written at once.
 
-    All that arrive during one write go into the next.
+    All that arrive during one write go into the next. That alone makes no batches where calls get
+    to their handlers one at a time. So each write is followed by a pause that grows with the
+    cluster: none below 20 nodes, 0.1 s with 2,000.
     """
 
     def __init__(self, store: ClusterStore) -> None:
@@ -87,6 +92,9 @@ class StatusWriter:
                 if not await self._wrote(batch):
                     for report in batch:  # an invalid one must not block the others
                         await self._wrote([report])
+                pause_s = len(self._store.view().nodes) * _PAUSE_A_NODE_S
+                if pause_s >= _SHORTEST_PAUSE_S:
+                    await asyncio.sleep(pause_s)
         finally:
             self._has_ended = True
             _settle(batch + self._waiting, NotLeader("this manager is no longer leader"))

@@ -51,7 +51,7 @@ class NodeChannel:
         """
         self.addr = addr
         self._clock = clock or SystemClock()
-        self._root_ca_pem = credentials.root_ca_pem
+        self.credentials = credentials
         self._heartbeats: HeartbeatConnection | None = None
         self._channel = grpc.aio.secure_channel(
             addr,
@@ -101,7 +101,7 @@ class NodeChannel:
         """
         if self._heartbeats is None:
             host, port = split_addr(self.addr)
-            self._heartbeats = HeartbeatConnection(host, port, self._root_ca_pem)
+            self._heartbeats = HeartbeatConnection(host, port, self.credentials.root_ca_pem)
         try:
             return await self._heartbeats.beat(key, timeout_s=timeout_s)
         except TimeoutError as error:

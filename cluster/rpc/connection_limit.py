@@ -10,6 +10,7 @@ it may be idle for as long as it likes.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import Counter
 from collections.abc import Callable
 from typing import Final
@@ -32,6 +33,9 @@ _STALL_S: Final = 1.0
 """A timer that fires later than this was held up by the process itself, and what the client sent
 meanwhile is still unread."""
 
+_SEARCH_INTERVAL_S: Final = 0.1
+"""If no client is slow, further connections are refused for so long without another search."""
+
 _MAX_CLIENTS: Final = 2048
 _MAX_PER_ADDRESS: Final = 1024  # all nodes behind a router have one address
 _MIN_LIMIT: Final = 16
@@ -46,6 +50,7 @@ class ConnectionLimit:
         self._max_clients = max(_MIN_LIMIT, min(_MAX_CLIENTS, file_limit() // 8))
         self._max_per_address = max(_MIN_LIMIT, min(_MAX_PER_ADDRESS, self._max_clients // 2))
         self._clients: dict[UnauthenticatedClient, None] = {}  # the oldest first
+        self._searched_at_s: dict[str, float] = {}  # in vain, by the address of `_make_room`
         self._per_address: Counter[str] = Counter()
         self._logged_at_s = -_LOG_INTERVAL_S
 
@@ -80,6 +85,7 @@ class ConnectionLimit:
             self._per_address[client.address] -= 1
             if not self._per_address[client.address]:
                 del self._per_address[client.address]
+                self._searched_at_s.pop(client.address, None)
 
     def log_refused(self, address: str) -> None:
         """Log, at most once a minute, that connections are refused."""
@@ -95,11 +101,15 @@ class ConnectionLimit:
 
     def _make_room(self, address: str) -> bool:
         """Disconnect a slow client of this address, or of any if it is ""."""
+        now_s = asyncio.get_running_loop().time()
+        if now_s < self._searched_at_s.get(address, -math.inf) + _SEARCH_INTERVAL_S:
+            return False
         for client in self._clients:
             if address in ("", client.address) and client.is_slow:
                 self.log_refused(client.address)
                 client.disconnect()
                 return True
+        self._searched_at_s[address] = now_s
         return False
 
 

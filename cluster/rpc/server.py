@@ -6,9 +6,9 @@ The order of calls:
 
 1. Each service, such as `cluster.dispatcher` or `cluster.replication.peers`, adds its handlers with
    `handle`, `handle_stream` and `handle_duplex`, one for each method of `cluster.rpc.methods`.
-2. Entering the server starts gRPC on a unix socket of its own. It never listens on the network.
+2. Entering the server starts gRPC on a unix socket (`call_queue`), never on the network.
 3. `cluster.rpc.multiplexer` passes connections of the public port to `serve_connection`, which
-   relays each to that socket until it ends (`cluster.rpc.unix_relay`).
+   relays each to such a socket until it ends (`cluster.rpc.unix_relay`).
 4. The multiplexer is closed first. Leaving the server then ends the calls that still run.
 
 What a handler can rely on:
@@ -35,7 +35,6 @@ from __future__ import annotations
 import asyncio
 import functools
 import itertools
-import secrets
 import socket
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
@@ -62,14 +61,16 @@ from cluster.log import log
 from cluster.model.ids import NodeId
 from cluster.model.units import Timestamp
 from cluster.rpc.authorization import check_caller
+from cluster.rpc.call_queue import CallQueue
 from cluster.rpc.connection_limit import UnauthenticatedClient
 from cluster.rpc.error_status import KIND_KEY, LEADER_KEY, LeaderRedirect, code_of, kind_of
 from cluster.rpc.messages import RaftBatch
 from cluster.rpc.methods import RAFT_MESSAGES, Method
 from cluster.rpc.refusal_log import RefusalLog
-from cluster.rpc.settings import CLOCK_KEY, SERVER_OPTIONS
+from cluster.rpc.settings import CLOCK_KEY
 from cluster.rpc.unix_relay import relay_to_unix
 from cluster.rpc.write_limit import WriteLimit
+from cluster.task_group import TaskGroup
 
 Request = TypeVar("Request")
 Response = TypeVar("Response")
@@ -86,7 +87,11 @@ HANDSHAKE_FAILED: Final = (
     " right leave on that node and join again; otherwise block the address in the firewall"
 )
 
-_STOP_GRACE_S: Final = 0.5
+FEW_CONNECTIONS: Final = 32
+QUEUES: Final = 16
+"""The first connections share one queue, and further ones are spread over the others. With a single
+queue, a manager whose event loop has long turns would take only a few calls a second."""
+
 _CLOCK_DIGITS: Final = 20
 _ADDRESS_MARK: Final = "-from-"
 """Stands before the client's address in the name of a relayed connection."""
@@ -120,10 +125,9 @@ class RpcServer:
         self._refusals = RefusalLog(self.clock)
         self._written = WriteLimit()
         self._configuration = self._new_configuration()
-        self._unfetched: grpc.ServerCertificateConfiguration | None = None
         self._methods: dict[str, grpc.RpcMethodHandler[bytes, bytes]] = {}
-        self._server: grpc.aio.Server | None = None
-        self._name = ""
+        self._queues: dict[int, CallQueue] = {}
+        self._connections = 0
         # by the address that gRPC sees
         self._unauthenticated: dict[str, UnauthenticatedClient] = {}
         self._without_call: set[str] = set()
@@ -150,13 +154,11 @@ class RpcServer:
     ) -> None:
         """Have `handler`, an asynchronous generator, respond to calls of a streaming method."""
 
-        async def respond(body: bytes, context: Context) -> AsyncIterator[bytes]:
+        async def respond(body: bytes, context: Context) -> None:
             async with self._errors_sent(method, context):
                 caller, request = await self._admit(method, body, context)
                 with self._tracked_stream(caller.node_id, as_manager=method.is_for_managers):
-                    async with aclosing(handler(caller, request)) as responses:
-                        async for response in responses:
-                            yield msgspec.msgpack.encode(response)
+                    await _send_all(handler(caller, request), context)
 
         self._methods[method.path] = grpc.unary_stream_rpc_method_handler(respond)
 
@@ -169,16 +171,20 @@ class RpcServer:
         end when the caller has sent the last one, and also when the connection fails.
         """
 
-        async def respond(bodies: AsyncIterator[bytes], context: Context) -> AsyncIterator[bytes]:
+        async def respond(bodies: AsyncIterator[bytes], context: Context) -> None:
             async with self._errors_sent(method, context):
                 caller = self._admit_caller(method, context)
                 requests = _requests_of(method, bodies)
                 with self._tracked_stream(caller.node_id, as_manager=method.is_for_managers):
-                    async with aclosing(handler(caller, requests)) as responses:
-                        async for response in responses:
-                            yield msgspec.msgpack.encode(response)
+                    await _send_all(handler(caller, requests), context)
 
         self._methods[method.path] = grpc.stream_stream_rpc_method_handler(respond)
+
+    async def catch_up(self) -> None:
+        """Return when the calls that have arrived so far have reached their handlers."""
+        async with TaskGroup() as group:
+            for queue in self._queues.values():
+                group.create_task(queue.catch_up(self.credentials))
 
     async def raise_fatal_error(self) -> NoReturn:
         """Wait until a handler has raised `FatalStorageError`, and raise that."""
@@ -187,13 +193,13 @@ class RpcServer:
     def replace_credentials(self, credentials: NodeCredentials) -> None:
         """Use a renewed certificate for new connections."""
         self.credentials = credentials
-        self._configuration = self._unfetched = self._new_configuration()
+        self._configuration = self._new_configuration()
 
     def accept_roots(self, roots_pem: str) -> None:
         """Accept certificates under these roots on new connections."""
         if roots_pem != self._accepted_roots:
             self._accepted_roots = roots_pem
-            self._configuration = self._unfetched = self._new_configuration()
+            self._configuration = self._new_configuration()
 
     def end_streams_of(self, node_id: NodeId, *, as_manager: bool = False) -> None:
         """End all streams to a node that is not a member any more.
@@ -206,16 +212,6 @@ class RpcServer:
                 self._ended[task] = why
                 task.cancel()
 
-    def _fetch_configuration(self) -> grpc.ServerCertificateConfiguration | None:
-        """Return a configuration that gRPC does not have yet, None if it has the newest.
-
-        gRPC calls this before each handshake. It replaces its configuration by whatever is
-        returned, while handshakes on other threads are about to use the old one, which sometimes
-        crashes the process. So each configuration is returned once.
-        """
-        unfetched, self._unfetched = self._unfetched, None
-        return unfetched
-
     async def serve_connection(
         self, connection: socket.socket, client: UnauthenticatedClient
     ) -> None:
@@ -224,45 +220,40 @@ class RpcServer:
         The client has authenticated with the first call that is accepted.
         """
         address = connection.getpeername()[0].partition("%")[0]
-        name = f"{self._name}-{next(self._numbers)}{_ADDRESS_MARK}{address}"
+        number = next(self._numbers)
+        is_among_few = self._connections < FEW_CONNECTIONS
+        queue = await self._queue(0 if is_among_few else 1 + number % (QUEUES - 1))
+        name = f"{queue.name}-{number}{_ADDRESS_MARK}{address}"
         seen_as = f"unix-abstract:{name}"
         self._unauthenticated[seen_as] = client
         self._without_call.add(seen_as)
         began_s = self.clock.monotonic_s()
+        self._connections += 1
         try:
-            await relay_to_unix(connection, self.socket_path, client, name=f"\0{name}")
+            await relay_to_unix(connection, f"\0{queue.name}", client, name=f"\0{name}")
             is_early = self.clock.monotonic_s() - began_s < REFUSED_WITHIN_S
             if is_early and seen_as in self._without_call:
                 self._refusals.refused(address, HANDSHAKE_FAILED)
         finally:
+            self._connections -= 1
             self._unauthenticated.pop(seen_as, None)
             self._without_call.discard(seen_as)
 
-    @property
-    def socket_path(self) -> str:
-        """The abstract unix socket that it listens on while it is entered."""
-        assert self._name, "the server is not started"
-        return f"\0{self._name}"
-
     async def __aenter__(self) -> RpcServer:
-        # An abstract socket leaves no file behind, however the process ends. Local processes can
-        # connect to it, and need a certificate like everyone else.
-        self._name = f"stackd-rpc-{secrets.token_hex(16)}"
-        self._server = grpc.aio.server(options=SERVER_OPTIONS)
-        self._unfetched = None
-        self._server.add_generic_rpc_handlers((_Methods(self._methods),))
-        credentials = grpc.dynamic_ssl_server_credentials(
-            self._configuration,
-            self._fetch_configuration,  # type: ignore[arg-type]  # None means "no change", which the stubs lack
-            require_client_authentication=True,
-        )
-        self._server.add_secure_port(f"unix-abstract:{self._name}", credentials)
-        await self._server.start()
+        await self._queue(0)
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        assert self._server is not None
-        await self._server.stop(_STOP_GRACE_S)
+        async with TaskGroup() as group:
+            while self._queues:
+                group.create_task(self._queues.popitem()[1].stop())
+
+    async def _queue(self, index: int) -> CallQueue:
+        """Return a queue, which is started when it is first needed."""
+        if index not in self._queues:  # its socket takes connections from here on
+            self._queues[index] = CallQueue(self._methods, lambda: self._configuration)
+            await asyncio.shield(self._queues[index].server.start())
+        return self._queues[index]
 
     async def _admit(
         self, method: Method[Request, Response], body: bytes, context: Context
@@ -366,14 +357,15 @@ class RpcServer:
             )
 
 
-class _Methods(grpc.GenericRpcHandler):
-    def __init__(self, methods: dict[str, grpc.RpcMethodHandler[bytes, bytes]]) -> None:
-        self._methods = methods
-
-    def service(
-        self, handler_call_details: grpc.HandlerCallDetails
-    ) -> grpc.RpcMethodHandler[bytes, bytes] | None:
-        return self._methods.get(handler_call_details.method)
+async def _send_all(responses: AsyncGenerator[Any, None], context: Context) -> None:
+    """Send a stream, and keep no message that was sent, as gRPC does with those of a generator."""
+    async with aclosing(responses):
+        async for response in responses:
+            try:
+                await context.write(msgspec.msgpack.encode(response))
+            except grpc.aio.BaseError:  # the call has ended
+                return
+            del response
 
 
 def _address_of(context: Context) -> str:

@@ -32,6 +32,10 @@ MAX_MESSAGE_BYTES: Final = 64 * 1024 * 1024
 WINDOW_BYTES: Final = 2 << 20
 """What one stream may have on its way: 20 MB/s over a link with 100 ms there and back."""
 
+MAX_WAITING_CALLS: Final = 4096
+LONGEST_WAIT_S: Final = 60
+"""The limits of each `cluster.rpc.call_queue`."""
+
 Options = tuple[tuple[str, int | str], ...]
 """Arguments of gRPC for a server or a channel."""
 
@@ -44,6 +48,7 @@ COMMON_OPTIONS: Final[Options] = (
     # nodes.
     ("grpc.http2.bdp_probe", 0),
     ("grpc.http2.lookahead_bytes", WINDOW_BYTES),
+    ("grpc.enable_channelz", 0),  # statistics that nothing reads
 )
 
 SERVER_OPTIONS: Final[Options] = (
@@ -54,6 +59,10 @@ SERVER_OPTIONS: Final[Options] = (
     ("grpc.http2.min_ping_interval_without_data_ms", KEEPALIVE_INTERVAL_MS // 2),
     ("grpc.http2.max_ping_strikes", 0),
     ("grpc.server_handshake_timeout_ms", 20_000),  # nodes wait no longer
+    # By default gRPC cancels calls once 1,000 wait, or after 30 s. A returning node makes several.
+    ("grpc.server.max_pending_requests", MAX_WAITING_CALLS),
+    ("grpc.server.max_pending_requests_hard_limit", MAX_WAITING_CALLS),
+    ("grpc.server_max_unrequested_time_in_server", LONGEST_WAIT_S),
 )
 
 CHANNEL_OPTIONS: Final[Options] = (

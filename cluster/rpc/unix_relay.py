@@ -18,6 +18,9 @@ from cluster.open_files import is_reserved
 from cluster.rpc.connection_limit import UnauthenticatedClient
 from cluster.task_group import TaskGroup
 
+_BUFFER = memoryview(bytearray(120 << 10))
+"""For all reads in the event loop. asyncio would have the kernel map 256 KiB anew for each."""
+
 
 async def relay_to_unix(
     connection: socket.socket, unix_path: str, client: UnauthenticatedClient, *, name: str = ""
@@ -52,7 +55,7 @@ async def relay_to_unix(
         server_side.abort()
 
 
-class _Side(asyncio.Protocol):
+class _Side(asyncio.BufferedProtocol):
     """One of the two connections: what it receives is written to the other."""
 
     other: _Side
@@ -67,9 +70,12 @@ class _Side(asyncio.Protocol):
         assert isinstance(transport, asyncio.Transport)
         self.transport = transport
 
-    def data_received(self, data: bytes) -> None:
+    def get_buffer(self, _size_hint: int) -> memoryview:
+        return _BUFFER
+
+    def buffer_updated(self, size: int) -> None:
         self._on_data()
-        self.other.transport.write(data)
+        self.other.transport.write(bytes(_BUFFER[:size]))
 
     def eof_received(self) -> bool:
         self.has_ended = True

@@ -367,7 +367,7 @@ async def test_most_heartbeats_need_no_call(tmp_path: Path) -> None:
     managers.key = "secret"
     async with at_work(tmp_path, bench=bench):
         await until(lambda: len(managers.beats) == 3)
-        assert managers.beats_with_key == 2 * (CALL_EVERY - 1)
+        assert managers.beats_with_key == 3 * (CALL_EVERY - 1)
         managers.accepts_only_calls = True
         await until(lambda: len(managers.beats) > CALL_EVERY)
         assert managers.sessions == ["session1"]
@@ -375,8 +375,6 @@ async def test_most_heartbeats_need_no_call(tmp_path: Path) -> None:
 
 def test_after_a_failure_heartbeats_are_calls_for_a_while() -> None:
     turns = HeartbeatTurns()
-    assert not turns.may_skip_call()
-    turns.called()
     assert turns.may_skip_call()
     for _ in range(CALL_EVERY):  # it failed
         assert not turns.may_skip_call()

@@ -1,0 +1,85 @@
+"""Runs one gRPC server on a unix socket, as one of the queues of `cluster.rpc.server`.
+
+A gRPC server hands one call to the event loop, and the next one some turns of the loop later. The
+others wait in its queue, which it does not show.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from typing import Final
+
+import grpc
+
+from cluster.ca.credentials import NodeCredentials
+from cluster.errors import ClusterError
+from cluster.rpc.channel import NodeChannel
+from cluster.rpc.messages import Empty
+from cluster.rpc.methods import Method
+from cluster.rpc.settings import LONGEST_WAIT_S, SERVER_OPTIONS, SESSION_OPTIONS
+
+_NO_METHOD: Final = Method("Server/Nothing", Empty, Empty)
+_STOP_GRACE_S: Final = 0.5
+
+
+class CallQueue(grpc.GenericRpcHandler):
+    """A gRPC `server`, which its owner starts, on the abstract unix socket `name`."""
+
+    def __init__(
+        self,
+        methods: Mapping[str, grpc.RpcMethodHandler[bytes, bytes]],
+        configuration: Callable[[], grpc.ServerCertificateConfiguration],
+    ) -> None:
+        """Serve `methods` by their paths, with the newest certificates of `configuration`."""
+        self._methods = methods
+        self._configuration = configuration
+        self._fetched = configuration()
+        self._own_channel: NodeChannel | None = None
+        # An abstract socket leaves no file behind, however the process ends. Local processes can
+        # connect to it, and need a certificate like everyone else.
+        self.name = f"stackd-rpc-{secrets.token_hex(16)}"
+        self.server = grpc.aio.server(handlers=(self,), options=SERVER_OPTIONS)
+        credentials = grpc.dynamic_ssl_server_credentials(
+            self._fetched,
+            self._fetch_configuration,  # type: ignore[arg-type]  # None means "no change", which the stubs lack
+            require_client_authentication=True,
+        )
+        self.server.add_secure_port(f"unix-abstract:{self.name}", credentials)
+
+    def service(
+        self, handler_call_details: grpc.HandlerCallDetails
+    ) -> grpc.RpcMethodHandler[bytes, bytes] | None:
+        """Return the handler of a call to gRPC."""
+        return self._methods.get(handler_call_details.method)
+
+    async def catch_up(self, own: NodeCredentials) -> None:
+        """Wait behind the calls in the queue, with a call that gRPC refuses when its turn comes."""
+        if self._own_channel is None or self._own_channel.credentials is not own:
+            await self._hang_up()
+            address = f"unix-abstract:{self.name}"
+            self._own_channel = NodeChannel(address, own, options=SESSION_OPTIONS)
+        with suppress(ClusterError):
+            await self._own_channel.call(_NO_METHOD, Empty(), timeout_s=LONGEST_WAIT_S)
+
+    async def stop(self) -> None:
+        """End all calls."""
+        await self._hang_up()
+        await self.server.stop(_STOP_GRACE_S)
+
+    async def _hang_up(self) -> None:
+        channel, self._own_channel = self._own_channel, None
+        if channel is not None:
+            await channel.close()
+
+    def _fetch_configuration(self) -> grpc.ServerCertificateConfiguration | None:
+        """Return a configuration that gRPC does not have yet, None if it has the newest.
+
+        gRPC calls this before each handshake. It replaces its configuration by whatever is
+        returned, while handshakes on other threads are about to use the old one, which sometimes
+        crashes the process. So each configuration is returned once.
+        """
+        newest = self._configuration()
+        former, self._fetched = self._fetched, newest
+        return None if newest is former else newest
