@@ -24,19 +24,16 @@ class TaskController(Protocol):
     @property
     def container(self) -> ObservedContainer | None:
         """The container as last observed, None if there is none."""
-        ...
 
     @property
     def warnings(self) -> list[str]:
         """What a user should know about how the container was started, each in one line."""
-        ...
 
     async def examine(self) -> None:
         """Find the container if it was created before this process started.
 
         Waits until the engine can be reached.
         """
-        ...
 
     async def prepare(self) -> None:
         """Create the container, after pulling its image if the pull policy demands it.
@@ -46,7 +43,6 @@ class TaskController(Protocol):
             Unavailable: retry.
             ClusterError: the task cannot be prepared here; the message says why.
         """
-        ...
 
     async def run_step(self, number: int) -> HookResult:
         """Run the container of a `pre_start` step to its end, unless it has ended already.
@@ -57,7 +53,6 @@ class TaskController(Protocol):
             Unavailable: retry.
             ClusterError: it cannot be created or started; the message says why.
         """
-        ...
 
     async def stop_steps(self) -> None:
         """Stop the steps that run.
@@ -65,7 +60,6 @@ class TaskController(Protocol):
         Raises:
             Unavailable: one may still run; retry.
         """
-        ...
 
     async def start(self) -> None:
         """Start the created container.
@@ -74,7 +68,6 @@ class TaskController(Protocol):
             Unavailable: retry.
             ClusterError: the engine cannot start it; the message says why.
         """
-        ...
 
     async def run_hook(self, hook: Hook) -> HookResult:
         """Run a command in the container; `container` is current afterwards.
@@ -83,18 +76,15 @@ class TaskController(Protocol):
             Unavailable: retry.
             ClusterError: it cannot be run; the message says why.
         """
-        ...
 
     async def restore(self, on_begin: Callable[[], None]) -> HookResult:
         """Fill the volumes that were recovered from dumps, once the container is healthy.
 
         `on_begin` is called if there are any. Raises as `run_hook` does.
         """
-        ...
 
     async def check_output(self) -> str:
         """Return the last lines of the health check that failed last, "" if there are none."""
-        ...
 
     async def take_back(self) -> None:
         """Undo what was written to volumes for a task that has ended before it was running."""
@@ -105,7 +95,6 @@ class TaskController(Protocol):
         Raises:
             Unavailable: it may still run; retry.
         """
-        ...
 
     async def remove(self) -> None:
         """Remove the containers of the task and its steps, with their anonymous volumes.
@@ -113,11 +102,9 @@ class TaskController(Protocol):
         Raises:
             Unavailable: it may still exist; retry.
         """
-        ...
 
     def close(self) -> None:
         """Forget the task; no other method is called afterwards."""
-        ...
 
 
 class Executor(Protocol):
@@ -125,7 +112,6 @@ class Executor(Protocol):
 
     async def wait_synced(self) -> None:
         """Wait until the controllers know their containers, also after an outage of the engine."""
-        ...
 
     def controller(self, task: Task, on_change: Callable[[], None]) -> TaskController:
         """Return the controller of a task, which may have one at a time.
@@ -134,7 +120,6 @@ class Executor(Protocol):
             task: as assigned; what the container is made from never changes.
             on_change: called, in the event loop, whenever `container` may have changed.
         """
-        ...
 
     def log(
         self, task: Task, options: LogOptions, is_wanted: Callable[[], bool]
@@ -148,7 +133,6 @@ class Executor(Protocol):
             NotFound: from the iterator: the task has no container.
             ClusterError: from the iterator: the log cannot be read; the message says why.
         """
-        ...
 
     async def sweep(self, keep: Callable[[TaskId], bool]) -> None:
         """Remove this cluster's containers and files unless `keep` returns True for their task.
@@ -156,4 +140,3 @@ class Executor(Protocol):
         Raises:
             ClusterError: some may be left; retry.
         """
-        ...

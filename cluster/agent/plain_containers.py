@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Mapping
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 from cluster.agent.node_networks import NodeNetworks
@@ -47,17 +48,14 @@ CreateNetwork = Callable[[NetworkView], Awaitable[str]]
 EVENTS: Final = ("create", "start", "die", "destroy", "rename", "connect", "disconnect")
 
 
+@dataclass(eq=False, repr=False)
 class PlainContainers:
     """The attachments of this node's plain containers; the API's `NetworkAttachments`."""
 
-    def __init__(
-        self, session: Session, networks: NodeNetworks, engine: PlainContainerMonitor
-    ) -> None:
-        """Use the managers of `session`; `run` reports the endpoints."""
-        self._session = session
-        self._networks = networks
-        self._engine = engine
-        self._created: set[TaskId] = set()  # used by containers, not yet reported
+    _session: Session
+    _networks: NodeNetworks
+    _engine: PlainContainerMonitor
+    _created: set[TaskId] = field(default_factory=set)  # used by containers, not yet reported
 
     async def attach(self, network: str, address: str, address6: str) -> PlainAttachment:
         request = AttachRequest(network=network, address=address, address6=address6)

@@ -31,9 +31,7 @@ class TaskDependencies:
     def apply(self, message: AssignmentsMessage) -> None:
         """Add what a message contains, and drop what no task needs any more."""
         if message.is_complete:
-            self._secrets.clear()
-            self._configs.clear()
-            self._auths.clear()
+            self.forget()
             self._is_complete = True
         self._coming = message.more_secrets
         self._secrets.update((secret.id, secret) for secret in message.secrets)
@@ -66,7 +64,7 @@ class TaskDependencies:
         return self._auths.get(service_id)
 
     def forget(self) -> None:
-        """Drop everything, as the node leaves the cluster."""
+        """Drop everything, before a complete set or as the node leaves the cluster."""
         self._secrets.clear()
         self._configs.clear()
         self._auths.clear()

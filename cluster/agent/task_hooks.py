@@ -8,7 +8,7 @@ process ends while a `pre_start` step runs, the next one waits for the same cont
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 
 from cluster.agent.executor import TaskController
 from cluster.errors import ClusterError, Unavailable
@@ -62,13 +62,7 @@ class TaskHooks:
         for position, number in enumerate(task.steps[done:], done):
             name = step_name(task.spec, number)
             report(position, f"{name}{IS_RUNNING}")
-            try:
-                result = await self._controller.run_step(number)
-            except Unavailable:
-                raise
-            except ClusterError as error:
-                raise HookFailed(f"{name}: {error}") from error
-            _check(name, result)
+            await _run(name, self._controller.run_step(number))
             report(position + 1, "")
 
     async def run_post_start(self, task: Task, done: int, report: OnProgress) -> None:
@@ -80,13 +74,8 @@ class TaskHooks:
         """
         hooks = extensions_of(task.spec).post_start
         if _may_restore(task):
-            try:
-                result = await self._controller.restore(lambda: report(done, _RESTORE + IS_RUNNING))
-            except Unavailable:
-                raise
-            except ClusterError as error:
-                raise HookFailed(f"{_RESTORE}: {error}") from error
-            _check(_RESTORE, result)
+            restore = self._controller.restore(lambda: report(done, _RESTORE + IS_RUNNING))
+            await _run(_RESTORE, restore)
             report(done if hooks else len(task.steps) + 1, "")
         for position, hook in enumerate(hooks):
             if len(task.steps) + position < done:
@@ -94,16 +83,12 @@ class TaskHooks:
             name = hook_name("post_start", position, hook.command, len(hooks))
             report(len(task.steps) + position, f"{name}{IS_RUNNING}")
             try:
-                result = await self._controller.run_hook(hook)
-            except Unavailable:
-                raise
-            except ClusterError as error:
-                if not self._runs():
-                    return
-                raise HookFailed(f"{name}: {error}") from error
+                await _run(name, self._controller.run_hook(hook))
+            except HookFailed:
+                if self._runs():
+                    raise
             if not self._runs():
                 return
-            _check(name, result)
             report(len(task.steps) + position + 1, "")
 
     async def run_pre_stop(self, task: Task) -> None:
@@ -137,6 +122,16 @@ class TaskHooks:
 
 def _may_restore(task: Task) -> bool:
     return any(policy.restore for _, policy in policies_of(task))
+
+
+async def _run(name: str, hook: Awaitable[HookResult]) -> None:
+    try:
+        result = await hook
+    except Unavailable:
+        raise
+    except ClusterError as error:
+        raise HookFailed(f"{name}: {error}") from error
+    _check(name, result)
 
 
 def _check(name: str, result: HookResult) -> None:

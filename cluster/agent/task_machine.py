@@ -23,11 +23,11 @@ Everything here is pure; `Unavailable` errors never arrive, as the runner repeat
 from __future__ import annotations
 
 import enum
-from collections.abc import Iterable, Mapping
+import itertools
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from cluster.model.observed_container import ObservedContainer
-from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 
 
@@ -69,7 +69,7 @@ class DesiredState(enum.Enum):
 
 
 class ContainerState(enum.Enum):
-    """The state of the container."""
+    """The state of the container, in the order of the steps in `_ROWS`."""
 
     ABSENT = "absent"
     CREATED = "created"
@@ -110,120 +110,43 @@ def next_step(
     return Step.POST_START if has_hooks and step in _AFTER_START else step
 
 
-def _rows(
-    observed: Iterable[ObservedState], desired: Iterable[DesiredState], **steps: Step
-) -> dict[tuple[ObservedState, DesiredState, ContainerState], Step]:
-    by_container = {ContainerState[name.upper()]: step for name, step in steps.items()}
-    assert len(by_container) == len(ContainerState)
-    return {
-        (o, d, container): step
-        for o in observed
-        for d in desired
-        for container, step in by_container.items()
-    }
-
-
 _AFTER_START = (Step.AWAIT_HEALTH, Step.REPORT_RUNNING)
 
 _O, _D, _S = ObservedState, DesiredState, Step
 _WANTED = (_D.READY, _D.RUNNING)
 _ALIVE = (_O.BEFORE_READY, _O.READY, _O.STARTING, _O.RUNNING)
 
-TABLE: Mapping[tuple[ObservedState, DesiredState, ContainerState], Step] = {
+# The steps for a container that runs: while it is starting, when it is running, and if unhealthy.
+_COMING_UP = (_S.AWAIT_HEALTH, _S.REPORT_RUNNING, _S.STOP_UNHEALTHY)
+_WATCHED = (_S.WATCH, _S.WATCH, _S.STOP_UNHEALTHY)
+_STOPPED = (_S.STOP, _S.STOP, _S.STOP)
+
+# Observed states, desired states, and the steps if the container is absent, created, runs, ended.
+_ROWS = (
     # A container that is further on than the state was started by an agent that ended before it
     # could save the state.
-    **_rows(
-        (_O.BEFORE_READY,),
-        _WANTED,
-        absent=_S.PREPARE,
-        created=_S.PREPARE,
-        starting=_S.AWAIT_HEALTH,
-        running=_S.REPORT_RUNNING,
-        unhealthy=_S.STOP_UNHEALTHY,
-        ended=_S.REPORT_END,
-    ),
-    **_rows(
-        (_O.READY,),
-        (_D.READY,),
-        absent=_S.PREPARE,
-        created=_S.HOLD,
-        starting=_S.AWAIT_HEALTH,
-        running=_S.REPORT_RUNNING,
-        unhealthy=_S.STOP_UNHEALTHY,
-        ended=_S.REPORT_END,
-    ),
-    **_rows(
-        (_O.READY,),
-        (_D.RUNNING,),
-        absent=_S.PREPARE,
-        created=_S.START,
-        starting=_S.AWAIT_HEALTH,
-        running=_S.REPORT_RUNNING,
-        unhealthy=_S.STOP_UNHEALTHY,
-        ended=_S.REPORT_END,
-    ),
-    **_rows(
-        (_O.STARTING,),
-        _WANTED,
-        absent=_S.REPORT_END,
-        created=_S.START,
-        starting=_S.AWAIT_HEALTH,
-        running=_S.REPORT_RUNNING,
-        unhealthy=_S.STOP_UNHEALTHY,
-        ended=_S.REPORT_END,
-    ),
-    **_rows(
-        (_O.RUNNING,),
-        _WANTED,
-        absent=_S.REPORT_END,
-        created=_S.REPORT_END,
-        starting=_S.WATCH,
-        running=_S.WATCH,
-        unhealthy=_S.STOP_UNHEALTHY,
-        ended=_S.REPORT_END,
-    ),
-    **_rows(
+    ((_O.BEFORE_READY,), _WANTED, (_S.PREPARE, _S.PREPARE, *_COMING_UP, _S.REPORT_END)),
+    ((_O.READY,), (_D.READY,), (_S.PREPARE, _S.HOLD, *_COMING_UP, _S.REPORT_END)),
+    ((_O.READY,), (_D.RUNNING,), (_S.PREPARE, _S.START, *_COMING_UP, _S.REPORT_END)),
+    ((_O.STARTING,), _WANTED, (_S.REPORT_END, _S.START, *_COMING_UP, _S.REPORT_END)),
+    ((_O.RUNNING,), _WANTED, (_S.REPORT_END, _S.REPORT_END, *_WATCHED, _S.REPORT_END)),
+    (
         _ALIVE,
         (_D.SHUTDOWN,),
-        absent=_S.REPORT_SHUTDOWN,
-        created=_S.REPORT_SHUTDOWN,
-        starting=_S.STOP,
-        running=_S.STOP,
-        unhealthy=_S.STOP,
-        ended=_S.REPORT_SHUTDOWN,
+        (_S.REPORT_SHUTDOWN, _S.REPORT_SHUTDOWN, *_STOPPED, _S.REPORT_SHUTDOWN),
     ),
-    **_rows(
-        _ALIVE,
-        (_D.REMOVE,),
-        absent=_S.REPORT_SHUTDOWN,
-        created=_S.REMOVE,
-        starting=_S.STOP,
-        running=_S.STOP,
-        unhealthy=_S.STOP,
-        ended=_S.REMOVE,
-    ),
+    (_ALIVE, (_D.REMOVE,), (_S.REPORT_SHUTDOWN, _S.REMOVE, *_STOPPED, _S.REMOVE)),
     # A stopped container keeps its logs until its task leaves the node. One that runs although its
     # task has ended, because a user started it, would be a duplicate.
-    **_rows(
-        (_O.ENDED,),
-        (*_WANTED, _D.SHUTDOWN),
-        absent=_S.IDLE,
-        created=_S.IDLE,
-        starting=_S.STOP,
-        running=_S.STOP,
-        unhealthy=_S.STOP,
-        ended=_S.IDLE,
-    ),
-    **_rows(
-        (_O.ENDED,),
-        (_D.REMOVE,),
-        absent=_S.IDLE,
-        created=_S.REMOVE,
-        starting=_S.STOP,
-        running=_S.STOP,
-        unhealthy=_S.STOP,
-        ended=_S.REMOVE,
-    ),
+    ((_O.ENDED,), (*_WANTED, _D.SHUTDOWN), (_S.IDLE, _S.IDLE, *_STOPPED, _S.IDLE)),
+    ((_O.ENDED,), (_D.REMOVE,), (_S.IDLE, _S.REMOVE, *_STOPPED, _S.REMOVE)),
+)
+
+TABLE: Mapping[tuple[ObservedState, DesiredState, ContainerState], Step] = {
+    (observed, desired, container): step
+    for all_observed, all_desired, steps in _ROWS
+    for observed, desired in itertools.product(all_observed, all_desired)
+    for container, step in zip(ContainerState, steps, strict=True)
 }
 """Every case: (observed state, desired state, container) -> step."""
 
@@ -235,18 +158,12 @@ def is_waiting(step: Step) -> bool:
 
 def reports_before(step: Step, state: TaskState) -> tuple[Report, ...]:
     """Return what to report when a step begins, in order, without states already reached."""
-    reports: tuple[Report, ...] = ()
-    match step:
-        case Step.PREPARE:
-            reports = (
-                Report(TaskState.ACCEPTED, "accepted", ""),
-                Report(TaskState.PREPARING, "preparing", ""),
-            )
-        case Step.START | Step.POST_START | Step.AWAIT_HEALTH:
-            reports = (Report(TaskState.STARTING, "starting", ""),)
-        case _:
-            pass
-    return tuple(report for report in reports if report.state > state)
+    passed = []
+    if step is Step.PREPARE:
+        passed = [TaskState.ACCEPTED, TaskState.PREPARING]
+    elif step in {Step.START, Step.POST_START, Step.AWAIT_HEALTH}:
+        passed = [TaskState.STARTING]
+    return tuple(Report(one, one.spelled, "") for one in passed if one > state)
 
 
 def report_of_success(step: Step, container: ObservedContainer | None) -> Report | None:
@@ -288,11 +205,6 @@ def report_of_exit(container: ObservedContainer | None) -> Report:
     return Report(TaskState.FAILED, None, _non_zero_exit(container.exit_code, container.cause))
 
 
-def is_interrupted(step: Step, task: Task) -> bool:
-    """Whether the newest assignment cancels the step."""
-    return step in {Step.PREPARE, Step.POST_START} and not task.is_wanted
-
-
 def _unhealthy(container: ObservedContainer | None) -> Report:
     exit_code = container.exit_code if container is not None else None
     code = 137 if exit_code is None else exit_code
@@ -308,13 +220,7 @@ def _non_zero_exit(code: int, cause: str) -> str:
 def _observed_state(state: TaskState) -> ObservedState:
     if state < TaskState.READY:
         return ObservedState.BEFORE_READY
-    if state.is_terminal:
-        return ObservedState.ENDED
-    return {
-        TaskState.READY: ObservedState.READY,
-        TaskState.STARTING: ObservedState.STARTING,
-        TaskState.RUNNING: ObservedState.RUNNING,
-    }[state]
+    return ObservedState.ENDED if state.is_terminal else ObservedState[state.name]
 
 
 def _desired_state(desired: TaskState) -> DesiredState:
@@ -326,19 +232,8 @@ def _desired_state(desired: TaskState) -> DesiredState:
 
 
 def _container_state(container: ObservedContainer | None) -> ContainerState:
-    if container is None:
+    if container is None or container.phase == "removed":
         return ContainerState.ABSENT
-    match container.phase:
-        case "created":
-            return ContainerState.CREATED
-        case "ended":
-            return ContainerState.ENDED
-        case "removed":
-            return ContainerState.ABSENT
-        case "running":
-            return {
-                "none": ContainerState.RUNNING,
-                "healthy": ContainerState.RUNNING,
-                "starting": ContainerState.STARTING,
-                "unhealthy": ContainerState.UNHEALTHY,
-            }[container.health]
+    if container.phase == "running" and container.health not in {"none", "healthy"}:
+        return ContainerState(container.health)
+    return ContainerState(container.phase)

@@ -18,7 +18,6 @@ from cluster.agent.task_hooks import TaskHooks, has_post_start
 from cluster.agent.task_machine import (
     Report,
     Step,
-    is_interrupted,
     is_waiting,
     next_step,
     report_of_failure,
@@ -110,7 +109,7 @@ class TaskRunner:
         if task.status.state > self.status.state:
             self.status = task.status
         self._wake.set()
-        if self._attempt is not None and is_interrupted(Step.PREPARE, task):
+        if self._attempt is not None and not task.is_wanted:
             self._attempt.cancel()
 
     def dismiss(self) -> None:
@@ -169,7 +168,8 @@ class TaskRunner:
             self._report(report)
         output = ""
         if step is Step.STOP_UNHEALTHY:
-            self._report_unhealthy()
+            if self.status.state is TaskState.RUNNING and not self.status.is_unhealthy:
+                self._amend(is_unhealthy=True)  # so that it gets no new connections while it stops
             output = await self._controller.check_output()  # later checks fail for the stop
             output = with_advice(output, self.task, self.status)
         if step is Step.AWAIT_HEALTH:
@@ -273,21 +273,16 @@ class TaskRunner:
         if isinstance(error, Interrupted) or self.status.state >= TaskState.RUNNING:
             return
         if text != self.status.error:
-            self.status = msgspec.structs.replace(self.status, error=text)
-            self._on_status(self.task.id, self.status)
+            self._amend(error=text)
 
     def _report_hook(self, done: int, text: str) -> None:
         """Report how many hooks have succeeded, and what runs now."""
-        self.status = msgspec.structs.replace(
-            self.status, hooks_done=done, error=text, container=self._container_status()
-        )
-        self._on_status(self.task.id, self.status)
+        self._amend(hooks_done=done, error=text, container=self._container_status())
 
-    def _report_unhealthy(self) -> None:
-        """Report a running task as unhealthy, so that it gets no new connections while it stops."""
-        if self.status.state is TaskState.RUNNING and not self.status.is_unhealthy:
-            self.status = msgspec.structs.replace(self.status, is_unhealthy=True)
-            self._on_status(self.task.id, self.status)
+    def _amend(self, **members: Any) -> None:
+        """Report a change of the status within the same state."""
+        self.status = msgspec.structs.replace(self.status, **members)
+        self._on_status(self.task.id, self.status)
 
     def _report(self, report: Report, output: str = "") -> None:
         """Report a later state; the `output` of a health check stays out of this node's log."""

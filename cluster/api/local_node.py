@@ -181,7 +181,6 @@ class LogSource(Protocol):
 
     def open(self, selection: LogSelection, options: LogOptions) -> AbstractContextManager[LogFeed]:
         """Open the log of a service's tasks or of one task; leaving the context closes it."""
-        ...
 
 
 StateMetrics = Callable[[MetricsPage, ClusterState], None]
@@ -234,18 +233,15 @@ class NetworkAttachments(Protocol):
             FailedPrecondition: no address is free, or this node has no network process.
             Unavailable: no manager responds, or the network is not ready in time.
         """
-        ...
 
     async def release(self, attachment_id: TaskId) -> None:
         """Release a place that no container uses."""
-        ...
 
     def confirm(self, attachment_id: TaskId) -> None:
         """Note that a place has its container; the place is released together with it.
 
         The container may be removed before the next report.
         """
-        ...
 
 
 class RemoteContainers(Protocol):
@@ -281,14 +277,12 @@ class LocalManager(Protocol):
         Raises:
             NotLeader: there is none for longer than an election takes.
         """
-        ...
 
     def lag_of(self, node: Node) -> ManagerLag | None:
         """Return how far a manager lags behind the leader, None if it keeps up.
 
         On a follower as of the last `ensure_current`.
         """
-        ...
 
     def forward(self, request: ForwardRequest) -> AsyncGenerator[ForwardPart, None]:
         """Send a request to the leader, and yield the parts of its response.
@@ -297,7 +291,6 @@ class LocalManager(Protocol):
             NotLeader: there is none, or the manager does not lead any more; nothing was done.
             Unavailable: the leader failed; the request may have been carried out.
         """
-        ...
 
     async def check_demotion(self, node: Node) -> None:
         """Check that the other managers can go on when this one is demoted.
@@ -305,21 +298,17 @@ class LocalManager(Protocol):
         Raises:
             FailedPrecondition: they would lose their quorum, or it is the last manager.
         """
-        ...
 
     def pushed_images(self, name: str) -> tuple[PushedImage, ...]:
         """Return the images that were pushed to the cluster under a name."""
-        ...
 
     async def find_paths(
         self, nodes: Iterable[Node], order: PathsOrder, token: DeployToken | None
     ) -> Mapping[NodeId, PathsReport]:
         """Return what nodes say of some paths, as far as a token may know; only on the leader."""
-        ...
 
     def leave_warning(self) -> str:
         """Return what a user must know before this manager leaves."""
-        ...
 
 
 class RetainedState(ObjectStruct, frozen=True, kw_only=True):
@@ -336,15 +325,12 @@ class LocalNode(Protocol):
 
     def info(self) -> LocalNodeInfo:
         """Return the node's present membership."""
-        ...
 
     async def add_metrics(self, page: MetricsPage) -> None:
         """Add what this node knows of itself to the response to a scrape."""
-        ...
 
     def leader_id(self) -> NodeId | None:
         """Return the leader as far as this node knows; None if unknown."""
-        ...
 
     def manager(self) -> LocalManager:
         """Return this node's manager.
@@ -352,7 +338,6 @@ class LocalNode(Protocol):
         Raises:
             NotManager: there is none; `not_manager` gives the error.
         """
-        ...
 
     def store(self) -> ClusterStore:
         """Return the cluster's store for changes.
@@ -361,7 +346,6 @@ class LocalNode(Protocol):
             NotManager: this node holds no state; `not_manager` gives the error.
             LeaderRequired: another manager leads.
         """
-        ...
 
     def replica(self) -> ClusterStore:
         """Return this node's copy of the cluster's state, to read.
@@ -372,11 +356,9 @@ class LocalNode(Protocol):
             NotManager: this node holds no state; `not_manager` gives the error.
             Unavailable: it has just started and does not know yet what it has missed.
         """
-        ...
 
     async def wait_news(self) -> None:
         """Wait until there may be a `replica`, or another `leader_id`; for one caller."""
-        ...
 
     async def ensure_current(self) -> None:
         """Return once `replica` holds everything acknowledged before this call.
@@ -387,11 +369,9 @@ class LocalNode(Protocol):
             NotLeader: no majority of the managers responds.
             LeaderRequired: this node's copy is too far behind.
         """
-        ...
 
     def logs(self) -> LogSource:
         """Return the source of tasks' logs; errors as with `store`."""
-        ...
 
     def part(self, kind: type[T]) -> T:
         """Return the object of a class that a feature has set up on this manager.
@@ -399,11 +379,9 @@ class LocalNode(Protocol):
         Raises:
             NotManager: this node is a worker.
         """
-        ...
 
     def leading_part(self, kind: type[T]) -> T:
         """Return the same as `part` on the leader; errors as with `store`."""
-        ...
 
     async def diagnose(
         self, on_leader: Callable[[], Awaitable[Sequence[Finding]]]
@@ -414,7 +392,6 @@ class LocalNode(Protocol):
             NotManager: this node is a worker.
             LeaderRequired: another manager leads.
         """
-        ...
 
     def containers(self) -> RemoteContainers:
         """Return the way to containers of other nodes.
@@ -422,7 +399,6 @@ class LocalNode(Protocol):
         Raises:
             NotManager: this node is a worker.
         """
-        ...
 
     def attachments(self) -> NetworkAttachments:
         """Return the places of plain containers in networks.
@@ -430,7 +406,6 @@ class LocalNode(Protocol):
         Raises:
             NotManager: the node is in no cluster.
         """
-        ...
 
     def network_view(self) -> NodeView | None:
         """Return this node's view of the cluster's networks, None if it has none yet.
@@ -438,7 +413,6 @@ class LocalNode(Protocol):
         Raises:
             NotManager: the node is in no cluster.
         """
-        ...
 
     async def init(self, request: InitRequest) -> NodeId:
         """Initialize a cluster with this node as its first manager, and return once it leads.
@@ -447,7 +421,6 @@ class LocalNode(Protocol):
             InvalidArgument: an address is invalid or not this node's.
             Unavailable: the node is already in a cluster.
         """
-        ...
 
     async def join(self, request: JoinRequest) -> None:
         """Join a cluster, and return once this node is a member.
@@ -456,7 +429,6 @@ class LocalNode(Protocol):
             InvalidArgument: an invalid token or address.
             Unavailable: the node is already in a cluster, or no manager responds.
         """
-        ...
 
     async def backup(self, passphrase: str) -> bytes:
         """Return an encrypted backup of the cluster's state as `replica` has it.
@@ -465,7 +437,6 @@ class LocalNode(Protocol):
             NotManager: this node is a worker.
             InvalidArgument: the passphrase is too short.
         """
-        ...
 
     async def restore(self, request: RestoreRequest, content: bytes | ReadBackup) -> NodeId:
         """Restore a cluster with this node as its only manager, and return once it leads.
@@ -476,7 +447,6 @@ class LocalNode(Protocol):
             Unauthenticated: the passphrase is wrong.
             Unavailable: the node is already in a cluster.
         """
-        ...
 
     async def unlock(self, unlock_key: str) -> None:
         """Unlock this manager, and return once it participates again, or after a timeout.
@@ -486,7 +456,6 @@ class LocalNode(Protocol):
             Unauthenticated: the key is wrong.
             FailedPrecondition: the node is not locked.
         """
-        ...
 
     async def leave(self, *, force: bool) -> RetainedState | None:
         """Leave the cluster; a manager leaves only with `force`, and the last one ends the cluster.
@@ -499,7 +468,6 @@ class LocalNode(Protocol):
         Raises:
             Unavailable: not in a cluster, or a manager without `force`.
         """
-        ...
 
 
 def not_manager(info: LocalNodeInfo) -> NotManager:
