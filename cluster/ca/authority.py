@@ -14,9 +14,11 @@ from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from cluster.ca.chain import is_self_signed
+from cluster.ca.credentials import private_pem
 from cluster.ca.identity import ROLE_NAMES
 from cluster.errors import InvalidArgument
 from cluster.model.cluster import RootCa
@@ -39,21 +41,13 @@ _ROOT_NAME = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "swarm-ca")])
 def new_root_ca(now: Timestamp) -> RootCa:
     """Create a root: an ECDSA P-256 key with a self-signed certificate, valid for 20 years."""
     key = ec.generate_private_key(ec.SECP256R1())
+    begins, ends = _date(Timestamp(now - BACKDATE_NS)), _date(now) + _ROOT_VALIDITY
     certificate = (
-        x509.CertificateBuilder()
-        .subject_name(_ROOT_NAME)
-        .issuer_name(_ROOT_NAME)
-        .public_key(key.public_key())
-        .serial_number(x509.random_serial_number())
-        .not_valid_before(_date(Timestamp(now - BACKDATE_NS)))
-        .not_valid_after(_date(now) + _ROOT_VALIDITY)
-        # no path length, as later roots that this one cross-signs are part of the chain
-        .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
-        .add_extension(_key_usage(is_authority=True), critical=True)
+        _builder(_ROOT_NAME, _ROOT_NAME, key.public_key(), begins, ends, is_authority=True)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
         .sign(key, hashes.SHA256())
     )
-    return RootCa(cert_pem=_pem(certificate), key_pem=_key_pem(key))
+    return RootCa(cert_pem=_pem(certificate), key_pem=private_pem(key))
 
 
 def imported_root_ca(cert_pem: str, key_pem: str, now: Timestamp) -> RootCa:
@@ -88,7 +82,7 @@ def imported_root_ca(cert_pem: str, key_pem: str, now: Timestamp) -> RootCa:
             "CAConfig.SigningCACert: is valid from "
             f"{certificate.not_valid_before_utc} to {certificate.not_valid_after_utc}, not now"
         )
-    return RootCa(cert_pem=_pem(certificate), key_pem=_key_pem(key))
+    return RootCa(cert_pem=_pem(certificate), key_pem=private_pem(key))
 
 
 def new_key_and_request() -> tuple[str, str]:
@@ -103,7 +97,7 @@ def new_key_and_request() -> tuple[str, str]:
         .subject_name(x509.Name([]))  # the authority sets the subject
         .sign(key, hashes.SHA256())
     )
-    return _key_pem(key), request.public_bytes(serialization.Encoding.PEM).decode()
+    return private_pem(key), request.public_bytes(serialization.Encoding.PEM).decode()
 
 
 def _may_sign(certificate: x509.Certificate) -> bool:
@@ -140,21 +134,12 @@ class Authority:
         """
         root = x509.load_pem_x509_certificate(root_pem.encode())
         own = self._certificate
-        certificate = (
-            x509.CertificateBuilder()
-            .subject_name(root.subject)
-            .issuer_name(own.subject)
-            .public_key(root.public_key())
-            .serial_number(x509.random_serial_number())
-            .not_valid_before(max(root.not_valid_before_utc, own.not_valid_before_utc))
-            .not_valid_after(min(root.not_valid_after_utc, own.not_valid_after_utc))
-            .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
-            .add_extension(_key_usage(is_authority=True), critical=True)
-            .add_extension(_subject_key_identifier(root), critical=False)
-            .add_extension(_authority_key_identifier(own), critical=False)
-            .sign(self._key, hashes.SHA256())
+        begins = max(root.not_valid_before_utc, own.not_valid_before_utc)
+        ends = min(root.not_valid_after_utc, own.not_valid_after_utc)
+        link = _builder(
+            root.subject, own.subject, root.public_key(), begins, ends, is_authority=True
         )
-        return _pem(certificate)
+        return self._signed(link.add_extension(_subject_key_identifier(root), critical=False))
 
     def sign(
         self,
@@ -188,30 +173,22 @@ class Authority:
                 x509.NameAttribute(NameOID.COMMON_NAME, node_id),
             ]
         )
-        ends = min(_date(Timestamp(now + validity_ns)), self._certificate.not_valid_after_utc)
+        issuer, begins = self._certificate, _date(Timestamp(now - BACKDATE_NS))
+        ends = min(_date(Timestamp(now + validity_ns)), issuer.not_valid_after_utc)
         names = x509.SubjectAlternativeName([x509.DNSName(ROLE_NAMES[role]), x509.DNSName(node_id)])
-        certificate = (
-            x509.CertificateBuilder()
-            .subject_name(subject)
-            .issuer_name(self._certificate.subject)
-            .public_key(public_key)
-            .serial_number(x509.random_serial_number())
-            .not_valid_before(_date(Timestamp(now - BACKDATE_NS)))
-            .not_valid_after(ends)
-            .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
-            .add_extension(_key_usage(is_authority=False), critical=True)
-            .add_extension(
-                x509.ExtendedKeyUsage(
-                    [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
-                ),
-                critical=False,
-            )
+        purposes = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
+        return self._signed(
+            _builder(subject, issuer.subject, public_key, begins, ends, is_authority=False)
+            .add_extension(x509.ExtendedKeyUsage(purposes), critical=False)
             .add_extension(names, critical=False)
             .add_extension(x509.SubjectKeyIdentifier.from_public_key(public_key), critical=False)
-            .add_extension(_authority_key_identifier(self._certificate), critical=False)
-            .sign(self._key, hashes.SHA256())
         )
-        return _pem(certificate)
+
+    def _signed(self, builder: x509.CertificateBuilder) -> str:
+        # copied from the issuer, as there is more than one way to compute it
+        own = _subject_key_identifier(self._certificate)
+        issuer = x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(own)
+        return _pem(builder.add_extension(issuer, critical=False).sign(self._key, hashes.SHA256()))
 
 
 def _requested_key(csr_pem: str) -> ec.EllipticCurvePublicKey:
@@ -237,14 +214,16 @@ def _subject_key_identifier(certificate: x509.Certificate) -> x509.SubjectKeyIde
         return x509.SubjectKeyIdentifier.from_public_key(certificate.public_key())
 
 
-def _authority_key_identifier(issuer: x509.Certificate) -> x509.AuthorityKeyIdentifier:
-    # copied from the issuer, as there is more than one way to compute it
-    identifier = _subject_key_identifier(issuer)
-    return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(identifier)
-
-
-def _key_usage(*, is_authority: bool) -> x509.KeyUsage:
-    return x509.KeyUsage(
+def _builder(
+    subject: x509.Name,
+    issuer: x509.Name,
+    key: CertificatePublicKeyTypes,
+    begins: datetime.datetime,
+    ends: datetime.datetime,
+    *,
+    is_authority: bool,
+) -> x509.CertificateBuilder:
+    usage = x509.KeyUsage(
         digital_signature=not is_authority,
         content_commitment=False,
         key_encipherment=False,
@@ -255,6 +234,18 @@ def _key_usage(*, is_authority: bool) -> x509.KeyUsage:
         encipher_only=False,
         decipher_only=False,
     )
+    return (
+        x509.CertificateBuilder()
+        .subject_name(subject)
+        .issuer_name(issuer)
+        .public_key(key)
+        .serial_number(x509.random_serial_number())
+        .not_valid_before(begins)
+        .not_valid_after(ends)
+        # no path length, as later roots that this one cross-signs are part of the chain
+        .add_extension(x509.BasicConstraints(ca=is_authority, path_length=None), critical=True)
+        .add_extension(usage, critical=True)
+    )
 
 
 def _date(timestamp: Timestamp) -> datetime.datetime:
@@ -263,11 +254,3 @@ def _date(timestamp: Timestamp) -> datetime.datetime:
 
 def _pem(certificate: x509.Certificate) -> str:
     return certificate.public_bytes(serialization.Encoding.PEM).decode()
-
-
-def _key_pem(key: ec.EllipticCurvePrivateKey) -> str:
-    return key.private_bytes(
-        serialization.Encoding.PEM,
-        serialization.PrivateFormat.PKCS8,
-        serialization.NoEncryption(),
-    ).decode()

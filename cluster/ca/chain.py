@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import base64
 import functools
 import hashlib
 import re
+from base64 import b64encode
 from collections.abc import Sequence
 from typing import Final
 
@@ -84,8 +84,4 @@ def issuer_info(certificate_pem: str) -> tuple[str, str]:
     public_key = issuer.public_key().public_bytes(
         serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo
     )
-    return _base64(issuer.subject.public_bytes()), _base64(public_key)
-
-
-def _base64(data: bytes) -> str:
-    return base64.b64encode(data).decode()
+    return b64encode(issuer.subject.public_bytes()).decode(), b64encode(public_key).decode()

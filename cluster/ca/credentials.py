@@ -8,6 +8,8 @@ from __future__ import annotations
 from cryptography import x509
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
+from cryptography.hazmat.primitives.serialization import Encoding, PrivateFormat
 
 from cluster.ca.chain import certificates_in, is_signed_by, issuer_info, leads_to
 from cluster.ca.identity import NodeIdentity, identity_of
@@ -27,20 +29,23 @@ class Issued(ObjectStruct, frozen=True, kw_only=True, gc=False):
     root_ca_pem: str
     raft_id: int = 0  # of a manager
 
+    def with_key(self, key_pem: str) -> NodeCredentials:
+        """Return the credentials of the node that has requested it for this private key."""
+        return NodeCredentials(
+            key_pem=key_pem, certificate_pem=self.certificate_pem, root_ca_pem=self.root_ca_pem
+        )
+
 
 class NodeCredentials(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The credentials in PEM.
 
-    Attributes:
-        key_pem: the private key, which never leaves the node.
-        certificate_pem: the certificate. After a root rotation, the chain to older roots follows,
-            which other nodes may still trust.
-        root_ca_pem: the trusted root.
+    After a root rotation, the certificate is followed by the chain to older roots, which other
+    nodes may still trust.
     """
 
-    key_pem: str
+    key_pem: str  # the private key, which never leaves the node
     certificate_pem: str
-    root_ca_pem: str
+    root_ca_pem: str  # the trusted root
 
     @property
     def identity(self) -> NodeIdentity:
@@ -70,11 +75,8 @@ def belong_together(credentials: NodeCredentials) -> bool:
 def encrypted_key(key_pem: str, wrapping: bytes) -> str:
     """Encrypt a private key with a key of 32 bytes, and return it as PEM (PKCS #8)."""
     key = serialization.load_pem_private_key(key_pem.encode(), password=None)
-    return key.private_bytes(
-        serialization.Encoding.PEM,
-        serialization.PrivateFormat.PKCS8,
-        serialization.BestAvailableEncryption(wrapping.hex().encode()),
-    ).decode()
+    encryption = serialization.BestAvailableEncryption(wrapping.hex().encode())
+    return key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, encryption).decode()
 
 
 def decrypted_key(key_pem: str, wrapping: bytes) -> str | None:
@@ -83,11 +85,13 @@ def decrypted_key(key_pem: str, wrapping: bytes) -> str | None:
         key = serialization.load_pem_private_key(key_pem.encode(), wrapping.hex().encode())
     except ValueError:
         return None
-    return key.private_bytes(
-        serialization.Encoding.PEM,
-        serialization.PrivateFormat.PKCS8,
-        serialization.NoEncryption(),
-    ).decode()
+    return private_pem(key)
+
+
+def private_pem(key: PrivateKeyTypes) -> str:
+    """Return a private key as PEM (PKCS #8) without encryption."""
+    plain = serialization.NoEncryption()
+    return key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, plain).decode()
 
 
 def tls_info(credentials: NodeCredentials) -> TlsInfo:

@@ -20,10 +20,11 @@ from cluster.clock import Clock
 from cluster.errors import FailedPrecondition, InvalidArgument, Unavailable
 from cluster.model.address_family import ONE_FAMILY, family_of
 from cluster.model.audit import Author
-from cluster.model.cluster import Cluster, RootCa
+from cluster.model.cluster import Cluster
 from cluster.model.ids import NewId, NodeId
 from cluster.model.meta import Meta
-from cluster.model.node import Availability, ManagerStatus, Node, NodeSpec, NodeStatus, Role
+from cluster.model.node import Availability, ManagerStatus, Node, NodeSpec, NodeStatus
+from cluster.model.units import Timestamp
 from cluster.store.audit_log import record, record_old_certificate
 from cluster.store.encryption import refuse_old_manager
 from cluster.store.formats import refuse_older_reader
@@ -91,8 +92,6 @@ class CertificateIssuer:
                     refuse_old_manager(tx.state, "this node")
                 refuse_older_reader(tx.state, "this node", newest_format)
                 manager_status = ManagerStatus(raft_id=next_raft_id(tx), addr=manager_addr)
-            raft_id = manager_status.raft_id if manager_status else 0
-            issued = self._sign(cluster, csr_pem, node_id, role, raft_id)
             node = Node(
                 id=node_id,
                 meta=Meta(),
@@ -105,7 +104,8 @@ class CertificateIssuer:
                 manager_addr=manager_addr,
             )
             before = tx.state
-            tx.create(_with_issued(node, issued))
+            node, issued = certify(cluster, node, csr_pem, self._clock.now())
+            tx.create(node)
             record(tx, before, Author(name=f"{role} join token"), "cluster join")
             return issued
 
@@ -127,38 +127,35 @@ class CertificateIssuer:
             node = tx.state.node(caller.node_id)
             if node is None:
                 raise not_a_member(caller.node_id)
-            raft_id = node.manager_status.raft_id if node.manager_status else 0
-            cluster = _cluster(tx.state.cluster)
-            issued = self._sign(cluster, csr_pem, node.id, node.role, raft_id)
-            tx.update(_with_issued(node, issued))
+            renewed, issued = certify(_cluster(tx.state.cluster), node, csr_pem, self._clock.now())
+            tx.update(renewed)
             if node.certificates and caller.not_after != node.certificates[0].not_after:
                 record_old_certificate(tx, node)
             return issued
 
         return await self._store.update(work)
 
-    def _sign(
-        self, cluster: Cluster, csr_pem: str, node_id: NodeId, role: Role, raft_id: int
-    ) -> Issued:
-        certificate = _authority(cluster.signing_root).sign(
-            csr_pem,
-            node_id=node_id,
-            role=role,
-            cluster_id=cluster.id,
-            validity_ns=cluster.node_cert_expiry_ns,
-            now=self._clock.now(),
-        )
-        return Issued(
-            node_id=node_id,
-            certificate_pem=certificate + chain_of(cluster),
-            root_ca_pem=cluster.root_ca.cert_pem,
-            raft_id=raft_id,
-        )
+
+_authority = functools.lru_cache(maxsize=2)(Authority)
 
 
-def _with_issued(node: Node, issued: Issued) -> Node:
-    not_after = identity_of(issued.certificate_pem).not_after
-    return with_certificate(node, issued.certificate_pem, not_after)
+def certify(cluster: Cluster, node: Node, csr_pem: str, now: Timestamp) -> tuple[Node, Issued]:
+    """Sign a certificate for a node in its role; the returned node has a record of it."""
+    certificate = _authority(cluster.signing_root).sign(
+        csr_pem,
+        node_id=node.id,
+        role=node.role,
+        cluster_id=cluster.id,
+        validity_ns=cluster.node_cert_expiry_ns,
+        now=now,
+    )
+    issued = Issued(
+        node_id=node.id,
+        certificate_pem=certificate + chain_of(cluster),
+        root_ca_pem=cluster.root_ca.cert_pem,
+        raft_id=node.manager_status.raft_id if node.manager_status else 0,
+    )
+    return with_certificate(node, certificate, identity_of(certificate).not_after), issued
 
 
 def next_raft_id(tx: Transaction) -> int:
@@ -171,11 +168,6 @@ def next_raft_id(tx: Transaction) -> int:
     raft_id = cluster.last_raft_id + 1
     tx.update(msgspec.structs.replace(cluster, last_raft_id=raft_id))
     return raft_id
-
-
-@functools.lru_cache(maxsize=2)
-def _authority(root: RootCa) -> Authority:
-    return Authority(root)
 
 
 def _check_family(tx: Transaction, address: str) -> None:

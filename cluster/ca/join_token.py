@@ -7,15 +7,12 @@ digest. The cluster verifies the secret, which differs for workers and managers.
 
 from __future__ import annotations
 
-import hashlib
 import hmac
 import re
 import secrets
 from typing import Final
 
-from cryptography import x509
-from cryptography.hazmat.primitives import serialization
-
+from cluster.ca.chain import digest_of
 from cluster.errors import InvalidArgument
 from cluster.model.ids import id_from_int
 from cluster.model.node import Role
@@ -73,11 +70,9 @@ def root_digest(root_ca_pem: str) -> str:
         InvalidArgument: it is not a certificate.
     """
     try:
-        certificate = x509.load_pem_x509_certificate(root_ca_pem.encode())
+        return id_from_int(int(digest_of(root_ca_pem), 16), _DIGEST_DIGITS)
     except ValueError as error:
         raise InvalidArgument("the root certificate is not readable as PEM") from error
-    digest = hashlib.sha256(certificate.public_bytes(serialization.Encoding.DER)).digest()
-    return id_from_int(int.from_bytes(digest, "big"), _DIGEST_DIGITS)
 
 
 def is_root_of(token: JoinToken, root_ca_pem: str) -> bool:

@@ -109,13 +109,13 @@ class NodeLock:
         """
         self._path = directory / FILE_NAME
         self._file = self._read()
-        self._keys = _split(self._file.clear) if self._file else ()
-        self._unlock_key = ""
+        self.keys = _split(self._file.clear) if self._file else ()  # any of them may wrap a file
+        self.unlock_key = ""  # the current one, "" without autolock
 
     @property
     def is_locked(self) -> bool:
         """Whether the unlock key is needed."""
-        return self._file is not None and bool(self._file.sealed) and not self._keys
+        return self._file is not None and bool(self._file.sealed) and not self.keys
 
     @property
     def exists(self) -> bool:
@@ -123,19 +123,9 @@ class NodeLock:
         return self._file is not None
 
     @property
-    def unlock_key(self) -> str:
-        """The current unlock key, "" without autolock."""
-        return self._unlock_key
-
-    @property
     def wrapping_key(self) -> bytes | None:
         """The key that wraps other keys, None if they are written in plain text."""
-        return self._keys[0] if self._keys and self._unlock_key else None
-
-    @property
-    def keys(self) -> tuple[bytes, ...]:
-        """All node keys with which a file may be wrapped."""
-        return self._keys
+        return self.keys[0] if self.keys and self.unlock_key else None
 
     @property
     def is_changing(self) -> bool:
@@ -154,8 +144,8 @@ class NodeLock:
         keys = _CIPHER.decrypt(cipher_key, self._file.sealed, b"node keys")
         if keys is None:
             raise Unauthenticated("swarm could not be unlocked: invalid key provided")
-        self._keys = _split(keys)
-        self._unlock_key = unlock_key.strip()
+        self.keys = _split(keys)
+        self.unlock_key = unlock_key.strip()
 
     def begin(self, unlock_key: str) -> None:
         """Start to enable autolock, or to rotate the unlock key; wrapped files stay readable.
@@ -163,21 +153,21 @@ class NodeLock:
         Raises:
             FatalStorageError: the file cannot be written.
         """
-        keys = (secrets.token_bytes(_KEY_BYTES), *self._keys)
+        keys = (secrets.token_bytes(_KEY_BYTES), *self.keys)
         self._write_sealed(keys, unlock_key)
 
     def begin_disabling(self) -> None:
         """Start to disable autolock; raises the errors of `begin`."""
         if self._file is not None:
-            self._write(_File(clear=b"".join(self._keys)))
-        self._unlock_key = ""
+            self._write(_File(clear=b"".join(self.keys)))
+        self.unlock_key = ""
 
     def complete(self) -> None:
         """Complete a change and remove old node keys; raises the errors of `begin`."""
-        if self._unlock_key:
-            self._write_sealed(self._keys[:1], self._unlock_key, is_complete=True)
+        if self.unlock_key:
+            self._write_sealed(self.keys[:1], self.unlock_key, is_complete=True)
             return
-        self._keys = ()
+        self.keys = ()
         self._file = None
         with fatal_errors("remove", self._path):
             self._path.unlink(missing_ok=True)
@@ -185,7 +175,7 @@ class NodeLock:
 
     def forget(self) -> None:
         """Reset, after the node has left the cluster and its files are removed."""
-        self._file, self._keys, self._unlock_key = None, (), ""
+        self._file, self.keys, self.unlock_key = None, (), ""
 
     def wrap(self, data: bytes, purpose: bytes) -> bytes | None:
         """Encrypt data with the node key; return None if it has to be written in plain text."""
@@ -194,7 +184,7 @@ class NodeLock:
 
     def unwrap(self, encrypted: bytes, purpose: bytes) -> bytes | None:
         """Decrypt the result of `wrap`; return None if no key matches or the data has changed."""
-        for key in self._keys:
+        for key in self.keys:
             if (data := _CIPHER.decrypt(key, encrypted, purpose)) is not None:
                 return data
         return None
@@ -204,7 +194,7 @@ class NodeLock:
     ) -> None:
         encrypted = _CIPHER.encrypt(parse_unlock_key(unlock_key), b"".join(keys), b"node keys")
         self._write(_File(sealed=encrypted, is_complete=is_complete))
-        self._keys, self._unlock_key = keys, unlock_key
+        self.keys, self.unlock_key = keys, unlock_key
 
     def _write(self, file: _File) -> None:
         write_atomically(self._path, [msgspec.json.encode(file)])

@@ -3,12 +3,6 @@
 from __future__ import annotations
 
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
-from cryptography.hazmat.primitives.serialization import (
-    Encoding,
-    NoEncryption,
-    PrivateFormat,
-    PublicFormat,
-)
 
 from cluster.model.encryption import NodeKey, key_text
 
@@ -18,6 +12,6 @@ def new_node_key(node_id: str) -> NodeKey:
     key = X25519PrivateKey.generate()
     return NodeKey(
         node_id=node_id,
-        private_key=key_text(key.private_bytes(Encoding.Raw, PrivateFormat.Raw, NoEncryption())),
-        public_key=key_text(key.public_key().public_bytes(Encoding.Raw, PublicFormat.Raw)),
+        private_key=key_text(key.private_bytes_raw()),
+        public_key=key_text(key.public_key().public_bytes_raw()),
     )

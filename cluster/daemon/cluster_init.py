@@ -7,17 +7,17 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-import msgspec
+from msgspec.structs import replace
 
 from cluster.allocator.subnets import address_pools, allocated
 from cluster.api.local_node import InitRequest, RestoreRequest
-from cluster.ca.authority import Authority, new_key_and_request, new_root_ca
-from cluster.ca.credentials import NodeCredentials
-from cluster.ca.identity import identity_of
+from cluster.ca.authority import new_key_and_request, new_root_ca
+from cluster.ca.credentials import Issued, NodeCredentials
+from cluster.ca.issuer import certify
 from cluster.ca.join_token import new_join_token
 from cluster.ca.node_lock import new_unlock_key
-from cluster.ca.revocation import revoke_manager_certificates, with_certificate
-from cluster.ca.root_rotation import chain_of, replace_at_once
+from cluster.ca.revocation import revoke_manager_certificates
+from cluster.ca.root_rotation import replace_at_once
 from cluster.clock import Clock
 from cluster.commands.cluster import check_encryption_port
 from cluster.commands.tokens import disable_tokens
@@ -74,7 +74,7 @@ def init_cluster(
     ingress = NetworkSpec(name=INGRESS_NAME, driver="overlay", ingress=True)
     network = Network(id=NetworkId(new_id()), meta=Meta(), spec=ingress)
     tx.create(allocated(tx.state, network))
-    author = msgspec.structs.replace(request.author, node_id=node_id)
+    author = replace(request.author, node_id=node_id)
     record(tx, ClusterState(), author, "cluster init")
     return membership, credentials, ClusterState().apply(tx.changes)
 
@@ -118,7 +118,7 @@ def restore_cluster(
     membership, credentials = _add_manager(
         tx, cluster, node_id, first_id(generation), request.availability, addresses
     )
-    author = msgspec.structs.replace(request.author, node_id=node_id)
+    author = replace(request.author, node_id=node_id)
     record(tx, state, author, "cluster restore")
     return membership, credentials, state.apply(tx.changes)
 
@@ -133,14 +133,6 @@ def _add_manager(
 ) -> tuple[Membership, NodeCredentials]:
     """Create the node of the only manager, with its certificate."""
     key_pem, csr_pem = new_key_and_request()
-    certificate = Authority(cluster.signing_root).sign(
-        csr_pem,
-        node_id=node_id,
-        role="manager",
-        cluster_id=cluster.id,
-        validity_ns=cluster.node_cert_expiry_ns,
-        now=tx.now,
-    )
     node = Node(
         id=node_id,
         meta=Meta(),
@@ -155,20 +147,17 @@ def _add_manager(
         manager_addr=addresses.manager_addr,
         is_unreported=raft_id != FIRST_RAFT_ID,  # its host may have volumes of the backup
     )
-    tx.create(with_certificate(node, certificate, identity_of(certificate).not_after))
-    credentials = NodeCredentials(
-        key_pem=key_pem,
-        certificate_pem=certificate + chain_of(cluster),
-        root_ca_pem=cluster.root_ca.cert_pem,
-    )
-    return _membership(credentials, addresses, [addresses.manager_addr], raft_id), credentials
+    node, issued = certify(cluster, node, csr_pem, tx.now)
+    tx.create(node)
+    return _member(issued, key_pem, addresses, [addresses.manager_addr])
 
 
-def _membership(
-    credentials: NodeCredentials, addresses: NodeAddresses, managers: Sequence[str], raft_id: int
-) -> Membership:
+def _member(
+    issued: Issued, key_pem: str, addresses: NodeAddresses, managers: Sequence[str]
+) -> tuple[Membership, NodeCredentials]:
+    credentials = issued.with_key(key_pem)
     identity = credentials.identity
-    return Membership(
+    membership = Membership(
         node_id=identity.node_id,
         cluster_id=identity.cluster_id,
         role=identity.role,
@@ -176,8 +165,9 @@ def _membership(
         advertise_addr=addresses.advertise_host,
         data_addr=addresses.data_host,
         managers=tuple(managers),
-        raft_id=raft_id,
+        raft_id=issued.raft_id,
     )
+    return membership, credentials
 
 
 def make_only_manager(tx: Transaction, node_id: NodeId, manager_addr: str, generation: int) -> None:
@@ -187,15 +177,11 @@ def make_only_manager(tx: Transaction, node_id: NodeId, manager_addr: str, gener
     for node in tuple(tx.state.nodes):
         if node.id == node_id:
             status = ManagerStatus(raft_id=first_id(generation), addr=manager_addr)
-            spec = msgspec.structs.replace(node.spec, role="manager")
-            tx.update(
-                msgspec.structs.replace(
-                    node, spec=spec, manager_status=status, manager_addr=manager_addr
-                )
-            )
+            spec = replace(node.spec, role="manager")
+            tx.update(replace(node, spec=spec, manager_status=status, manager_addr=manager_addr))
         elif node.spec.role == "manager" or node.manager_status is not None:
-            spec = msgspec.structs.replace(node.spec, role="worker")
-            tx.update(msgspec.structs.replace(node, spec=spec, role="worker", manager_status=None))
+            spec = replace(node.spec, role="worker")
+            tx.update(replace(node, spec=spec, role="worker", manager_status=None))
             if tx.state.cluster is not None:
                 cluster, now = tx.state.cluster, tx.now
                 tx.update(revoke_manager_certificates(cluster, node, now, is_new_generation=True))
@@ -229,8 +215,5 @@ async def join_cluster(
         except ClusterError as error:
             failure = error
             continue
-        credentials = NodeCredentials(
-            key_pem=key_pem, certificate_pem=answer.certificate_pem, root_ca_pem=answer.root_ca_pem
-        )
-        return _membership(credentials, addresses, remote_addrs, answer.raft_id), credentials
+        return _member(answer, key_pem, addresses, remote_addrs)
     raise failure

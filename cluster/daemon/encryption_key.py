@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Final
 
 from msgspec.structs import replace
@@ -41,20 +42,17 @@ async def require_wireguard(process: NetworkProcessClient) -> None:
         raise FailedPrecondition(f"cannot encrypt: this node {NO_WIREGUARD}; {GET_WIREGUARD}")
 
 
+@dataclass(eq=False, repr=False)
 class EncryptionKey:
     """The key of one node."""
 
-    def __init__(
-        self, process: NetworkProcessClient, node_id: str, on_change: Callable[[], None]
-    ) -> None:
-        """Start without knowing it; `on_change` asks for another call of `describe`."""
-        self._process = process
-        self._node_id = node_id
-        self._on_change = on_change
-        self._known: WireGuardInfo | None = None
-        self._retired: str | None = None
-        self._next: NodeKey | None = None
-        self._due: NodeKey | None = None
+    _process: NetworkProcessClient
+    _node_id: str
+    _on_change: Callable[[], None]  # asks for another call of `describe`
+    _known: WireGuardInfo | None = None
+    _retired: str | None = None
+    _next: NodeKey | None = None
+    _due: NodeKey | None = None
 
     def follow(self, node: Node) -> None:
         """Note which key the node's label retires, and whether the leader has the next one."""

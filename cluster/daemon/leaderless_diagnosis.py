@@ -47,7 +47,7 @@ async def diagnose_managers(
         }
     errors = {raft_id: check.result() for raft_id, check in checks.items()}
     found = [
-        _finding(node.id, node.shown_name, f"does not respond as a manager: {error}", _START)
+        manager_error(node.id, node.shown_name, f"does not respond as a manager: {error}", _START)
         for raft_id, node in managers.items()
         if (error := errors.get(raft_id))
     ]
@@ -61,7 +61,7 @@ async def diagnose_managers(
     if count >= needed:
         remedy = "retry in a few seconds; if that does not help, see the managers' logs"
     node_id, name = (own.id, own.shown_name) if own else (NodeId(""), "")
-    return (*found, _finding(node_id, name, text + NOT_CHECKED, remedy))
+    return (*found, manager_error(node_id, name, text + NOT_CHECKED, remedy))
 
 
 async def diagnose_locked(locked: Membership, hostname: str) -> tuple[Finding, ...]:
@@ -70,11 +70,11 @@ async def diagnose_locked(locked: Membership, hostname: str) -> tuple[Finding, .
     async with TaskGroup() as group:
         checks = [group.create_task(connection_error(addr)) for addr in others]
     text = "is locked, and takes no part in the cluster" + NOT_CHECKED
-    found = [_finding(locked.node_id, hostname, text, "'stack cluster unlock' here")]
+    found = [manager_error(locked.node_id, hostname, text, "'stack cluster unlock' here")]
     for addr, check in zip(others, checks, strict=True):
         if error := check.result():
             text = f"cannot connect to the manager at {addr}: {error}"
-            found.append(_finding(locked.node_id, hostname, text, _START))
+            found.append(manager_error(locked.node_id, hostname, text, _START))
     return tuple(found)
 
 
@@ -87,7 +87,8 @@ async def _check(node: Node, connect: Callable[[str], NodeChannel]) -> str:
     return await connection_error(addr) or "it accepts connections and sends no response"
 
 
-def _finding(node_id: NodeId, name: str, text: str, remedy: str) -> Finding:
+def manager_error(node_id: NodeId, name: str, text: str, remedy: str) -> Finding:
+    """Return a problem of a manager, which need not be in the cluster's state."""
     return Finding(
         severity="error", check="managers", node_id=node_id, node=name, text=text, remedy=remedy
     )

@@ -24,7 +24,6 @@ from cluster.orchestrator.node_removal import drop_node
 from cluster.raft.quorum import LOSS_OF_QUORUM
 from cluster.rpc.messages import Empty
 from cluster.store.audit_log import record
-from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 
 if TYPE_CHECKING:
@@ -70,7 +69,7 @@ class LeaveHandler:
             raise NotLeader("this manager does not lead")
         if node is None:
             return Empty()
-        if node.spec.role != "worker" or not _is_worker(node):
+        if node.spec.role != "worker" or not _is_released(node):
             await self._demote(node)
         if not node.hostname:
             await self._store.update(lambda tx: _remove_unnamed(tx, node.id))
@@ -80,12 +79,12 @@ class LeaveHandler:
         await self._check_demotion(node)
         await self._store.update(lambda tx: _request_worker(tx, node.id))
         async with self._store.subscribe() as feed:
-            if _is_released(feed.start, node.id):
+            if _is_released(feed.start.node(node.id)):
                 return
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(DEMOTION_TIMEOUT_S):
                     async for committed in feed:
-                        if _is_released(committed.state, node.id):
+                        if _is_released(committed.state.node(node.id)):
                             return
         raise Unavailable(f"node {node.id} is not demoted yet: {LOSS_OF_QUORUM}?")
 
@@ -117,14 +116,12 @@ async def request_demotion(
                 addr = leader_addr()
                 if addr:
                     try:
-                        await ask(addr)
+                        return await ask(addr)
                     except Unavailable as error:
                         if not leader_timeout_s:
                             raise
                         log.info("request to leave failed, retrying", error=str(error))
                         known_s = loop.time()
-                    else:
-                        return
                 elif loop.time() - known_s >= leader_timeout_s:
                     raise NotLeader(NO_LEADER)
                 await asyncio.sleep(RETRY_S)
@@ -145,17 +142,13 @@ def _request_worker(tx: Transaction, node_id: NodeId) -> None:
 
 def _remove_unnamed(tx: Transaction, node_id: NodeId) -> None:
     found = tx.state.node(node_id)
-    if found is None or found.hostname or not _is_worker(found):
+    if found is None or found.hostname or not _is_released(found):
         return
     before = tx.state
     drop_node(tx, found)
     record(tx, before, Author(name=f"node {found.id}", node_id=found.id), "cluster leave")
 
 
-def _is_released(state: ClusterState, node_id: NodeId) -> bool:
-    node = state.node(node_id)
-    return node is None or _is_worker(node)
-
-
-def _is_worker(node: Node) -> bool:
-    return node.role == "worker" and node.manager_status is None
+def _is_released(node: Node | None) -> bool:
+    """Whether a node is gone, or has no part among the managers."""
+    return node is None or (node.role == "worker" and node.manager_status is None)

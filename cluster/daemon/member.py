@@ -412,12 +412,7 @@ class Member:
     async def _renew(self) -> None:
         async with self._renewing:
             key_pem, csr_pem = new_key_and_request()
-            answer = await self._ask_for_certificate(csr_pem)
-            fresh = NodeCredentials(
-                key_pem=key_pem,
-                certificate_pem=answer.certificate_pem,
-                root_ca_pem=answer.root_ca_pem,
-            )
+            fresh = (await self._ask_for_certificate(csr_pem)).with_key(key_pem)
             await self._adopt(fresh)
             log.info("certificate renewed", node=self.membership.node_id, role=fresh.identity.role)
 

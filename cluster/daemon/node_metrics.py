@@ -12,7 +12,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from cluster.api.convert.metrics import service_labels
-from cluster.ca.credentials import NodeCredentials
 from cluster.ca.identity import expiry_of
 from cluster.clock import Clock
 from cluster.control.change_counts import ENDS_OF_ROLLOUTS, ENDS_OF_UPDATES
@@ -67,7 +66,8 @@ class NodeMetrics:
         page.add(of_nodes.NODE_INFO, 1, identity.cluster_id, node_id)
         page.add(of_nodes.NODE_MANAGER, member.manager is not None)
         page.add(of_nodes.NODE_CONNECTED, bool(worker.session.leader_addr))
-        _add_certificates(page, credentials)
+        for name, pem in (("node", credentials.certificate_pem), ("root", credentials.root_ca_pem)):
+            page.add(of_nodes.CERTIFICATE_EXPIRY, expiry_of(pem) / SECOND_NS, name)
         add_networks(page, await self._network_counters())
         for add in worker.features.metrics:
             await add(page)
@@ -117,12 +117,6 @@ def add_networks(page: MetricsPage, counters: NodeCounters | None) -> None:
         page.add(of_nodes.PORT_CONNECTIONS, connections, port)
 
 
-def _add_certificates(page: MetricsPage, credentials: NodeCredentials) -> None:
-    expiry = credentials.identity.not_after / SECOND_NS
-    page.add(of_nodes.CERTIFICATE_EXPIRY, expiry, "node")
-    page.add(of_nodes.CERTIFICATE_EXPIRY, expiry_of(credentials.root_ca_pem) / SECOND_NS, "root")
-
-
 def _add_manager(page: MetricsPage, manager: ManagerRole) -> None:
     raft, store = manager.raft, manager.store
     page.add(of_managers.LEADER, store.is_leader)
@@ -134,12 +128,7 @@ def _add_manager(page: MetricsPage, manager: ManagerRole) -> None:
     page.add_histogram(of_managers.COMMIT_TIME, store.commit_times)
     page.add_histogram(of_managers.SYNC_TIME, raft.sync_times)
     page.add_histogram(of_managers.SNAPSHOT_TIME, raft.snapshot_times)
-    _add_counts(page, manager)
-
-
-def _add_counts(page: MetricsPage, manager: ManagerRole) -> None:
-    state, counts = manager.store.view(), manager.counts
-    missing = manager.raft.missing_entries()
+    state, counts, missing = store.view(), manager.counts, raft.missing_entries()
     for node in state.nodes:
         if node.manager_status is not None and node.manager_status.raft_id in missing:
             lag = missing[node.manager_status.raft_id]

@@ -197,16 +197,12 @@ def parse_settings(arguments: Sequence[str]) -> Settings:
     Raises:
         click.UsageError: an option is unknown, or its value has another type.
     """
-    context = _parse(arguments)
-    given = {}
+    context = _daemon.make_context("stackd install", list(arguments))
+    given, sources = {}, (ParameterSource.COMMANDLINE, ParameterSource.ENVIRONMENT)
     for option in _daemon.params:
         assert option.name is not None
         value = context.params[option.name]
-        is_given = context.get_parameter_source(option.name) in (
-            ParameterSource.COMMANDLINE,
-            ParameterSource.ENVIRONMENT,
-        )
-        if is_given and value is not False:
+        if context.get_parameter_source(option.name) in sources and value is not False:
             given[option.opts[0]] = _texts(value)
     return given
 
@@ -217,7 +213,7 @@ def config_of(settings: Settings) -> DaemonConfig:
     Raises:
         click.UsageError: a value is invalid, or two contradict each other.
     """
-    return daemon_config(_parse(command_arguments(settings)).params)
+    return daemon_config(_daemon.make_context("stackd install", command_arguments(settings)).params)
 
 
 def command_arguments(settings: Settings) -> list[str]:
@@ -227,10 +223,6 @@ def command_arguments(settings: Settings) -> list[str]:
         for name, values in settings.items()
         for word in ([name] if not values else [part for one in values for part in (name, one)])
     ]
-
-
-def _parse(arguments: Sequence[str]) -> click.Context:
-    return _daemon.make_context("stackd install", list(arguments))
 
 
 def _texts(value: Any) -> tuple[str, ...]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
+from dataclasses import dataclass
 from typing import Final, TypeVar
 
 from cluster.ca.identity import NodeIdentity
@@ -42,33 +43,19 @@ HASTY_S: Final = 60.0
 """For so long after that: users who repair a cluster must not wait for each command."""
 
 
+@dataclass(eq=False, repr=False)
 class RemoteContainers:
     """The containers of all nodes, as this manager reaches them."""
 
-    def __init__(
-        self,
-        store: ReplicatedStore,
-        dispatcher: Dispatcher,
-        new_id: NewId,
-        *,
-        own_addr: str,
-        channel_to_leader: Callable[[], Awaitable[NodeChannel | None]],
-    ) -> None:
-        """Take the parts of a manager.
+    _store: ReplicatedStore
+    _dispatcher: Dispatcher  # orders nodes to connect while this manager leads
+    _new_id: NewId  # names requests
+    own_addr: str  # host:port at which nodes reach this manager
+    channel_to_leader: Callable[[], Awaitable[NodeChannel | None]]  # None if no other one leads
+    _hasty_until_s: float = 0.0  # of the event loop
 
-        Args:
-            store: the cluster's.
-            dispatcher: orders nodes to connect while this manager leads.
-            new_id: names requests.
-            own_addr: host:port at which nodes reach this manager.
-            channel_to_leader: returns a connection to the leader, None if there is no other one.
-        """
-        self._store = store
-        self._dispatcher = dispatcher
-        self._own_addr = own_addr
-        self._channel_to_leader = channel_to_leader
-        self._hasty_until_s = 0.0  # of the event loop
-        self.requests = NodeRequests(store, self._order_line, new_id)
+    def __post_init__(self) -> None:
+        self.requests = NodeRequests(self._store, self._order_line, self._new_id)
         self.run = self.requests.run
 
     def serve_on(self, server: RpcServer) -> None:
@@ -82,11 +69,7 @@ class RemoteContainers:
         """Send a request to a node; raises as the port says."""
         leader = self._leader()
         is_known = node.supports(FEATURE) or node.status.state == "down"
-        if (
-            leader is not None
-            and leader.id != node.id
-            and not (is_known or leader.supports(FEATURE))
-        ):
+        if leader and leader.id != node.id and not (is_known or leader.supports(FEATURE)):
             # it does not store all that an upgraded node reports of itself
             raise FailedPrecondition(
                 f"the leader {leader.hostname} has an older release of stackd, and until it is "
@@ -106,7 +89,7 @@ class RemoteContainers:
     # -- what only the leader can do ---------------------------------------------------------
 
     async def _order_line(self, node_id: NodeId) -> None:
-        request = LineRequest(node_id=node_id, addr=self._own_addr)
+        request = LineRequest(node_id=node_id, addr=self.own_addr)
         await self._on_leader(
             methods.ORDER_LINE, request, self._dispatcher.order_line, timeout_s=2 * LINE_TIMEOUT_S
         )
@@ -145,7 +128,7 @@ class RemoteContainers:
             try:
                 if self._store.is_leader:
                     return await handler(None, request)
-                leader = await self._channel_to_leader()
+                leader = await self.channel_to_leader()
                 if leader is None:
                     raise NotLeader("the cluster has no leader at the moment: try again")
                 return await leader.call(method, request, timeout_s=timeout_s)

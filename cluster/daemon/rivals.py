@@ -13,6 +13,7 @@ from typing import Final
 from cluster.ca.chain import digest_of
 from cluster.ca.revocation import fork_of, is_revoked
 from cluster.clock import Clock
+from cluster.daemon.leaderless_diagnosis import manager_error
 from cluster.errors import ClusterError, Contested, Superseded, Unavailable
 from cluster.log import log
 from cluster.model.diagnosis import Finding
@@ -99,17 +100,8 @@ class Rivals:
 
     def findings(self) -> list[Finding]:
         """Return the same for the doctor."""
-        if not self._is_split():
-            return []
-        finding = Finding(
-            severity="error",
-            check="managers",
-            node_id=self._own,
-            node=self._name(self._own),
-            text=f"has found that {self._problem}",
-            remedy=self._remedy,
-        )
-        return [finding]
+        name, text = self._name(self._own), f"has found that {self._problem}"
+        return [manager_error(self._own, name, text, self._remedy)] if self._is_split() else []
 
     def _has_stepped_down(self, caller: NodeId, pem: str) -> bool:
         """Return whether this generation has replaced the revoked certificate `pem`."""

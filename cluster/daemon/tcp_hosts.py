@@ -7,10 +7,10 @@ read, so they may have a plain address that others reach, if a user names it.
 
 from __future__ import annotations
 
+import contextlib
 import ipaddress
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
 from cluster.api.tcp_endpoint import TcpEndpoint
@@ -20,14 +20,6 @@ from cluster.errors import InvalidArgument
 
 TLS_PORT = 2376
 PLAIN_PORT = 2375
-
-_METRICS_SCHEMES: Final = ("http", "https")
-
-
-class _Address(NamedTuple):
-    scheme: str
-    host: str
-    port: int | None
 
 
 def tcp_endpoints(
@@ -51,8 +43,8 @@ def tcp_endpoints(
             others can reach.
     """
     scrapes = [_metrics_address(text) for text in metrics]
-    plain = tuple(_open_to_all(one) for one in scrapes if one.scheme == "http")
-    secure = [one for one in scrapes if one.scheme == "https"]
+    plain = tuple(_open_to_all(host, port) for scheme, host, port in scrapes if scheme == "http")
+    secure = [(host, port) for scheme, host, port in scrapes if scheme == "https"]
     files = {"--tlscacert": authority, "--tlscert": certificate, "--tlskey": key}
     missing = [name for name, path in files.items() if path is None]
     if not hosts and not secure:
@@ -78,10 +70,7 @@ def tcp_endpoints(
     expires_at = expiry_of(certificate.read_text())
     return (
         *(TcpEndpoint(host, port, context, expires_at) for host, port in addresses),
-        *(
-            TcpEndpoint(one.host, one.port or 0, context, expires_at, is_for_metrics=True)
-            for one in secure
-        ),
+        *(TcpEndpoint(*one, context, expires_at, is_for_metrics=True) for one in secure),
         *plain,
     )
 
@@ -95,40 +84,39 @@ def _plain(host: str, port: int) -> TcpEndpoint:
     return TcpEndpoint(host, port)
 
 
-def _open_to_all(address: _Address) -> TcpEndpoint:
-    if ipaddress.ip_address(address.host).is_unspecified:
+def _open_to_all(host: str, port: int) -> TcpEndpoint:
+    if ipaddress.ip_address(host).is_unspecified:
         raise InvalidArgument(
-            f"--metrics: {address.host} would show the names of all services in every network of "
+            f"--metrics: {host} would show the names of all services in every network of "
             "this host: name the address at which Prometheus reaches it, or use https://"
         )
-    return TcpEndpoint(address.host, address.port or 0, is_for_metrics=True)
+    return TcpEndpoint(host, port, is_for_metrics=True)
 
 
 def _address(text: str, default_port: int) -> tuple[str, int]:
-    address = _parsed(text)
-    if address is None or address.scheme != "tcp":
+    scheme, host, port = _parsed(text)
+    if scheme != "tcp":
         raise InvalidArgument(
             f"--host: {text!r} is not tcp://ADDRESS:PORT with an IP address of this machine; "
             "--socket names the unix socket"
         )
-    return address.host, default_port if address.port is None else address.port
+    return host, default_port if port is None else port
 
 
-def _metrics_address(text: str) -> _Address:
-    address = _parsed(text)
-    if address is None or address.scheme not in _METRICS_SCHEMES or not address.port:
+def _metrics_address(text: str) -> tuple[str, str, int]:
+    scheme, host, port = _parsed(text)
+    if scheme not in {"http", "https"} or not port:
         raise InvalidArgument(
             f"--metrics: {text!r} is not http://ADDRESS:PORT or https://ADDRESS:PORT with an IP "
             "address of this machine"
         )
-    return address
+    return scheme, host, port
 
 
-def _parsed(text: str) -> _Address | None:
-    """Return the parts of a URL that has only scheme, IP address and port, None for any other."""
-    try:
+def _parsed(text: str) -> tuple[str, str, int | None]:
+    """Return scheme, IP address and port of a URL that has only these; no scheme for any other."""
+    with contextlib.suppress(ValueError):
         parts = urlsplit(text)
-        host = str(ipaddress.ip_address(parts.hostname or ""))
-        return None if parts.path.strip("/") else _Address(parts.scheme, host, parts.port)
-    except ValueError:
-        return None
+        if not parts.path.strip("/"):
+            return parts.scheme, str(ipaddress.ip_address(parts.hostname or "")), parts.port
+    return "", "", None

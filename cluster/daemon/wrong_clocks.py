@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition
 from cluster.log import log
-from cluster.model.diagnosis import Finding
+from cluster.model.diagnosis import Finding, finding
 from cluster.replication.driver import Driver
 from cluster.rpc.cluster_clock import ClusterClock
 from cluster.store.state import ClusterState
@@ -64,26 +64,15 @@ def with_clocks(
             "its certificate was invalid by its clock when it started, and no node has connected"
             " since: the clock is wrong, unless the cluster was off for long"
         )
-    return [
-        *(
-            replace(one, remedy=f"check the clocks first; if they are right: {one.remedy}")
-            if one.node_id in explained and one.check in {"nodes", "certificates"}
-            else one
-            for one in found
-        ),
-        *(
-            Finding(
-                severity="error",
-                check="clock",
-                node_id=node.id,
-                node=node.shown_name,
-                text=texts[node.id],
-                remedy="synchronize the clocks with NTP; nodes then come back by themselves",
-            )
-            for node in state.nodes
-            if node.id in texts
-        ),
+    advised = [
+        replace(one, remedy=f"check the clocks first; if they are right: {one.remedy}")
+        if one.node_id in explained and one.check in {"nodes", "certificates"}
+        else one
+        for one in found
     ]
+    remedy = "synchronize the clocks with NTP; nodes then come back by themselves"
+    wrong = (node for node in state.nodes if node.id in texts)
+    return advised + [finding("error", "clock", node, texts[node.id], remedy) for node in wrong]
 
 
 async def _successors(clock: ClusterClock, state: ClusterState, raft: Driver) -> list[int]:
