@@ -147,10 +147,12 @@ class EngineClient:
                     f"(HTTP status {response.status})"
                 )
             try:
-                running = _running_engine(connection, content)
+                oldest = parse_version(str(content.get("MinAPIVersion", _OLDEST_WHERE_UNKNOWN)))
+                newest = parse_version(str(content.get("ApiVersion", "")))
             except InvalidArgument as error:
                 raise Unavailable(f"the local Docker Engine at {self.socket}: {error}") from None
             undo.pop_all()
+        running = RunningEngine(connection, oldest, newest, str(content.get("Version", "")))
         known = self._running
         if known is not None and not known.has_ended() and known[1:] == running[1:]:
             running.forget()  # what others remember of this run stays valid
@@ -300,22 +302,11 @@ class IdleConnection:
             return True
         try:
             self._socket.recv(1, socket.MSG_PEEK)
-        except BlockingIOError:
-            return False
-        except OSError:
-            return True
+        except OSError as error:
+            return not isinstance(error, BlockingIOError)
         return True
 
     def close(self) -> None:
         """Close this side."""
         if self._socket is not None:
             self._socket.close()
-
-
-def _running_engine(connection: IdleConnection, version: dict[str, Any]) -> RunningEngine:
-    return RunningEngine(
-        connection,
-        oldest=parse_version(str(version.get("MinAPIVersion", _OLDEST_WHERE_UNKNOWN))),
-        newest=parse_version(str(version.get("ApiVersion", ""))),
-        release=str(version.get("Version", "")),
-    )

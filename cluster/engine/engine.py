@@ -228,15 +228,13 @@ class Engine:
 
     async def network_members(self, network: str) -> Json:
         """Return a network's endpoints, by the ID of their container."""
-        found: Json = await self._sdk.call(lambda sdk: sdk.inspect_network(network))
-        members: Json = found["Containers"]
-        return members
+        found: Json = await self._sdk.call(lambda sdk: sdk.inspect_network(network)["Containers"])
+        return found
 
     async def create_network(self, payload: Json) -> str:
         """Create a network as ``POST /networks/create`` describes it, and return its ID."""
-
-        def work(sdk: docker.APIClient) -> Json:
-            created: Json = sdk.create_network(
+        created = await self._sdk.call(
+            lambda sdk: sdk.create_network(
                 payload["Name"],
                 driver=payload["Driver"],
                 options=payload["Options"],
@@ -245,9 +243,8 @@ class Engine:
                 internal=payload["Internal"],
                 labels=payload["Labels"],
             )
-            return created
-
-        return str((await self._sdk.call(work))["Id"])
+        )
+        return str(created["Id"])
 
     async def remove_network(self, network: str) -> None:
         """Remove a network.
@@ -275,13 +272,11 @@ class Engine:
 
     async def list_volumes(self) -> list[Json]:
         """Return all volumes."""
-        found: Json = await self._sdk.call(lambda sdk: sdk.volumes())
-        return found.get("Volumes") or []
+        return await self._sdk.call(lambda sdk: sdk.volumes().get("Volumes") or [])
 
     async def volume(self, name: str) -> Json:
         """Return one volume."""
-        found: Json = await self._sdk.call(lambda sdk: sdk.inspect_volume(name))
-        return found
+        return await self._sdk.call(lambda sdk: sdk.inspect_volume(name))
 
     async def create_volume(self, name: str, labels: Mapping[str, str]) -> None:
         """Create a volume with the local driver; nothing happens if it exists."""

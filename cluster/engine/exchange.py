@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
@@ -28,23 +29,17 @@ _NOT_RETURNED: Final = frozenset(
 )
 
 
+@dataclass(eq=False, repr=False)
 class Answer:
-    """The engine's response; `is_upgraded` if raw bytes follow."""
+    """The head of the engine's response; `chunks` iterates over the data."""
 
-    def __init__(
-        self,
-        status: int,
-        reason: str,
-        headers: Headers,
-        chunks: Callable[[], AsyncIterator[bytes]],
-    ) -> None:
-        """Take the head; `chunks` iterates over the data."""
-        self.status = status
-        self.reason = reason
-        self.headers = tuple(
-            (name, value) for name, value in headers if name.lower() not in _NOT_RETURNED
-        )
-        self.chunks = chunks
+    status: int
+    reason: str
+    headers: tuple[tuple[str, str], ...]
+    chunks: Callable[[], AsyncIterator[bytes]]
+
+    def __post_init__(self) -> None:
+        self.headers = tuple(one for one in self.headers if one[0].lower() not in _NOT_RETURNED)
 
 
 @asynccontextmanager
@@ -64,7 +59,7 @@ async def exchange(
         Unavailable: the engine cannot be reached, or has ended early.
     """
     async with client.stream(method, path, headers=dict(headers), body=body or None) as response:
-        received = [(str(name), value) for name, value in response.headers.items()]
+        received = tuple((str(name), value) for name, value in response.headers.items())
         chunks = partial(client.chunks_of, response)
         yield Answer(response.status, response.reason or "", received, chunks)
 
@@ -132,7 +127,7 @@ async def _chunks(reader: asyncio.StreamReader) -> AsyncIterator[bytes]:
 
 async def _read_head(
     reader: asyncio.StreamReader, client: EngineClient
-) -> tuple[int, str, list[tuple[str, str]]]:
+) -> tuple[int, str, tuple[tuple[str, str], ...]]:
     try:
         head = (await reader.readuntil(b"\r\n\r\n")).decode("latin-1")
     except (OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError) as error:
@@ -143,7 +138,7 @@ async def _read_head(
     if not (code.isascii() and code.isdigit()):
         raise Unavailable(f"the server at {client.socket} is not a Docker Engine")
     headers = [line.partition(":") for line in lines]
-    return int(code), reason, [(name.strip(), value.strip()) for name, _, value in headers]
+    return int(code), reason, tuple((name.strip(), value.strip()) for name, _, value in headers)
 
 
 async def _read_body(reader: asyncio.StreamReader, names: dict[str, str]) -> bytes:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import asynccontextmanager
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 import msgspec
@@ -37,20 +38,14 @@ _HEADERS: Final = re.compile(r"content-type|accept|origin|sec-websocket-[a-z]+",
 _KEPT_IDS: Final = 4096
 
 
+@dataclass(eq=False, repr=False)
 class ContainerAccess:
     """Checks requests of managers and sends them to the engine."""
 
-    def __init__(
-        self, client: EngineClient, cluster_id: ClusterId, forbidden: frozenset[str]
-    ) -> None:
-        """Use the engine of `client`, which the caller opens, and only a cluster's containers.
-
-        `forbidden` are words of `node_policy.FORBIDDABLE`.
-        """
-        self._client = client
-        self._cluster_id = cluster_id
-        self._forbidden = forbidden
-        self._checked: dict[str, None] = {}  # containers and commands; an ID is never used again
+    _client: EngineClient  # the caller opens it
+    _cluster_id: ClusterId  # only its containers are reached
+    _forbidden: frozenset[str]  # words of `node_policy.FORBIDDABLE`
+    _checked: dict[str, None] = field(default_factory=dict)  # an ID is never used again
 
     @asynccontextmanager
     async def open(
@@ -79,13 +74,8 @@ class ContainerAccess:
             )
         else:
             has_stream = (request.method, request.action) == ("PUT", "archive")
-            opening = exchange(
-                self._client,
-                request.method,
-                path,
-                headers=headers,
-                body=sent if has_stream else body,
-            )
+            content = sent if has_stream else body
+            opening = exchange(self._client, request.method, path, headers=headers, body=content)
         async with opening as answer:
             yield answer
 

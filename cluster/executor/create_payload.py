@@ -11,16 +11,19 @@ import base64
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
+from msgspec import to_builtins
+from msgspec.structs import replace
+
 from cluster.engine.api_version import ApiVersion
 from cluster.errors import InvalidArgument, Unimplemented
 from cluster.executor.extension_payload import (
     ENDPOINTS_HAVE_MACS,
+    UNMASKED,
     config_settings,
     host_ips,
     host_settings,
     kept,
     newer_settings,
-    security_options,
 )
 from cluster.executor.template_context import TemplateContext
 from cluster.model.container import ContainerSpec, Driver, HealthCheck, Mount, Privileges
@@ -151,6 +154,7 @@ def _host_config(task: Task, spec: ContainerSpec, templates: TemplateContext) ->
     dns = spec.dns_config
     log = task.spec.log_driver or task.default_log_driver
     extensions = extensions_of(task.spec).container
+    security = [option for option in extensions.security_opt if option != UNMASKED]
     as_tmpfs = [mount for mount in spec.mounts if _is_tmpfs_with_options(mount)]
     return {
         "RestartPolicy": {"Name": "no"},
@@ -175,7 +179,7 @@ def _host_config(task: Task, spec: ContainerSpec, templates: TemplateContext) ->
             DnsOptions=list(dns.options) if dns else [],
             ExtraHosts=list(_extra_hosts(spec.hosts)),
             GroupAdd=list(spec.groups),
-            SecurityOpt=[*_security_options(spec.privileges), *security_options(extensions)],
+            SecurityOpt=[*_security_options(spec.privileges), *security],
             OomScoreAdj=spec.oom_score_adj,
             LogConfig=log and {"Type": log.name, "Config": dict(log.options or {})},
         ),
@@ -257,14 +261,9 @@ def _healthcheck(check: HealthCheck | None, api_version: ApiVersion) -> Json:
     """Return the check; older engines have no separate interval for the start period."""
     if check is None:
         return {}
-    return kept(
-        Test=list(check.test),
-        Interval=check.interval,
-        Timeout=check.timeout,
-        Retries=check.retries,
-        StartPeriod=check.start_period,
-        StartInterval=check.start_interval if api_version >= ApiVersion(1, 44) else 0,
-    )
+    if api_version < ApiVersion(1, 44):
+        check = replace(check, start_interval=0)
+    return kept(**{**to_builtins(check), "Test": list(check.test)})
 
 
 def _mount(mount: Mount, templates: TemplateContext) -> Json:
@@ -272,13 +271,7 @@ def _mount(mount: Mount, templates: TemplateContext) -> Json:
     bind, volume, tmpfs = mount.bind_options, mount.volume_options, mount.tmpfs_options
     options: Json = {}
     if mount.type == "bind" and bind is not None:
-        options["BindOptions"] = kept(
-            Propagation=bind.propagation,
-            NonRecursive=bind.non_recursive,
-            CreateMountpoint=bind.create_mountpoint,
-            ReadOnlyNonRecursive=bind.read_only_non_recursive,
-            ReadOnlyForceRecursive=bind.read_only_force_recursive,
-        )
+        options["BindOptions"] = to_builtins(bind)
     if mount.type == "volume" and volume is not None:
         driver, place = volume.driver_config or Driver(), f"ContainerSpec.Mounts {target}"
         options["VolumeOptions"] = kept(

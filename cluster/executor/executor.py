@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncGenerator, Callable, Container, Iterable, Iterator, Sequence
+from collections.abc import AsyncGenerator, Callable, Container, Iterable, Iterator
 from contextlib import aclosing
 from pathlib import Path
 from typing import Final, NoReturn
@@ -25,6 +25,7 @@ from cluster.executor.container_monitor import ContainerMonitor
 from cluster.executor.create_payload import CLUSTER_LABEL
 from cluster.executor.disks import engine_directories
 from cluster.executor.engine_networks import EngineNetworks, NetworkSource
+from cluster.executor.hooks import read_log
 from cluster.executor.image_cleanup import clean_up
 from cluster.executor.images import Images, PulledImages
 from cluster.executor.mounted_files import TaskSource
@@ -143,51 +144,37 @@ class DockerExecutor:
     async def log(
         self, task: Task, options: LogOptions, is_wanted: Callable[[], bool]
     ) -> AsyncGenerator[list[LogLine], None]:
-        shown = task
-        if task.steps and self._is_created(task):
-            steps = [step_task(task, number) for number in task.steps]
-            if options.is_followed:
-                async with aclosing(self._follow_steps(task, steps, options, is_wanted)) as chunks:
+        async with aclosing(self._logged(task, options, is_wanted)) as containers:
+            async for one in containers:
+                async with aclosing(read_log(self._engine, one, options)) as chunks:
                     async for lines in chunks:
                         yield lines
-                if self._is_created(task):
-                    return
-            elif present := [one for one in steps if self._monitor.container(one.id) is not None]:
-                shown = present[-1]
-        async with aclosing(self._read_log(shown, options)) as chunks:
-            async for lines in chunks:
-                yield lines
 
-    async def _follow_steps(
-        self,
-        task: Task,
-        steps: Sequence[Task],
-        options: LogOptions,
-        is_wanted: Callable[[], bool],
-    ) -> AsyncGenerator[list[LogLine], None]:
-        """Iterate over the logs of steps until the task's container starts, or one has failed."""
+    async def _logged(
+        self, task: Task, options: LogOptions, is_wanted: Callable[[], bool]
+    ) -> AsyncGenerator[Task, None]:
+        """Yield the steps and the task whose logs are read, each after the log before has ended."""
+        steps = [step_task(task, number) for number in task.steps] if self._is_created(task) else []
+        if not steps or not options.is_followed:
+            yield next((one for one in reversed(steps) if self._monitor.container(one.id)), task)
+            return
         for step in (*steps, task):
-            while self._monitor.container(step.id) is None or self._is_created(step):
-                if not self._is_created(task) or not is_wanted():
-                    return
-                await asyncio.sleep(STEP_PAUSE_S)
-            if step is task:
-                return
-            async with aclosing(self._read_log(step, options)) as chunks:
-                async for lines in chunks:
-                    yield lines
+            if not await self._starts(step, task, is_wanted) or step is task:
+                break
+            yield step
             container = self._monitor.container(step.id)
             if container is not None and container.exit_code:
-                return
+                break
+        if not self._is_created(task):
+            yield task
 
-    def _read_log(self, task: Task, options: LogOptions) -> AsyncGenerator[list[LogLine], None]:
-        spec = task.spec.container_spec
-        return self._engine.read_log(
-            task.container_name,
-            owner_of(task.id),
-            options,
-            has_terminal=spec is not None and spec.tty,
-        )
+    async def _starts(self, step: Task, task: Task, is_wanted: Callable[[], bool]) -> bool:
+        """Wait until a step has started; return False if its task no longer waits for that."""
+        while self._monitor.container(step.id) is None or self._is_created(step):
+            if not self._is_created(task) or not is_wanted():
+                return False
+            await asyncio.sleep(STEP_PAUSE_S)
+        return True
 
     def _is_created(self, task: Task) -> bool:
         """Whether the container of a task has not started yet."""

@@ -22,7 +22,7 @@ ENDPOINTS_HAVE_MACS: Final = ApiVersion(1, 44)
 """From this API on a MAC address belongs to an endpoint; newer engines refuse or ignore one for the
 whole container."""
 
-_UNMASKED: Final = "systempaths=unconfined"
+UNMASKED: Final = "systempaths=unconfined"  # the one security option that engines do not take
 
 
 def newer_settings(container: ContainerExtensions) -> Iterator[tuple[str, ApiVersion]]:
@@ -87,14 +87,9 @@ def host_settings(container: ContainerExtensions, given: Iterable[GenericResourc
     )
     if container.mem_swappiness is not None:  # 0 is a value, not unset
         settings["MemorySwappiness"] = container.mem_swappiness
-    if _UNMASKED in container.security_opt:  # empty, as without them the engine masks its defaults
+    if UNMASKED in container.security_opt:  # empty, as without them the engine masks its defaults
         settings["MaskedPaths"] = settings["ReadonlyPaths"] = []
     return settings
-
-
-def security_options(container: ContainerExtensions) -> list[str]:
-    """Return the options that the engine accepts as such."""
-    return [option for option in container.security_opt if option != _UNMASKED]
 
 
 def host_ips(task: Task, target: int, published: int, protocol: str) -> tuple[str, ...]:

@@ -6,13 +6,15 @@ Hooks are the compose keys `pre_start`, `post_start` and `pre_stop`. Their order
 
 from __future__ import annotations
 
+import contextlib
 import re
+from collections.abc import AsyncGenerator
 from typing import Any, Final
 
 from cluster.engine.engine import Engine
 from cluster.errors import ClusterError, PermissionDenied
-from cluster.model.hooks import extensions_of
-from cluster.model.logs import LogOptions
+from cluster.model.hooks import extensions_of, owner_of
+from cluster.model.logs import LogLine, LogOptions
 from cluster.model.task import Task
 from stack.engine_api.extensions import Hook
 
@@ -54,17 +56,17 @@ def check_hooks(task: Task, forbidden: frozenset[str]) -> None:
 
 async def last_lines(engine: Engine, task: Task) -> str:
     """Return the last lines that the container of a task has printed, "" if they cannot be read."""
-    spec = task.spec.container_spec
-    options = LogOptions(tail=_SHOWN_LINES)
     output = b""
-    try:
-        async for lines in engine.read_log(
-            task.container_name, task.id, options, has_terminal=spec is not None and spec.tty
-        ):
+    with contextlib.suppress(ClusterError):  # its log driver may not support reading
+        async for lines in read_log(engine, task, LogOptions(tail=_SHOWN_LINES)):
             output += b"".join(line.data for line in lines)
-    except ClusterError:
-        pass  # its log driver may not support reading
     return shown_lines(output)
+
+
+def read_log(engine: Engine, task: Task, options: LogOptions) -> AsyncGenerator[list[LogLine]]:
+    """Iterate over the log of a task's container; the lines of a step count as its task's."""
+    tty = task.spec.container_spec is not None and task.spec.container_spec.tty
+    return engine.read_log(task.container_name, owner_of(task.id), options, has_terminal=tty)
 
 
 def shown_lines(output: bytes) -> str:

@@ -17,6 +17,7 @@ import asyncio
 import contextlib
 import re
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -62,24 +63,17 @@ class ClusterImages(Protocol):
         """
 
 
+@dataclass(eq=False, repr=False)
 class Images:
     """The images of this node's tasks."""
 
-    def __init__(
-        self,
-        engine: Engine,
-        pulled: PulledImages,
-        pushed: ClusterImages | None = None,
-        directories: Callable[[], Sequence[str]] = tuple,
-    ) -> None:
-        """Pull through `engine`, and record the pulls in `pulled`; `pushed` has those of users.
+    _engine: Engine
+    _records: PulledImages
+    pushed: ClusterImages | None = None  # the images of users
+    directories: Callable[[], Sequence[str]] = tuple  # where the engine keeps its data
 
-        `directories` returns where the engine keeps its data.
-        """
-        self._engine = engine
-        self.pulls = ImagePulls(engine, directories)
-        self.pushed = pushed
-        self._records = pulled
+    def __post_init__(self) -> None:
+        self.pulls = ImagePulls(self._engine, self.directories)
         self._pulling: SharedCalls[str] = SharedCalls()
         self._origins: SharedCalls[ImageOrigin | None] = SharedCalls()
         self._refreshing: dict[ServiceId, asyncio.Lock] = {}
