@@ -9,6 +9,7 @@ follower that needs compacted entries gets a *snapshot*, and nothing else meanwh
 from __future__ import annotations
 
 from collections import deque
+from dataclasses import dataclass, field
 from enum import Enum
 
 
@@ -20,51 +21,27 @@ class SendMode(Enum):
     SNAPSHOT = "snapshot"
 
 
+@dataclass(slots=True, eq=False)
 class Progress:
-    """The progress of one follower.
+    """The progress of one follower."""
 
-    Attributes:
-        match: highest index known to be durable on the follower.
-        next: next index to send; above `match`.
-        mode: what is sent now.
-        probe_sent: in PROBE, no more is sent until a reply to this probe or to a heartbeat.
-        pending_snapshot: in SNAPSHOT, the index of the snapshot that was sent.
-        recent_active: it has replied since the last check of the quorum.
-        slack: ticks by which its election timeout is longer because of a slow link.
-        in_transit: the transport still carries entries to it, so a missing reply means no loss.
-    """
+    next: int  # next index to send; above `match`
+    max_inflight: int
+    max_bytes: int
+    match: int = 0  # highest index known to be durable on the follower
+    mode: SendMode = SendMode.PROBE
+    probe_sent: bool = False  # in PROBE, no more is sent until a reply to it or to a heartbeat
+    pending_snapshot: int = 0  # in SNAPSHOT, the index of the snapshot that was sent
+    recent_active: bool = False  # it has replied since the last check of the quorum
+    slack: int = 0  # ticks by which its election timeout is longer because of a slow link
+    in_transit: bool = False  # the transport still carries entries, so a missing reply is no loss
+    # Last index and size of each message without a reply.
+    _inflight: deque[tuple[int, int]] = field(default_factory=deque)
+    _inflight_bytes: int = 0
+    _window: int = field(init=False)
 
-    __slots__ = (
-        "_inflight",
-        "_inflight_bytes",
-        "_max_bytes",
-        "_max_inflight",
-        "_window",
-        "in_transit",
-        "match",
-        "mode",
-        "next",
-        "pending_snapshot",
-        "probe_sent",
-        "recent_active",
-        "slack",
-    )
-
-    def __init__(self, next_index: int, max_inflight: int, max_bytes: int) -> None:
-        self.match = 0
-        self.next = next_index
-        self.mode = SendMode.PROBE
-        self.probe_sent = False
-        self.pending_snapshot = 0
-        self.recent_active = False
-        self.slack = 0
-        self.in_transit = False
-        # Last index and size of each message without a reply.
-        self._inflight: deque[tuple[int, int]] = deque()
-        self._inflight_bytes = 0
-        self._max_inflight = max_inflight
-        self._max_bytes = max_bytes
-        self._window = max_inflight
+    def __post_init__(self) -> None:
+        self._window = self.max_inflight
 
     @property
     def is_paused(self) -> bool:
@@ -73,9 +50,7 @@ class Progress:
             case SendMode.PROBE:
                 return self.probe_sent
             case SendMode.REPLICATE:
-                return (
-                    len(self._inflight) >= self._window or self._inflight_bytes >= self._max_bytes
-                )
+                return len(self._inflight) >= self._window or self._inflight_bytes >= self.max_bytes
             case SendMode.SNAPSHOT:
                 return True
 
@@ -101,7 +76,7 @@ class Progress:
         """Send nothing until the follower has the snapshot at `index`."""
         self._enter(SendMode.SNAPSHOT)
         self.pending_snapshot = index
-        self._window = self._max_inflight
+        self._window = self.max_inflight
 
     def sent(self, last_index: int, entry_count: int, size_bytes: int) -> None:
         """Record a sent message whose last entry is at `last_index`."""
@@ -120,7 +95,7 @@ class Progress:
             self.match = index
             self.probe_sent = False
             if self.mode is SendMode.REPLICATE:
-                self._window = min(self._window + 1, self._max_inflight)
+                self._window = min(self._window + 1, self.max_inflight)
         self.next = max(self.next, index + 1)
         while self._inflight and self._inflight[0][0] <= index:
             self._free_oldest()

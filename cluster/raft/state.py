@@ -34,41 +34,7 @@ class RandomSource(Protocol):
 
 
 class RaftState:
-    """The state of one member (Raft paper, figure 2, "State").
-
-    Attributes:
-        config: settings of this member.
-        log: the log in memory.
-        membership: the configurations in the log.
-        term: the current term.
-        vote: the member that got this one's vote in `term`, 0 for none.
-        role: this member's role.
-        leader: the leader of `term`, 0 while unknown.
-        progress: replication progress of every member, by ID in ascending order.
-        votes: replies to this member's (pre-)votes.
-        deferred: a pre-vote that waits for the end of the leader's lease.
-        election_elapsed: ticks since the leader's last message; on a leader since the last check of
-            the quorum.
-        heartbeat_elapsed: ticks since this leader's last heartbeat.
-        slack: ticks by which the election timeout is longer because of a slow link to the leader.
-        election_timeout: ticks after which this member campaigns; randomized in every term.
-        transferee: the member to which this leader transfers leadership, 0 for none.
-        uncommitted_bytes: size of the leader's proposals that are not committed yet.
-        append_due: new entries wait to be sent.
-        commit_due: a new commit index waits to be sent.
-        heartbeat_due: reads wait for a round of heartbeats.
-        durable: term and vote on disk.
-        write_ticks: ticks since the current write began, 0 without one.
-        late_ticks: how many of them a majority has had this leader's entries on disk already.
-        usual_write_ticks: the longest of the recent writes, each until this member or a majority
-            of the others had completed it.
-        newest_read: number of the newest read.
-        waiting_reads: unconfirmed reads: from their number to the index that they must see.
-        read_acks: the newest read that each member has confirmed.
-        messages: may be sent immediately.
-        messages_after_persist: must not be sent before term, vote and entries are durable.
-        read_states: confirmed reads.
-    """
+    """The state of one member (Raft paper, figure 2, "State")."""
 
     def __init__(
         self,
@@ -79,36 +45,26 @@ class RaftState:
         rng: RandomSource,
     ) -> None:
         self.config = config
-        self.log = log
-        self.membership = membership
+        self.log = log  # in memory
+        self.membership = membership  # the configurations in the log
         self.term = hard.term
-        self.vote = hard.vote
+        self.vote = hard.vote  # the member that got this one's vote in `term`, 0 for none
         self.role = Role.FOLLOWER
-        self.leader = 0
-        self.progress: dict[int, Progress] = {}
-        self.votes: dict[int, bool] = {}
-        self.deferred: VoteRequest | None = None
-        self.election_elapsed = 0
-        self.heartbeat_elapsed = 0
-        self.slack = 0
-        self.election_timeout = 0
-        self.transferee = 0
-        self.uncommitted_bytes = 0
-        self.append_due = False
-        self.commit_due = False
-        self.heartbeat_due = False
-        self.durable = (hard.term, hard.vote)
-        self.write_ticks = 0
-        self.late_ticks = 0
+        self.slack = 0  # ticks that a slow link to the leader adds to the election timeout
+        self.election_timeout = 0  # ticks after which it campaigns; randomized in every term
+        self.progress: dict[int, Progress] = {}  # of every member, by ID in ascending order
+        self.durable = (hard.term, hard.vote)  # as on disk
+        self.write_ticks = 0  # since the current write began, 0 without one
+        self.late_ticks = 0  # those of them in which a majority had the leader's entries on disk
+        # The longest of the recent writes, each until this member or a majority of the others had
+        # completed it.
         self.usual_write_ticks = 0.0
-        self.newest_read = 0
-        self.waiting_reads: dict[int, int] = {}
-        self.read_acks: dict[int, int] = {}
-        self.messages: list[Message] = []
-        self.messages_after_persist: list[Message] = []
-        self.read_states: list[ReadState] = []
+        self.newest_read = 0  # its number
+        self.messages: list[Message] = []  # may be sent immediately
+        self.messages_after_persist: list[Message] = []  # once term, vote and entries are durable
+        self.read_states: list[ReadState] = []  # confirmed reads
         self._rng = rng
-        self.reset(self.term)
+        self.reset(self.term)  # sets the state that belongs to a role
 
     @property
     def id(self) -> int:
@@ -167,19 +123,20 @@ class RaftState:
         if term != self.term:
             self.term = term
             self.vote = 0
-        self.leader = 0
-        self.votes = {}
-        self.deferred = None
+        self.leader = 0  # of `term`, 0 while unknown
+        self.votes: dict[int, bool] = {}  # replies to this member's (pre-)votes
+        self.deferred: VoteRequest | None = None  # a pre-vote that waits for the lease to end
+        # Ticks since the leader's last message; on a leader since the last check of the quorum.
         self.election_elapsed = 0
-        self.heartbeat_elapsed = 0
+        self.heartbeat_elapsed = 0  # ticks since this leader's last heartbeat
         self.randomize_election_timeout()
-        self.transferee = 0
-        self.uncommitted_bytes = 0
-        self.append_due = False
-        self.commit_due = False
-        self.heartbeat_due = False
-        self.waiting_reads = {}
-        self.read_acks = {}
+        self.transferee = 0  # the member to which this leader transfers leadership, 0 for none
+        self.uncommitted_bytes = 0  # of the leader's proposals
+        self.append_due = False  # new entries wait to be sent
+        self.commit_due = False  # a new commit index waits to be sent
+        self.heartbeat_due = False  # reads wait for a round of heartbeats
+        self.waiting_reads: dict[int, int] = {}  # unconfirmed, by number: the index they must see
+        self.read_acks: dict[int, int] = {}  # the newest read that each member has confirmed
         self.rebuild_progress()
 
     def rebuild_progress(self) -> None:

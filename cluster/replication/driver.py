@@ -40,9 +40,9 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import Protocol, TypeVar
+from typing import Any, Protocol, TypeVar
 
 import msgspec
 
@@ -117,18 +117,12 @@ class NoPeers:
 
 
 class DriverOptions(msgspec.Struct, frozen=True, kw_only=True):
-    """Settings of a driver.
-
-    Attributes:
-        tick_s: duration of a tick in seconds.
-        snapshot_entries, snapshot_bytes: take a snapshot after applying this much.
-        kept_entries: entries to keep in memory after a snapshot, for slow followers.
-    """
+    """Settings of a driver."""
 
     tick_s: float = 0.1
-    snapshot_entries: int = 10_000
-    snapshot_bytes: int = 16 << 20
-    kept_entries: int = 500
+    snapshot_entries: int = 10_000  # a snapshot is taken after applying this many,
+    snapshot_bytes: int = 16 << 20  # or this much
+    kept_entries: int = 500  # stay in memory after a snapshot, for slow followers
 
 
 class Driver:
@@ -328,8 +322,7 @@ class Driver:
         finally:
             self._is_stopped = True
             machine.role_changed(SoftState(Role.FOLLOWER, 0, self._core.soft.term))
-            self._fail_reads(_SHUTTING_DOWN)
-            self._fail_conf_changes(_SHUTTING_DOWN)
+            self._fail_waiting(_SHUTTING_DOWN, _SHUTTING_DOWN)
             # These wait for writes in progress, so that none comes after `close`.
             self._log_thread.shutdown()
             self._snapshot_thread.shutdown()
@@ -560,10 +553,8 @@ class Driver:
     def _change_role(self, soft: SoftState, machine: StateMachine) -> None:
         log.info("raft role", role=soft.role.value, term=soft.term, leader=soft.leader)
         if soft.role is not Role.LEADER:
-            self._fail_reads(_NO_LONGER_LEADER)
-            self._fail_conf_changes(
-                "this manager lost leadership before the membership change was committed"
-            )
+            why = "this manager lost leadership before the membership change was committed"
+            self._fail_waiting(_NO_LONGER_LEADER, why)
         machine.role_changed(soft)
 
     # -- linearizable reads ------------------------------------------------------------------
@@ -584,19 +575,13 @@ class Driver:
             if index <= applied and not future.done():
                 future.set_result(index)
 
-    def _fail_reads(self, why: str) -> None:
-        futures = [*self._reads.values(), *(future for _, future in self._waiting_for_apply)]
+    def _fail_waiting(self, why_of_reads: str, why_of_changes: str) -> None:
+        reads = [*self._reads.values(), *(future for _, future in self._waiting_for_apply)]
+        fail_all(reads, NotLeader, why_of_reads)
+        fail_all((future for _, future in self._conf_changes), NotLeader, why_of_changes)
         self._reads.clear()
         self._waiting_for_apply.clear()
-        for future in futures:
-            if not future.done():
-                future.set_exception(NotLeader(why))
-
-    def _fail_conf_changes(self, why: str) -> None:
-        changes, self._conf_changes = self._conf_changes, []
-        for _, future in changes:
-            if not future.done():
-                future.set_exception(NotLeader(why))
+        self._conf_changes.clear()
 
     # -- snapshots ---------------------------------------------------------------------------
 
@@ -677,3 +662,10 @@ class Driver:
         self._is_stopped = True
         self._failure = self._failure or error
         self._has_failed.set()
+
+
+def fail_all(futures: Iterable[asyncio.Future[Any]], kind: type[Unavailable], why: str) -> None:
+    """Give each future that still waits an error of its own."""
+    for future in futures:
+        if not future.done():
+            future.set_exception(kind(why))

@@ -17,23 +17,14 @@ from cluster.replication.encryption import CorruptData
 
 @dataclass
 class LogContent:
-    """The content of the log.
-
-    Attributes:
-        hard: the last hard state.
-        snapshot: the newest recorded snapshot; its index is 0 before the first.
-        base_index: index before the first of `entries`.
-        base_term: term of the entry there, None if it is unknown.
-        entries: consecutive entries.
-        last_written: the entries of the last batch.
-    """
+    """The content of the log, with the last hard state and the newest snapshot (index 0: none)."""
 
     hard: HardState = HardState()  # noqa: RUF009 - it is frozen
     snapshot: Snapshot = Snapshot()  # noqa: RUF009 - it is frozen
-    base_index: int = 0
-    base_term: int | None = 0
-    entries: list[Entry] = field(default_factory=list)
-    last_written: Sequence[Entry] = ()
+    base_index: int = 0  # the index before the first of `entries`
+    base_term: int | None = 0  # of the entry there, None if it is unknown
+    entries: list[Entry] = field(default_factory=list)  # consecutive
+    last_written: Sequence[Entry] = ()  # the entries of the last batch
 
     @property
     def last_index(self) -> int:

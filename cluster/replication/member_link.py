@@ -13,6 +13,7 @@ import itertools
 import math
 from collections import deque
 from collections.abc import Callable
+from dataclasses import dataclass, field
 from typing import Final
 
 import msgspec
@@ -59,20 +60,15 @@ MAX_SMALL_BYTES: Final = 64 << 10
 MAX_QUEUED: Final = 4096
 
 
+@dataclass(eq=False, repr=False)
 class Connection:
-    """A connection to a member, opened on demand and replaced when its address changes.
+    """A connection to a member, opened on demand and replaced when its address changes."""
 
-    Attributes:
-        is_stale: open a new one before the next call.
-    """
-
-    def __init__(self, address: Callable[[], str], connect: Callable[[str], NodeChannel]) -> None:
-        """Use `connect` to open connections to the address that `address` returns."""
-        self._address = address
-        self._connect = connect
-        self._channel: NodeChannel | None = None
-        self._old: list[NodeChannel] = []
-        self.is_stale = False
+    _address: Callable[[], str]
+    _connect: Callable[[str], NodeChannel]
+    _channel: NodeChannel | None = None
+    _old: list[NodeChannel] = field(default_factory=list)
+    is_stale: bool = False  # open a new one before the next call
 
     def get(self) -> NodeChannel:
         """Return the channel for the next call.
@@ -107,42 +103,23 @@ class Connection:
         self._old.clear()
 
 
+@dataclass(eq=False, repr=False)
 class MemberLink:
-    """The queues of messages to one member, and the calls that deliver them.
+    """The queues of messages to one member; `run` makes the calls that deliver them."""
 
-    Attributes:
-        chunk_sizer: chooses the size of chunks on this link, also of snapshots.
-    """
+    _ids: tuple[int, int]  # the Raft IDs of this member and of the other one
+    _own_addr: str  # host:port
+    _member: Driver  # of this manager
+    _address: Callable[[], str]  # of the other member, "" while unknown
+    _connect: Callable[[str], NodeChannel]  # with this manager's certificate
+    _on_superseded: Callable[[], None]  # the other member is of a newer generation of the group
+    _on_contested: Callable[[], None]  # called instead if this member is to stay
 
-    def __init__(
-        self,
-        ids: tuple[int, int],
-        own_addr: str,
-        member: Driver,
-        address: Callable[[], str],
-        connect: Callable[[str], NodeChannel],
-        on_superseded: Callable[[], None],
-        on_contested: Callable[[], None],
-    ) -> None:
-        """Create a link; it delivers messages while `run` is running.
-
-        Args:
-            ids: Raft ID of this member and of the other one.
-            own_addr: this manager's address (host:port).
-            member: this manager's member.
-            address: returns the other member's address, "" while unknown.
-            connect: opens a connection with this manager's certificate.
-            on_superseded: called when the other member belongs to a newer generation of the group.
-            on_contested: called instead if this member is to stay.
-        """
-        self._on_superseded = on_superseded
-        self._on_contested = on_contested
-        self.chunk_sizer = ChunkSizer()
-        self._own_id, self._raft_id = ids
-        self._own_addr = own_addr
-        self._member = member
-        self._connection = Connection(address, connect)
-        self._bulk_connection = Connection(address, connect)  # for what is large
+    def __post_init__(self) -> None:
+        self.chunk_sizer = ChunkSizer()  # for this link, also for snapshots
+        self._own_id, self._raft_id = self._ids
+        self._connection = Connection(self._address, self._connect)
+        self._bulk_connection = Connection(self._address, self._connect)  # for what is large
         self._small: deque[Message] = deque(maxlen=MAX_QUEUED)
         self._small_wake = asyncio.Event()
         self._entries: deque[AppendEntries] = deque()

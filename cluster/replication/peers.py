@@ -95,7 +95,7 @@ class RaftPeers:
     """Called instead, with a node of that generation, if this member is to stay."""
 
     def __post_init__(self) -> None:
-        self._member: Driver | None = None
+        self._member: Driver  # `attach` sets it
         self._group: TaskGroup | None = None
         self._links: dict[int, MemberLink] = {}
         self._term = 0
@@ -142,7 +142,7 @@ class RaftPeers:
             self._update_term(message)
             if self._group is None:
                 if isinstance(message, InstallSnapshot):
-                    self._attached_member().report_snapshot(message.to, delivered=False)
+                    self._member.report_snapshot(message.to, delivered=False)
             elif isinstance(message, InstallSnapshot):
                 self._send_snapshot(self._group, message)
             else:
@@ -177,7 +177,7 @@ class RaftPeers:
         now_s = loop.time()
         if now_s >= self._keep_open_at_s:
             self._keep_open_at_s = now_s + KEEP_OPEN_S
-            for voter in self._attached_member().conf.voters:
+            for voter in self._member.conf.voters:
                 if voter != self._raft_id:
                     self._link_to(group, voter).probe()
 
@@ -187,7 +187,7 @@ class RaftPeers:
             link = self._links[raft_id] = MemberLink(
                 (self._raft_id, raft_id),
                 self._own_addr,
-                self._attached_member(),
+                self._member,
                 lambda: self.address_of(raft_id),
                 self._connect,
                 self._on_superseded,
@@ -206,7 +206,7 @@ class RaftPeers:
     async def _transfer(self, message: InstallSnapshot, chunk_sizer: ChunkSizer) -> None:
         delivered = False
         try:
-            data = await self._attached_member().load_snapshot(message.snapshot)
+            data = await self._member.load_snapshot(message.snapshot)
             addr = self.address_of(message.to)
             if addr:
                 async with self._connect(addr) as channel:
@@ -222,7 +222,7 @@ class RaftPeers:
                 await asyncio.sleep(SNAPSHOT_PAUSES_S[failures])  # Raft waits for the report
         finally:
             self._sending.discard(message.to)
-            self._attached_member().report_snapshot(message.to, delivered=delivered)
+            self._member.report_snapshot(message.to, delivered=delivered)
 
     async def _send_chunks(
         self, channel: NodeChannel, message: InstallSnapshot, data: bytes, chunk_sizer: ChunkSizer
@@ -240,7 +240,7 @@ class RaftPeers:
             size_bytes, began_s = len(chunk.data), loop.time()
             timeout_s = call_timeout_s(size_bytes, INSTALL_TIMEOUT_S)
             response = await channel.call(methods.RAFT_SNAPSHOT, chunk, timeout_s=timeout_s)
-            self._attached_member().report_progress()
+            self._member.report_progress()
             if response.received >= len(data):
                 return
             chunk_sizer.record(size_bytes, loop.time() - began_s)
@@ -255,12 +255,11 @@ class RaftPeers:
             PermissionDenied: the caller is not their sender.
             FailedPrecondition: they are for another member.
         """
-        member = self._attached_member()
         for message in request.messages:
             self._check(caller, message.sender, message.to, request.sender_addr)
             if isinstance(message, InstallSnapshot):
                 raise FailedPrecondition("snapshots must be sent in chunks, with Raft/Snapshot")
-            member.step(message)
+            self._member.step(message)
         replies: tuple[Message, ...] = ()
         if self._group is not None and any(isinstance(m, _WITH_REPLY) for m in request.messages):
             replies = await self._link_to(self._group, request.messages[0].sender).replies()
@@ -315,7 +314,7 @@ class RaftPeers:
         buffer = self._buffer_of(message.sender, message, request)
         if buffer.add(request.offset, request.data):
             del self._buffers[message.sender, True]
-            await self._attached_member().receive_snapshot(message, bytes(buffer.data))
+            await self._member.receive_snapshot(message, bytes(buffer.data))
         return SnapshotProgress(received=len(buffer.data))
 
     async def read_index(self, caller: NodeIdentity, request: Empty) -> ReadIndex:  # noqa: ARG002
@@ -324,8 +323,7 @@ class RaftPeers:
         Raises:
             NotLeader: a majority has not confirmed that this manager leads.
         """
-        member = self._attached_member()
-        return ReadIndex(index=await member.read_barrier(), lagging=member.lagging())
+        return ReadIndex(index=await self._member.read_barrier(), lagging=self._member.lagging())
 
     def _check(self, caller: NodeIdentity, sender: int, to: int, sender_addr: str) -> None:
         theirs, mine = generation_of(sender), generation_of(self._raft_id)
@@ -342,7 +340,3 @@ class RaftPeers:
         # certificate is sufficient then.
         if sender_addr:
             self._reported_addrs[sender] = sender_addr, self._book.address_of(sender)
-
-    def _attached_member(self) -> Driver:
-        assert self._member is not None, "attach() must be called first"
-        return self._member

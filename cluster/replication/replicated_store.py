@@ -46,7 +46,7 @@ from cluster.clock import Clock
 from cluster.errors import FatalStorageError, InvalidArgument, NotLeader, Unavailable
 from cluster.metrics.histogram import Histogram
 from cluster.raft.ready import Role, SoftState
-from cluster.replication.driver import POLL_INTERVAL_S, Driver
+from cluster.replication.driver import POLL_INTERVAL_S, Driver, fail_all
 from cluster.rpc.settings import MAX_MESSAGE_BYTES
 from cluster.store.admission import Admission
 from cluster.store.change import Change, Created, Deleted, Updated
@@ -136,13 +136,7 @@ class ReplicatedStore:
     """
 
     def __init__(self, driver: Driver, clock: Clock, state: ClusterState) -> None:
-        """Create the store.
-
-        Args:
-            driver: runs the Raft member.
-            clock: gives changes their timestamps.
-            state: the state in the member's snapshot.
-        """
+        """Begin with the `state` in the member's snapshot; `clock` gives changes their times."""
         self.driver = driver
         self._clock = clock
         self.commit_times = Histogram()
@@ -308,15 +302,12 @@ class ReplicatedStore:
         self._may_not_write.set()
         lost, self._proposed, self._proposed_bytes = self._proposed, deque(), 0
         self._head = self._committed
+        why = (
+            "this manager lost leadership before the change was committed; it may still take "
+            "effect: check before you retry"
+        )
         for proposed in lost:
-            for future in proposed.waiting:
-                if not future.done():
-                    future.set_exception(
-                        NotLeader(
-                            "this manager lost leadership before the change was committed; it may "
-                            "still take effect: check before you retry"
-                        )
-                    )
+            fail_all(proposed.waiting, NotLeader, why)
 
     # -- parts -------------------------------------------------------------------------------
 
@@ -353,9 +344,7 @@ class ReplicatedStore:
             "effect: check before you retry"
         )
         for proposed in self._proposed:
-            for future in proposed.waiting:
-                if not future.done():
-                    future.set_exception(Unavailable(why))
+            fail_all(proposed.waiting, Unavailable, why)
             proposed.waiting.clear()
 
     def _name_of(self, raft_id: int) -> str:

@@ -24,19 +24,12 @@ LAST_MANAGER = "attempting to demote the last manager of the swarm"
 
 
 class Group(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """The Raft group as its leader sees it.
+    """The Raft group as its leader sees it."""
 
-    Attributes:
-        own_id: the leader's raft ID.
-        conf: the members.
-        reachable: the members that responded recently.
-        caught_up: learners that could vote at once.
-    """
-
-    own_id: int
+    own_id: int  # the leader's raft ID
     conf: ConfState
-    reachable: frozenset[int] = frozenset()
-    caught_up: frozenset[int] = frozenset()
+    reachable: frozenset[int] = frozenset()  # the members that responded recently
+    caught_up: frozenset[int] = frozenset()  # learners that could vote at once
 
 
 class BecomeManager(ObjectStruct, frozen=True, kw_only=True, gc=False):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Final
 
 import msgspec
@@ -46,17 +47,14 @@ def group_of(raft: Driver) -> Group:
     )
 
 
+@dataclass(eq=False, repr=False)
 class RoleManager:
     """The duty that promotes and demotes nodes, one step after the other."""
 
-    def __init__(
-        self, store: ClusterStore, raft: Driver, new_raft_id: Callable[[Transaction], int]
-    ) -> None:
-        """Work on `store` and `raft`; `new_raft_id` returns an ID that was never used."""
-        self._store = store
-        self._raft = raft
-        self._new_raft_id = new_raft_id
-        self._logged = ""
+    _store: ClusterStore
+    _raft: Driver
+    _new_raft_id: Callable[[Transaction], int]  # returns an ID that was never used
+    _logged: str = ""
 
     async def run(self) -> None:
         """Run until cancelled; only while this manager leads.

@@ -137,25 +137,17 @@ class SnapshotFiles:
 
 def _read_frames(cipher: FileCipher, content: bytes) -> tuple[Snapshot, bytes]:
     offset = _HEADER.size
-    chunks: list[bytes] = []
-    snapshot: Snapshot | None = None
-    number = 0
-    while True:
+    chunks: list[bytes] = []  # the description, and at least one of the state
+    while len(chunks) < 2 or offset < len(content):
         length, checksum = _FRAME.unpack_from(content, offset)
         start = offset + _FRAME.size
         encrypted = content[start : start + length]
         if len(encrypted) != length or zlib.crc32(encrypted) != checksum:
             raise CorruptData(f"the checksum does not match at offset {offset}")
         offset = start + length
-        is_last = offset == len(content)
-        if number == 0:
-            snapshot = _read_description(cipher.decrypt(0, encrypted, _DESCRIPTION))
-        else:
-            chunks.append(cipher.decrypt(number, encrypted, _LAST if is_last else _MORE))
-            if is_last:
-                assert snapshot is not None
-                return snapshot, b"".join(chunks)
-        number += 1
+        label = _LAST if offset == len(content) else _MORE
+        chunks.append(cipher.decrypt(len(chunks), encrypted, label if chunks else _DESCRIPTION))
+    return _read_description(chunks[0]), b"".join(chunks[1:])
 
 
 def _frame(encrypted: bytes) -> bytes:

@@ -24,7 +24,6 @@ from cluster.durable_files import (
 )
 from cluster.errors import DamagedState, FailedPrecondition, FatalStorageError
 from cluster.log import log
-from cluster.metrics.histogram import Histogram
 from cluster.raft.entry import Entry, HardState, Snapshot
 from cluster.replication.data_keys import DataKeys
 from cluster.replication.log_content import LogContent
@@ -39,19 +38,12 @@ _SNAPSHOTS: Final = "snapshots"
 
 @dataclass(frozen=True)
 class Recovered:
-    """The state from which a member starts.
+    """The state from which a member starts."""
 
-    Attributes:
-        snapshot: the newest readable snapshot.
-        data: the state in it.
-        hard: the last hard state.
-        entries: all entries after the snapshot.
-    """
-
-    snapshot: Snapshot
-    data: bytes
-    hard: HardState
-    entries: Sequence[Entry]
+    snapshot: Snapshot  # the newest readable one
+    data: bytes  # the state in it
+    hard: HardState  # the last one
+    entries: Sequence[Entry]  # all after the snapshot
 
 
 def holds_member(directory: Path) -> bool:
@@ -111,6 +103,7 @@ class RaftStorage:
         except BaseException:
             self._lock.release()
             raise
+        self.sync_times = self._wal.sync_times
         self._wal.content = LogContent()  # free the memory: `recovered` has all that is needed
 
     @classmethod
@@ -146,11 +139,6 @@ class RaftStorage:
             wal.close()
             SnapshotFiles(directory / _SNAPSHOTS, keys).save(snapshot, data)
         return cls(directory, segment_bytes=segment_bytes, lock=lock)
-
-    @property
-    def sync_times(self) -> Histogram:
-        """How long the disk took to sync each batch."""
-        return self._wal.sync_times
 
     def persist(
         self,
