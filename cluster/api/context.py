@@ -34,6 +34,7 @@ from cluster.api.local_node import LocalNode
 from cluster.api.request import ApiRequest
 from cluster.api.scrape_cache import ScrapeCache
 from cluster.api.throttling import PollThrottle
+from cluster.api.token_time import TokenTime
 from cluster.api.viewers import Viewers
 from cluster.clock import Clock
 from cluster.commands.token_quota import Sizes
@@ -78,6 +79,7 @@ class RequestContext(msgspec.Struct, frozen=True, kw_only=True):
     group: TaskGroup
     write_rates: WriteLimit = msgspec.field(default_factory=WriteLimit)
     sizes: Sizes = msgspec.field(default_factory=Sizes)
+    time: TokenTime = msgspec.field(default_factory=TokenTime)
     json_cache: JsonCache = msgspec.field(default_factory=JsonCache)
     throttle: PollThrottle = msgspec.field(default_factory=PollThrottle)
     scrapes: ScrapeCache = msgspec.field(default_factory=ScrapeCache)
@@ -156,7 +158,7 @@ class RequestContext(msgspec.Struct, frozen=True, kw_only=True):
 
     def _guarded(self, lease: str | None) -> GuardedStore:
         token = self.caller.token
-        limits = None if token is None else TokenLimits(token, self.write_rates, self.sizes)
+        limits = TokenLimits(token, self.write_rates, self.sizes, self.time) if token else None
         return GuardedStore(self.node.store(), self.author, self.action, lease, limits)
 
     # -- the audit log -----------------------------------------------------------------------

@@ -7,7 +7,7 @@ operation of `commands`:
 
 1. The caller's deploy token is looked up again. One that was removed, rotated or expired since the
    request was authenticated changes nothing.
-2. The work runs.
+2. The work runs, within the token's time. If it fails, it runs again without the other stacks.
 3. The changes are checked against the token's scope, quota and write rate.
 4. With `leased_store`, a change of a stack that another client is deploying is refused: that client
    holds the stack's lease, a lock that expires.
@@ -24,18 +24,18 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import NamedTuple, TypeVar
 
-import msgspec
-
+from cluster.api.token_time import TokenTime, within_time
 from cluster.commands.leases import check_leased_changes
-from cluster.commands.token_quota import Sizes, check_quota
-from cluster.commands.token_scope import check_changes, denied, visible
-from cluster.errors import Unauthenticated, Unavailable
+from cluster.commands.stack_trial import Outcome
+from cluster.commands.token_quota import Sizes, check_quota, limit_mounts, written_bytes
+from cluster.commands.token_scope import anonymous, check_changes, denied, visible, without_others
+from cluster.errors import ClusterError, Unauthenticated, Unavailable
 from cluster.model.audit import Author
 from cluster.model.token import DeployToken
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.rpc.write_limit import WriteLimit
 from cluster.store.audit_log import record
-from cluster.store.change import Change, Deleted
+from cluster.store.change import Deleted
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Transaction
 
@@ -48,6 +48,22 @@ class TokenLimits(NamedTuple):
     token: DeployToken
     rates: WriteLimit
     sizes: Sizes
+    time: TokenTime
+
+    def charge(self, tx: Transaction, before: ClusterState) -> None:
+        """Charge changes to the write rate, as the quota misses what the token deletes again.
+
+        Raises:
+            Unavailable: the token has written too much, and does not only delete.
+        """
+        wait_s = self.rates.wait_s(self.token.id, tx.now / SECOND_NS)
+        if wait_s and not all(isinstance(change, Deleted) for change in tx.changes):
+            raise Unavailable(
+                f"deploy token {self.token.name} has changed too much in a short time: try again"
+                f" in {int(wait_s) + 1} s"
+            )
+        for change in tx.changes:
+            self.rates.record(self.token.id, written_bytes(change, before), tx.now / SECOND_NS)
 
 
 @dataclass(frozen=True)
@@ -75,7 +91,8 @@ class GuardedStore:
             AlreadyExists: a changed object belongs to a stack that another client is deploying.
         """
         limits = self._limits
-        written: list[tuple[tuple[Change, ...], Timestamp]] = []
+        if limits is not None:
+            await limits.time.wait(limits.token)
 
         def guarded(tx: Transaction) -> T:
             before = tx.state
@@ -85,35 +102,49 @@ class GuardedStore:
                 token = _current_token(before, limits.token, tx.now)
                 if token.is_read_only:
                     raise denied(token, "change anything")
-                result = work(tx)
-                check_changes(tx, before, token)
-                check_quota(tx, before, token, limits.sizes)
-                _check_rate(tx, token, limits.rates)
-                written.append((tx.changes, tx.now))
+                result = within_time(token, lambda: _as_token(work, tx, token, limits.sizes))
             if self._lease is not None:
                 check_leased_changes(tx, before, self._lease)
+            if limits is not None:
+                limits.charge(tx, before)
             for feature in before.admission:
                 feature.on_write(tx)
             record(tx, before, self._author, self._action)
             return result
 
-        result = await self._store.update(guarded)
-        if limits is not None:
-            changes, now = written[-1]
-            for change in changes:
-                size_bytes = len(msgspec.msgpack.encode(change))
-                limits.rates.record(limits.token.id, size_bytes, now / SECOND_NS)
-        return result
+        return await self._store.update(guarded)
+
+    async def trial(self, work: Callable[[ClusterState], Outcome]) -> Outcome:
+        """Run a trial on the whole state, at the same cost to a deploy token as `update`."""
+        if (limits := self._limits) is None:
+            return work(self._store.view())
+        await limits.time.wait(limits.token)
+        state = self._store.view()
+        outcome = within_time(limits.token, lambda: work(state))
+        if outcome.tx is not None:
+            limits.charge(outcome.tx, state)
+        return outcome
 
 
-def _check_rate(tx: Transaction, token: DeployToken, rates: WriteLimit) -> None:
-    """Check that a token may write, as the quota misses what it deletes again; it may delete."""
-    wait_s = rates.wait_s(token.id, tx.now / SECOND_NS)
-    if wait_s and not all(isinstance(change, Deleted) for change in tx.changes):
-        raise Unavailable(
-            f"deploy token {token.name} has changed too much in a short time: try again in"
-            f" {int(wait_s) + 1} s"
-        )
+def _as_token(
+    work: Callable[[Transaction], T], tx: Transaction, token: DeployToken, sizes: Sizes
+) -> T:
+    """Run and check the work of a token; its errors name no object of another stack."""
+    before = tx.state
+    limit_mounts(tx, token)
+    try:
+        result = work(tx)
+    except ClusterError as error:
+        own = without_others(before, token)
+        alone = Transaction(own, tx.now)
+        limit_mounts(alone, token)
+        work(alone)
+        check_changes(alone, own, token)
+        error.args = (anonymous(str(error)),)
+        raise
+    check_changes(tx, before, token)
+    check_quota(tx, before, token, sizes)
+    return result
 
 
 def _current_token(state: ClusterState, token: DeployToken, now: Timestamp) -> DeployToken:

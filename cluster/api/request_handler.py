@@ -236,7 +236,8 @@ class RequestHandler:
     async def _answer(self, request: ApiRequest, caller: Caller) -> web.StreamResponse:
         if caller.token is not None:
             with self._memory.request(caller.token) as request.memory:
-                return await self._answer_in_memory(caller.token, request, caller, request.memory)
+                answering = self._answer_in_memory(caller.token, request, caller, request.memory)
+                return await self._context.time.charged(caller.token, answering)
         match = self.routes.find(request.method, request.path)
         if caller.is_dashboard and (match is None or match.route.dashboard == "never"):
             raise PermissionDenied(
@@ -285,6 +286,7 @@ class RequestHandler:
         self, token: DeployToken, request: ApiRequest, caller: Caller
     ) -> web.StreamResponse:
         """Answer a request with a deploy token."""
+        await self._context.time.wait(token)
         method, path = request.method, request.path
         match = _match_for_token(self.routes, caller, token, method, path)
         if match is None:

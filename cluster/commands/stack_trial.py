@@ -8,16 +8,16 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from cluster.commands.leases import held_lease
 from cluster.commands.name_owners import OtherStacks
 from cluster.commands.stacks import Deployment, deploy_stack
-from cluster.commands.token_quota import Sizes, check_quota
-from cluster.commands.token_scope import check_change, visible
-from cluster.errors import ClusterError, NotFound, OutOfSequence
+from cluster.commands.token_quota import Sizes, check_quota, limit_mounts
+from cluster.commands.token_scope import anonymous, check_change, without_others
+from cluster.errors import ClusterError, NotFound, OutOfSequence, PermissionDenied
 from cluster.model.ids import NewId
 from cluster.model.network import Network
 from cluster.model.secrets_configs import Config, Secret
@@ -27,28 +27,24 @@ from cluster.model.units import Timestamp
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 
-_OF_OTHERS: Final = (
-    "it conflicts with something outside the stacks of the deploy token: choose another one, or "
-    "ask an administrator"
-)
-
 
 class Refusal(NamedTuple):
     """Why an object is refused, and the member of its spec, if that is known."""
 
     member: str
     text: str
+    is_denied: bool = False  # a deploy token may not do it
 
 
 class Outcome(NamedTuple):
     """The first refusal of each object by its kind and name, or of the kind "stack"; warnings.
 
-    `state` is the whole one after the deployment, if nothing is refused.
+    `tx` has the deployment on the whole state, if nothing is refused.
     """
 
     refusals: Mapping[tuple[str, str], Refusal]
     warnings: tuple[str, ...]
-    state: ClusterState | None = None
+    tx: Transaction | None = None
 
 
 def try_deployment(
@@ -73,12 +69,10 @@ def try_deployment(
     lease = held_lease(state.stack_by_name(name), now)
     wanted = replace(wanted, lease=lease.token if lease else "", ends_lease=False)
     whole = _tried(Transaction(state, now), name, wanted, new_id, token, sizes)
-    if token is None:
+    if token is None or not whole.refusals:
         return whole
-    own = _tried(Transaction(visible(state, token), now), name, wanted, new_id, token, sizes)
-    if not whole.refusals:
-        return Outcome({}, own.warnings, whole.state)
-    hidden = {key: Refusal(one.member, _OF_OTHERS) for key, one in whole.refusals.items()}
+    own = _tried(Transaction(without_others(state, token), now), name, wanted, new_id, token, sizes)
+    hidden = {key: one._replace(text=anonymous(one.text)) for key, one in whole.refusals.items()}
     return Outcome(own.refusals or hidden, ())
 
 
@@ -91,6 +85,8 @@ def _tried(
     sizes: Sizes,
 ) -> Outcome:
     before = tx.state
+    if token is not None:
+        limit_mounts(tx, token)
     refusals: dict[tuple[str, str], Refusal] = {}
     lacking: set[str] = set()  # kinds of refused objects
 
@@ -103,7 +99,8 @@ def _tried(
         except ClusterError as error:
             if not (isinstance(error, NotFound) and lacking - {"service"}):  # else it follows
                 text = str(error).removeprefix(f"{error.place}: ")
-                refusals.setdefault((kind, called), Refusal(error.place, text))
+                refusal = Refusal(error.place, text, isinstance(error, PermissionDenied))
+                refusals.setdefault((kind, called), refusal)
             lacking.add(kind)
 
     warnings: tuple[str, ...] = ()
@@ -119,4 +116,4 @@ def _tried(
                 check_change(change, tx.state, before, token, others)
         with attempt("stack", name):
             check_quota(tx, before, token, sizes)
-    return Outcome(refusals, warnings, None if refusals else tx.state)
+    return Outcome(refusals, warnings, None if refusals else tx)

@@ -4,11 +4,13 @@
 
 An object is in memory as a value, as a log entry until the next snapshot, and as a part of that
 while it is written. Values with many small members take far more than their bytes, and each task
-has a copy of its service's template.
+has a copy of its service's template, labels and ports.
 """
 
 from __future__ import annotations
 
+import functools
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import Final
 
@@ -16,16 +18,20 @@ import msgspec
 
 from cluster.commands.name_owners import OtherStacks
 from cluster.errors import PermissionDenied
+from cluster.locality.storage import slots_of
+from cluster.model.cluster import DEFAULT_TASK_HISTORY
+from cluster.model.cron import runs_a_minute
 from cluster.model.meta import Meta
 from cluster.model.service import Service
 from cluster.model.stack import stack_of
+from cluster.model.timetable import schedule_of
 from cluster.model.token import DeployToken
-from cluster.model.volume_mounts import mounts_of
+from cluster.model.volume_mounts import all_mounts, mounts_of
 from cluster.orchestrator.scheduled_services import tasks_of_run
-from cluster.store.change import Deleted, StoredObject
+from cluster.store.change import Change, Deleted, StoredObject
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
-from stack.engine_api.extensions import port_settings_of
+from stack.engine_api.extensions import port_settings_of, routes_of
 
 MOST_OBJECTS: Final = 5000
 MOST_MIB: Final = 64
@@ -36,6 +42,22 @@ MOST_SOURCES: Final = 1_000
 MOST_VOLUMES: Final = 1_000
 """Those that its services mount, and those that its stacks have left on the nodes."""
 
+MOST_PORTS: Final = 2_000
+"""Each address of a published port takes a socket on every node."""
+
+MOST_MOUNTS: Final = 20_000
+"""If one has a template, the leader works out all mounts of that service for each slot."""
+
+MOST_DOMAINS: Final = 250
+MOST_ROUTES: Final = 2_500
+MOST_RUNS: Final = 600
+MOST_MIB_OF_RUNS: Final = 30
+"""In a minute; as much as the token may write with requests."""
+
+WRITES_OF_A_TASK: Final = 8
+"""About how often a task is written to the log, from its creation to its deletion."""
+
+_FREE_HISTORY_BYTES: Final = 4096  # of each ended task, so that ordinary services pay for none
 _COPIES: Final = 3
 _MEMBER_BYTES: Final = 80
 """What a small member takes, for example a label; measured."""
@@ -55,16 +77,24 @@ class Sizes:
         if key not in self._known:
             if len(self._known) > _MOST_KNOWN:
                 self._known.clear()
-            self._known[key] = _size(item)
+            members = sum(map(msgspec.json.encode(item).count, (b",", b"{", b"[")))
+            self._known[key] = encoded_bytes(item) * _COPIES + members * _MEMBER_BYTES
         return self._known[key]
 
 
-def _size(item: StoredObject) -> int:
-    size = len(msgspec.msgpack.encode(item))
-    if isinstance(item, Service):
-        size += _wanted_tasks(item) * len(msgspec.msgpack.encode(item.spec.task_template))
-    text = msgspec.json.encode(item)
-    return size * _COPIES + sum(map(text.count, (b",", b"{", b"["))) * _MEMBER_BYTES
+def encoded_bytes(value: object) -> int:
+    """Return the size of a value in the log."""
+    return len(msgspec.msgpack.encode(value))
+
+
+def written_bytes(change: Change, before: ClusterState) -> int:
+    """Return what a change writes to the log, with one copy of the tasks that it leads to."""
+    size, item = encoded_bytes(change), change.item
+    if isinstance(item, Service) and not isinstance(change, Deleted):
+        old = before.service(item.id)
+        if old is None or (old.spec, old.job_iteration) != (item.spec, item.job_iteration):
+            size += _copies(before, item) * _task_bytes(item)
+    return size
 
 
 def check_quota(tx: Transaction, before: ClusterState, token: DeployToken, sizes: Sizes) -> None:
@@ -78,30 +108,90 @@ def check_quota(tx: Transaction, before: ClusterState, token: DeployToken, sizes
     if all(isinstance(change, Deleted) for change in tx.changes):
         return
     now = _taken(tx.state, token, sizes)
-    most = (MOST_OBJECTS, MOST_MIB, MOST_TASKS, MOST_SOURCES, MOST_VOLUMES)
-    if all(count <= limit for count, limit in zip(now, most, strict=True)):
+    if all(count <= limit for count, limit, _ in now):
         return
-    names = (
-        *("objects", "MiB of the managers' memory", "tasks"),
-        *("allowed sources of ports", "volumes"),
-    )
-    for what, count, former, limit in zip(
-        names, now, _taken(before, token, sizes), most, strict=True
-    ):
+    for (count, limit, what), (former, *_) in zip(now, _taken(before, token, sizes), strict=True):
         if count > limit and count > former:
-            raise PermissionDenied(
-                f"deploy token {token.name} may have {limit} {what}, and its stacks would have"
-                f" {count}: remove what is not needed, or let an administrator deploy it"
-            )
+            raise _exceeded(token, count, limit, what)
 
 
-def _taken(state: ClusterState, token: DeployToken, sizes: Sizes) -> tuple[int, ...]:
-    """Return how many objects, MiB, tasks, allowed sources and volumes a token's stacks have."""
+def limit_mounts(tx: Transaction, token: DeployToken) -> None:
+    """Refuse too many new mounts at once: they could fill the memory before `check_quota` runs."""
+    added = 0
+
+    def guard(service: Service) -> None:
+        nonlocal added
+        former = tx.state.service(service.id)
+        added += _mounts(service) - (_mounts(former) if former else 0)
+        if added > MOST_MOUNTS:
+            raise _exceeded(token, added, MOST_MOUNTS, "mounts")
+
+    tx.guard = guard
+
+
+def _exceeded(token: DeployToken, count: int, limit: int, what: str) -> PermissionDenied:
+    return PermissionDenied(
+        f"deploy token {token.name} may have {limit} {what}, and its stacks would have {count}:"
+        " remove what is not needed, or let an administrator deploy it"
+    )
+
+
+def _taken(state: ClusterState, token: DeployToken, sizes: Sizes) -> list[tuple[int, int, str]]:
+    """Return for each quota how much a token's stacks have, the limit, and its name."""
     own = [item for stack, item in _items_of_stacks(state) if token.covers(stack)]
     services = [item for item in own if isinstance(item, Service)]
-    tasks, sources = sum(map(_wanted_tasks, services)), sum(map(_sources, services))
-    size = sum(map(sizes.of, own))
-    return len(own), -(-size >> 20), tasks, sources, _volumes(state, token, services)
+    size = sum(map(sizes.of, own)) + _COPIES * _bytes_of_tasks(state, token, services)
+    routes = [route for one in services for route in routes_of(one.spec.labels)]
+    runs = [(one, runs_a_minute(s.text)) for one in services if (s := schedule_of(one.spec.labels))]
+    written = sum(count * _bytes_of_run(state, one) for one, count in runs)
+    return [
+        (len(own), MOST_OBJECTS, "objects"),
+        (sum(map(_wanted_tasks, services)), MOST_TASKS, "tasks"),
+        (-(-size >> 20), MOST_MIB, "MiB of the managers' memory"),
+        (sum(map(_ports, services)), MOST_PORTS, "published ports, counted for each address"),
+        (sum(map(_sources, services)), MOST_SOURCES, "allowed sources of ports"),
+        (_volumes(state, token, services), MOST_VOLUMES, "volumes"),
+        (sum(map(_mounts, services)), MOST_MOUNTS, "mounts"),
+        (len({route.name for route in routes}), MOST_DOMAINS, "domains"),
+        (len(routes), MOST_ROUTES, "paths of domains"),
+        (sum(count for _, count in runs), MOST_RUNS, "runs of cron jobs a minute"),
+        (-(-written >> 20), MOST_MIB_OF_RUNS, "MiB of cron jobs' settings written a minute"),
+    ]
+
+
+def _bytes_of_tasks(state: ClusterState, token: DeployToken, services: Iterable[Service]) -> int:
+    """Count for each service the tasks that it will have, or those that it has if they are larger.
+
+    Tasks outlive their spec in a paused update, and their service while they stop.
+    """
+    found: Counter[str] = Counter()
+    covers = functools.cache(token.covers)
+    for task in state.tasks:
+        if covers(stack_of(task.service_labels)):
+            size = encoded_bytes((task.spec, task.service_labels, task.endpoint_spec))
+            free = _FREE_HISTORY_BYTES if task.status.state.is_terminal else 0
+            found[task.service_id] += max(0, size - free)
+    for service in services:
+        size, policy = _task_bytes(service), service.spec.task_template.restart_policy
+        ended = max(DEFAULT_TASK_HISTORY - 1, (policy.max_attempts or 0) if policy else 0)
+        size += ended * max(0, size - _FREE_HISTORY_BYTES)
+        found[service.id] = max(found[service.id], _copies(state, service) * size)
+    return found.total()
+
+
+def _bytes_of_run(state: ClusterState, service: Service) -> int:
+    """Count a run's tasks, and the service with both its specs at the run's start and end."""
+    tasks = _copies(state, service) * _task_bytes(service) * WRITES_OF_A_TASK
+    return tasks + 4 * max(map(encoded_bytes, (service.spec, service.previous_spec)))
+
+
+def _task_bytes(service: Service) -> int:
+    spec = service.spec
+    return encoded_bytes((spec.task_template, spec.labels, spec.endpoint_spec))
+
+
+def _copies(state: ClusterState, service: Service) -> int:
+    return len(state.nodes) if service.spec.is_global else _wanted_tasks(service)
 
 
 def _volumes(state: ClusterState, token: DeployToken, services: Iterable[Service]) -> int:
@@ -132,9 +222,18 @@ def _items_of_stacks(state: ClusterState) -> Iterator[tuple[str, StoredObject]]:
         yield revision.stack, revision
 
 
+def _mounts(service: Service) -> int:
+    return len(slots_of(service)) * len(all_mounts(service.spec.task_template))
+
+
+def _ports(service: Service) -> int:
+    ports = service.spec.endpoint_spec.ports if service.spec.endpoint_spec else ()
+    return len(ports) + sum(len(one.addresses[1:]) for one in port_settings_of(service.spec.labels))
+
+
 def _sources(service: Service) -> int:
     lists = {(port.allow, port.allow_at) for port in port_settings_of(service.spec.labels)}
-    return sum(len(allow) for allow, _ in lists)  # ports with the same list share its rules
+    return sum(len(allow) * max(1, len(at)) for allow, at in lists)  # equal lists share rules
 
 
 def _wanted_tasks(service: Service) -> int:

@@ -8,6 +8,8 @@ handler can show more. Writes are checked by their changes before these are comm
 
 from __future__ import annotations
 
+import re
+
 from msgspec.structs import replace
 
 from cluster.commands.files import FILE_KINDS, files_of_kind, references_to
@@ -36,6 +38,9 @@ from stack.engine_api.extensions import dependencies_of
 from stack.engine_api.well_known import PREDEFINED_NETWORKS
 
 _CHANGED_WITH_PATHS = ("meta", "path_homes", "stored_format", "format_reason")
+_NAMING = re.compile(
+    r"\b(by|to|of|overlaps) (?:\S+ of )?(?:the following )?(service|network|stack)"
+)
 
 
 def visible(state: ClusterState, token: DeployToken) -> ClusterState:
@@ -56,6 +61,24 @@ def visible(state: ClusterState, token: DeployToken) -> ClusterState:
     found += [one for one in state.revisions if token.covers(plain_name(one.stack))]
     empty = ClusterState(admission=state.admission)
     return empty.preview((Created(item) for item in found), state.revision)
+
+
+def without_others(state: ClusterState, token: DeployToken) -> ClusterState:
+    """Return the state as if there were no other stacks, to repeat refused work on it.
+
+    An error that the work raises there says nothing of others, not even whether they exist.
+    """
+    return replace(visible(state, token), clusters=state.clusters)
+
+
+def anonymous(conflict: str) -> str:
+    """Cut the text of an error that only other stacks cause where it begins to name them."""
+    if (found := _NAMING.search(conflict)) is None:
+        return conflict
+    return (
+        f"{conflict[: found.end(1)]} a {found[2]} outside the stacks of the deploy token: choose "
+        "another one, or ask an administrator"
+    )
 
 
 def check_changes(tx: Transaction, before: ClusterState, token: DeployToken) -> None:

@@ -37,11 +37,13 @@ from collections.abc import Iterable, Sequence
 from typing import Protocol
 
 from cluster.clock import Clock, pause_ns
+from cluster.control.restart_limit import with_limited_restarts
 from cluster.control.work_queue import WorkQueue
 from cluster.errors import ClusterError, NotLeader, Unavailable
 from cluster.log import log
 from cluster.model.ids import NewId
 from cluster.model.units import SECOND_NS, Timestamp, after
+from cluster.rpc.write_limit import WriteLimit
 from cluster.store.change import Change, Created, Deleted, Plan, Updated
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Subscription, Transaction
@@ -123,6 +125,7 @@ class Controller:
         self._failures: dict[Key, int] = {}
         self._alone: set[Key] = set()  # keys of a refused turn, which get one turn each
         self._own_changes: dict[int, Change] = {}  # of the last turn, by `id`
+        self._restarts = WriteLimit()
         self._woken = asyncio.Event()
         self._looked_at = Timestamp(0)
 
@@ -237,7 +240,9 @@ class Controller:
         number, key = entry
         reconciler = self._reconcilers[number]
         try:
-            return reconciler.reconcile(tx.state, key, tx.now, self._new_id)
+            plan = reconciler.reconcile(tx.state, key, tx.now, self._new_id)
+            now_s = self._clock.monotonic_s()
+            return with_limited_restarts(plan, tx.state, self._restarts, tx.now, now_s)
         except Exception:  # an error in one object must not block the others
             log.exception("reconciler failed", reconciler=reconciler.name, key=key)
             self._retry_later(entry)

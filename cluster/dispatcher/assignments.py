@@ -8,7 +8,9 @@ files may be too large for one message together, so some of them follow in furth
 
 from __future__ import annotations
 
+from bisect import bisect
 from collections.abc import Callable, Iterable
+from itertools import accumulate
 from typing import Final, Generic, TypeVar
 
 import msgspec
@@ -30,6 +32,7 @@ K = TypeVar("K", bound=str)
 V = TypeVar("V")
 
 _ARCHIVE_BYTES: Final = 8 << 20  # a message takes archives until it has this much
+_HISTORY_BYTES: Final = 16 << 20
 _NO_META = Meta()
 _NO_STATUS = TaskStatus()
 
@@ -77,7 +80,7 @@ class Assignments:
         """
         is_complete = self._sequence == 0
         if is_complete:
-            self._changed.update(task.id for task in state.tasks_of_node(self._node_id))
+            self._changed = _first_tasks(state.tasks_of_node(self._node_id))
         tasks, removed = self._task_changes(state)
         secrets, removed_secrets = self._secrets.changes(state)
         secrets = self._fitting(secrets, removed_secrets)
@@ -181,6 +184,14 @@ class _Needed(Generic[K, V]):
                 removed.append(key)
         self._changed.clear()
         return tuple(new), tuple(removed)
+
+
+def _first_tasks(tasks: list[Task]) -> set[TaskId]:
+    """Return the complete set, without the largest replaced tasks if these would crowd it."""
+    history = (task for task in tasks if task.status.state.is_terminal and not task.is_wanted)
+    sizes = sorted((len(msgspec.msgpack.encode(task)), task.id) for task in history)
+    fitting = bisect(list(accumulate(size for size, _ in sizes)), _HISTORY_BYTES)
+    return {task.id for task in tasks} - {task_id for _, task_id in sizes[fitting:]}
 
 
 def _secrets_of(task: Task) -> list[SecretId]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import functools
 import re
+from contextlib import suppress
 from datetime import UTC, datetime, tzinfo
 from typing import Final
 
@@ -66,6 +67,17 @@ def schedule_problem(schedule: str) -> str:
     except ValueError as error:
         return f"{schedule[:_MAX_LENGTH]!r} is no schedule: {error}"
     return ""
+
+
+@functools.lru_cache(maxsize=1024)
+def runs_a_minute(schedule: str) -> int:
+    """Return how many times a schedule has in a minute that has any; 0 if it is invalid."""
+    count = 0
+    with suppress(ValueError):
+        at = first = next_time(schedule, Timestamp(-1))
+        while at < first + 60 * SECOND_NS:
+            count, at = count + 1, next_time(schedule, at)
+    return count
 
 
 def time_text(at: Timestamp) -> str:

@@ -76,6 +76,7 @@ class Transaction:
     def __init__(self, base: ClusterState, now: Timestamp) -> None:
         self.now = now  # the timestamp of the changes
         self.revision = base.revision + 1  # of the state after the commit
+        self.guard: Callable[[Service], None] = lambda _: None  # may refuse each new spec
         self._base = base
         self._state = base
         self._format = format_of(base)
@@ -161,6 +162,7 @@ class Transaction:
             self.create(item)
 
     def _admitted(self, service: Service) -> Service:
+        self.guard(service)
         self.admit(service.spec, None)
         has_mounts = bool(all_mounts(service.spec.task_template))
         return msgspec.structs.replace(service, follows_storage=has_mounts)

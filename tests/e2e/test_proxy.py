@@ -80,6 +80,8 @@ def test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_
     assert get(cluster, root, "http://www.app.test/a?b", "-L").startswith("web /a?b ")
     assert get(cluster, tmp_path / "fullchain.pem", "https://a.own.test/").startswith("api / ")
     assert get(cluster, root, f"http://{here}/").endswith(" 404")
+    for name, status in (("app.test.:443", " 200"), (f"x.test{'.' * 9}app.test", " 404")):
+        assert get(cluster, root, "https://app.test/", "-H", f"Host: {name}").endswith(status)
 
     # Only the load balancer, h3, may name the client.
     def through(host: int, *options: str) -> str:

@@ -30,7 +30,7 @@ from cluster.commands.lookup import find_each, find_network, find_service
 from cluster.commands.node_needs import NodeNeeds
 from cluster.commands.stack_removal import Removal, remove_from_stack
 from cluster.commands.stack_revisions import has_services, services_of_stack
-from cluster.commands.stack_trial import Refusal, try_deployment
+from cluster.commands.stack_trial import Outcome, Refusal, try_deployment
 from cluster.commands.stacks import (
     Deployed,
     Deployment,
@@ -139,27 +139,36 @@ async def try_revision(api: RequestContext, request: ApiRequest) -> web.StreamRe
 
     With ``nodes`` it also lists the paths and devices that the nodes lack for its services.
     """
-    store, name, token = api.node.store(), request.parameter("name"), api.caller.token
+    store, name, token = api.store, request.parameter("name"), api.caller.token
     wanted = decode_deployment(await request.body(), request.version)
     refusals = {}
     for network in wanted.networks:
         try:
             await _check_network(api, network)
         except (AlreadyExists, PermissionDenied) as error:
-            refusals["network", network.name] = Refusal("Name", str(error))
+            is_denied = isinstance(error, PermissionDenied)
+            refusals["network", network.name] = Refusal("Name", str(error), is_denied)
     await api.node.ensure_current()
     _check_named(api, wanted)
-    state = replace(store.view(), admission=api.node.extensions.admission)
-    wanted = _with_pushed_images(api, state, wanted)
-    outcome = try_deployment(state, api.clock.now(), name, wanted, api.new_id, token, api.sizes)
+    state = api.node.store().view()
+
+    def attempt(found: ClusterState) -> Outcome:
+        found = replace(found, admission=api.node.extensions.admission)
+        sent = _with_pushed_images(api, found, wanted)
+        return try_deployment(found, api.clock.now(), name, sent, api.new_id, token, api.sizes)
+
+    outcome = await store.trial(attempt)
+    refusals = {**outcome.refusals, **refusals}
+    if denied := next((one for one in refusals.values() if one.is_denied), None):
+        await api.record_refusal(denied.text)
     shown = [
         {"Kind": kind, "Name": called, "Member": refusal.member, "Message": refusal.text}
-        for (kind, called), refusal in {**outcome.refusals, **refusals}.items()
+        for (kind, called), refusal in refusals.items()
     ]
     answer: dict[str, object] = {"Refusals": shown, "Warnings": list(outcome.warnings)}
-    if outcome.state is not None and strict_flag(request.query, "nodes"):
+    if outcome.tx is not None and strict_flag(request.query, "nodes"):
         names = (one.spec.name for one in wanted.services)
-        needs = NodeNeeds(state, outcome.state, names, api.clock.now())
+        needs = NodeNeeds(state, outcome.tx.state, names, api.clock.now())
         order = PathsOrder(paths=needs.paths)
         reports = await api.node.manager().find_paths(needs.nodes.values(), order, token)
         keys = ("Name", "Member", "Message", "Failure", "Path")

@@ -125,9 +125,10 @@ def _public(balancers: tuple[str, ...], cluster_id: str) -> Json:
         {"vars": {"{http.shutting_down}": ["true"]}},
         {"handler": "headers", "response": {"set": {"Connection": ["close"]}, "deferred": True}},
     )
-    # Only its labels give a host in lower case.
+    # Only its labels give a host in lower case. Empty or surplus ones would vanish there.
     labels = (f"{{http.request.host.labels.{number}}}" for number in range(MAX_LABELS, -1, -1))
-    naming = _route({}, {"handler": "vars", "host": ".".join(labels)})
+    is_whole = _matches("{http.request.host}", "whole", rf"^([^.]+\.){{0,{MAX_LABELS}}}[^.]*$")
+    naming = _route(is_whole, {"handler": "vars", "host": ".".join(labels)})
     unknown = _route({}, _response(404, "no service has this name and path\n"))
     decrypted = {"remote_ip": {"ranges": balancers}, "header": {"X-Forwarded-Proto": ["https"]}}
     plain = [

@@ -27,7 +27,7 @@ from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.extensions import EXTENSION_LABEL
 from stack.engine_api.well_known import NAMESPACE_LABEL
-from tests.support.builders import make_node, seconds
+from tests.support.builders import make_node, make_task, seconds
 from tests.unit.cluster.commands.test_token_scope import TOKEN, service
 
 COPIES = 3
@@ -156,3 +156,14 @@ def test_a_service_beyond_the_limit_for_tasks_can_only_shrink() -> None:
     change_as_token(large, lambda tx: tx.update(replicas(MOST_TASKS * 2)))
     with pytest.raises(PermissionDenied):
         change_as_token(large, lambda tx: tx.update(replicas(MOST_TASKS * 4)))
+
+
+def test_large_tasks_count_while_they_outlive_their_spec() -> None:
+    small = replicas(20)
+    labels = {**small.spec.labels, "text": "a" * (1 << 20)}
+    tx = Transaction(ClusterState(), seconds(1))
+    tx.create(small)
+    for slot in range(20):
+        tx.create(replace(make_task(f"t{slot}", small, slot=slot), service_labels=labels))
+    with pytest.raises(PermissionDenied, match="MiB of the managers' memory"):
+        change_as_token(tx.state, lambda tx: tx.create(config(1, 2 << 20)))

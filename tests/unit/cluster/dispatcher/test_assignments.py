@@ -249,3 +249,13 @@ def test_large_archives_follow_in_further_messages_and_tasks_wait_for_them() -> 
     assert held.secret(SecretId("a8"), "a8").data == archive.data
     with pytest.raises(NotFound):
         held.secret(SecretId("a4"), "a4")
+
+
+def test_large_replaced_tasks_do_not_crowd_others_out_of_the_first_message() -> None:
+    large = ContainerSpec(env=("A=" + "a" * 1_400_000,))
+    ended = {"state": TaskState.FAILED, "desired": TaskState.SHUTDOWN}
+    history = (task(f"h{number}", container=large, **ended) for number in range(50))
+    store = MemoryStore(*history, task("live", container=large), task("small", **ended))
+    message = Assignments(NODE).next_message(store.view())
+    assert {"live", "small"} <= {one.id for one in message.tasks}
+    assert len(msgspec.msgpack.encode(message)) < 20 << 20

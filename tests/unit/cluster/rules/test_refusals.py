@@ -274,7 +274,7 @@ async def test_a_dry_run_knows_the_quota_of_a_token(
     err = await shop(*DRY_RUN, code=1, file=web("", "", f"scale: {MOST_TASKS + 1}").file)
     assert f"deploy token ci may have {MOST_TASKS} tasks" in err
     assert await shop(*DRY_RUN, code=10, file=FINE) == ""
-    assert shop.state is before
+    assert shop.state.services is before.services
 
 
 async def test_a_trial_does_not_tell_a_token_whether_an_object_of_others_exists(

@@ -1,0 +1,284 @@
+"""A deploy token fills each of its limits, while the token of another stack goes on deploying.
+
+`test_token_memory` fills those of concurrent requests and connections.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import json
+import resource
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from cluster.api import token_time
+from cluster.commands import token_quota as quota
+from cluster.features.proxy.admission import MAX_DOMAINS
+from cluster.model.port_guard import FEATURE as GUARDS
+from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
+from tests.compat.memory_node import MANAGER_ID
+from tests.unit.cluster.rules.test_refusals import DEPLOY, DRY_RUN, Shop, shop
+
+__all__ = ["shop"]
+
+pytestmark = pytest.mark.with_features
+
+Json = dict[str, Any]
+HIDDEN = "outside the stacks of the deploy token"
+
+
+class Holder:
+    """Sends deployments of one stack with its token."""
+
+    def __init__(self, shop: Shop, stack: str, token: str) -> None:
+        self.shop, self.stack, self.token, self._count = shop, stack, token, 0
+
+    async def __call__(self, *services: Json, way: str = "deploy", **more: list[Json]) -> str:
+        """Add objects to the stack; return why they are refused, "" if they are not."""
+        body = {kind: [self._named(one) for one in objects] for kind, objects in more.items()}
+        body["Services"] = [{"Spec": self._named(self._service(one))} for one in services]
+        header = f"Bearer {self.token}"
+        path = f"/stacks/{self.stack}/{way}"
+        _, answer = await self.shop.api("POST", path, body, Authorization=header)
+        return answer.get("message") or "".join(r["Message"] for r in answer.get("Refusals", ()))
+
+    def _service(self, members: Json) -> Json:
+        members = dict(members)
+        container = {"Image": "i", "Mounts": members.pop("Mounts", [])}
+        template = {"ContainerSpec": container, "Networks": [{"Target": f"{self.stack}_1"}]}
+        return {"TaskTemplate": template, **members}
+
+    def _named(self, spec: Json) -> Json:
+        self._count += 1
+        labels = {NAMESPACE_LABEL: self.stack, **spec.get("Labels", {})}
+        return {**spec, "Name": f"{self.stack}_{self._count}", "Labels": labels}
+
+
+async def holder(shop: Shop, stack: str, domains: str = "*.a.test") -> Holder:
+    token = await shop.token(Name=stack, Stacks=[stack], Allow=[f"http={domains}", "volumes"])
+    made = Holder(shop, stack, token)
+    assert await made(Networks=[{"Driver": "overlay"}]) == ""
+    return made
+
+
+def give_features(shop: Shop, change: Callable[[tuple[str, ...]], tuple[str, ...]]) -> None:
+    node = shop.state.node(MANAGER_ID)
+    features = change(node.description.features)
+    shop.node.memory.put(replace(node, description=replace(node.description, features=features)))
+
+
+@pytest.fixture
+async def ci(shop: Shop) -> Holder:
+    give_features(shop, lambda features: (*features, GUARDS))
+    return await holder(shop, "shop")
+
+
+@pytest.fixture
+async def other(shop: Shop) -> Holder:
+    return await holder(shop, "blog")
+
+
+@pytest.fixture
+def capped_memory() -> Iterator[None]:
+    """Let the process grow by 256 MiB at most; the server itself caps the time of a request."""
+    before = resource.getrlimit(resource.RLIMIT_DATA)
+    used = int(Path("/proc/self/statm").read_text().split()[5]) * resource.getpagesize()
+    resource.setrlimit(resource.RLIMIT_DATA, (used + (256 << 20), before[1]))
+    yield
+    resource.setrlimit(resource.RLIMIT_DATA, before)
+
+
+def extended(text: str = "", **document: Any) -> Json:
+    return {"Labels": {EXTENSION_LABEL: json.dumps(document), "text": text}}
+
+
+def replicas(count: int) -> Json:
+    return {"Mode": {"Replicated": {"Replicas": count}}}
+
+
+def domains(number: int) -> Json:
+    return extended(http=[{"name": f"d{number}-{n}.a.test", "port": 80} for n in range(50)])
+
+
+def paths(number: int) -> Json:
+    name = f"d{number}.a.test"
+    return extended(http=[{"name": name, "path": f"/{n}", "port": 80} for n in range(100)])
+
+
+def ports(number: int, count: int, **settings: Any) -> Json:
+    numbers = range(10_000 + number * count, 10_000 + (number + 1) * count)
+    listed = [{"target": 80, "published": one, **settings} for one in numbers if settings]
+    published = [{"TargetPort": 80, "PublishedPort": one} for one in numbers]
+    return {**extended(ports=listed), "EndpointSpec": {"Ports": published}}
+
+
+def volumes(name: str, count: int) -> Json:
+    mounts = [{"Type": "volume", "Source": f"{name}-{n}", "Target": f"/{n}"} for n in range(count)]
+    return {"Mounts": mounts}
+
+
+def slots(name: str) -> Json:
+    own = {"Type": "volume", "Source": name + "-{{.Task.Slot}}", "Target": "/own"}
+    shared = [{"Type": "tmpfs", "Target": f"/{n}"} for n in range(99)]
+    return {"Mounts": [own, *shared], **replicas(100)}
+
+
+TEN = [f"192.0.2.{n}" for n in range(1, 11)]
+GUARDED = {"host_ips": ["127.0.0.1"], "allow": TEN, "allow_at": TEN}
+FILLS: dict[str, tuple[int, Callable[[str, int], Json]]] = {
+    "5000 tasks": (5, lambda _, n: replicas(1000)),
+    "1000 volumes": (10, lambda stack, n: volumes(f"{stack}_{n}", 100)),
+    "20000 mounts": (2, lambda stack, n: slots(f"{stack}_{n}")),
+    "250 domains": (5, lambda _, n: domains(n)),
+    "2500 paths": (25, lambda _, n: paths(n)),
+    "2000 published ports": (10, lambda _, n: ports(n, 20, host_ips=TEN)),
+    "1000 allowed sources": (10, lambda _, n: ports(n, 1, **GUARDED)),
+    "600 runs": (10, lambda _, n: extended(schedule=("@every 1s", "* * * * * *")[n % 2])),
+    "30 MiB of cron": (2, lambda _, n: extended("a" * 20_000, schedule="@every 1s")),
+    "64 MiB": (2, lambda _, n: extended("a" * 100_000) | replicas(20)),  # each task has the labels
+}
+"""For each quota, how many services of which shape fill it."""
+
+
+@pytest.mark.usefixtures("capped_memory")
+@pytest.mark.parametrize("limit", FILLS)
+async def test_a_full_quota_refuses_only_its_token(ci: Holder, other: Holder, limit: str) -> None:
+    count, shape = FILLS[limit]
+    assert await ci(*(shape("shop", number) for number in range(count))) == ""
+    for way in ("try", "deploy"):
+        assert f"deploy token shop may have {limit}" in await ci(shape("shop", count), way=way)
+    assert await other(shape("blog", count)) == ""
+
+
+@pytest.mark.usefixtures("capped_memory")
+async def test_the_most_objects_leave_room_for_another_token(ci: Holder, other: Holder) -> None:
+    config = {"Data": "eA=="}
+    assert await ci(Configs=[config] * (quota.MOST_OBJECTS - 3)) == ""  # network, stack, revision
+    assert "may have 5000 objects" in await ci(Configs=[config])
+    assert await other({}, Configs=[config]) == ""
+
+
+@pytest.mark.usefixtures("capped_memory")
+async def test_a_cluster_with_the_most_domains_takes_further_paths(shop: Shop, ci: Holder) -> None:
+    for number in range(MAX_DOMAINS // quota.MOST_DOMAINS):
+        last = await holder(shop, f"s{number}")
+        assert await last(*(domains(5 * number + n) for n in range(5))) == ""
+    for way in ("try", "deploy"):
+        assert "the limit is 1000 domains" in await ci(paths(0), way=way)
+    assert await last(extended(http=[{"name": "d19-0.a.test", "path": "/a", "port": 80}])) == ""
+
+
+@pytest.mark.usefixtures("capped_memory")
+@pytest.mark.parametrize("way", ["try", "deploy"])
+async def test_the_mounts_of_too_many_slots_are_never_worked_out(ci: Holder, way: str) -> None:
+    endless = volumes("shop_{{.Task.Slot}}", 1000) | replicas(100_000)
+    assert "may have 20000 mounts" in await ci(endless, way=way)
+
+
+async def test_trials_count_against_the_write_rate(ci: Holder, other: Holder) -> None:
+    configs = [{"Data": base64.b64encode(bytes(1_000_000)).decode()}] * 7
+    for _ in range(10):
+        assert await ci(Configs=configs, way="try") == ""
+    for way in ("try", "deploy"):
+        assert "has changed too much in a short time" in await ci({}, way=way)
+    assert await other({}) == ""
+
+
+async def test_the_tasks_of_a_request_count_against_the_write_rate(ci: Holder) -> None:
+    answers = [await ci(extended("a" * 3000) | replicas(5000), way="try") for _ in range(6)]
+    assert answers[0] == ""
+    assert "has changed too much in a short time" in answers[-1]
+
+
+async def test_only_a_denied_trial_is_audited(shop: Shop, ci: Holder) -> None:
+    before = len(shop.state.audit)
+    assert await ci({}, way="try") == ""
+    assert "below 0" in await ci(replicas(-1), way="try")
+    assert len(shop.state.audit) == before
+    refusal = await ci(replicas(6000), way="try")
+    assert [one.refusal for one in shop.state.audit if one.refusal] == [refusal]
+
+
+@pytest.mark.usefixtures("capped_memory")
+@pytest.mark.parametrize("way", ["try", "deploy"])
+async def test_a_request_that_takes_too_long_is_aborted(
+    shop: Shop, ci: Holder, other: Holder, way: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(token_time, "TRANSACTION_S", 0.2)
+    networks = [{"Driver": "overlay"}] * 4000
+    assert "may take 0.2 s of the leader's time" in await ci({}, Networks=networks, way=way)
+    assert not shop.state.services
+    monkeypatch.setattr(token_time, "TRANSACTION_S", 5)
+    assert await other({}) == ""
+
+
+async def test_a_token_beyond_its_share_of_time_is_told_so_and_others_go_on(
+    shop: Shop, ci: Holder, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    unused = await shop.token(Name="blog", Stacks=["blog"])
+    monkeypatch.setattr(token_time, "SHARE", 0.0001)
+    monkeypatch.setattr(token_time, "BURST_S", 0.05)
+    async with asyncio.TaskGroup() as group:
+        requests = [group.create_task(ci(*[{}] * 100, way="try")) for _ in range(10)]
+    answers = [one.result() for one in requests]
+    assert sum("of the manager's time: try again in" in one for one in answers) >= 5
+    for token, status in ((ci.token, 503), (unused, 200), ("", 200)):
+        shop.api.token = token
+        assert (await shop.api("GET", "/services"))[0] == status
+
+
+@pytest.mark.parametrize("way", ["try", "deploy"])
+async def test_a_conflict_names_only_services_of_the_token(
+    shop: Shop, ci: Holder, other: Holder, way: str
+) -> None:
+    network = {"Driver": "overlay", "IPAM": {"Config": [{"Subnet": "10.9.0.0/24"}]}}
+    assert await other(paths(0), ports(0, 1), Networks=[network]) == ""
+    stranger = await holder(shop, "wiki", "wiki.test")
+    for words, answer in (
+        (f"d0.a.test belongs to a service {HIDDEN}", await ci(paths(0), way=way)),
+        (f"'10000' is already in use by a service {HIDDEN}", await ci(ports(0, 1), way=way)),
+        (f"overlaps a network {HIDDEN}", await ci(Networks=[network], way=way)),
+        ("--allow http=d0.a.test", await stranger(paths(0), way=way)),
+    ):
+        assert words in answer
+        assert "blog" not in answer
+    assert "in use by service 'blog_" in await other(ports(0, 1), way=way)
+
+
+@pytest.mark.parametrize(
+    "file",
+    [
+        "services: {web: {image: i, x-stack: {http: x.a.test}}}",
+        "services: {web: {image: i, x-stack: {schedule: '@daily'}}}",
+        "services: {web: {image: i, volumes: ['./empty:/e:ro']}}",
+        "services: {web: {image: i, volumes: ['db:/d']}}\nvolumes: {db: {x-stack: {copies: 1}}}",
+    ],
+)
+async def test_a_token_is_the_first_to_use_a_feature_once_all_managers_know_it(
+    shop: Shop, file: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("STACK_TOKEN", await shop.token(Allow=["http=*.a.test"]))
+    features = shop.state.node(MANAGER_ID).description.features
+    give_features(shop, lambda _: ("project files",))
+    for command in (DRY_RUN, DEPLOY):
+        assert "`stack cluster upgrade`" in await shop(*command, code=1, file=file)
+    give_features(shop, lambda _: features)
+    await shop(*DRY_RUN, code=10)
+    await shop(*DEPLOY)
+    assert shop.state.cluster.stored_format > 1
+
+
+@pytest.mark.usefixtures("ci")
+@pytest.mark.parametrize(("port", "is_open"), [(80, True), (81, False)])
+async def test_a_port_with_allowed_sources_and_a_domain_gets_a_warning(
+    shop: Shop, port: int, is_open: bool
+) -> None:
+    guarded = {"target": 80, "published": 8080, "x-allow": ["192.0.2.0/24"]}
+    web = {"image": "i", "ports": [guarded], "x-stack": {"http": f"a.test:{port}"}}
+    said = await shop(*DEPLOY, file=json.dumps({"services": {"web": web}}))
+    assert ("is open to everyone through the reverse proxy" in said + shop.out) == is_open
