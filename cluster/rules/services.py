@@ -65,6 +65,9 @@ MAX_REPLICAS: Final = 100_000
 MAX_PREFERENCES: Final = 32
 """The scheduler recurses once for each preference."""
 
+MAX_PORT_ADDRESSES: Final = 16
+"""Each address of a port takes a socket and rules on every node."""
+
 MAX_ALLOWED_SOURCES: Final = 100
 """Each packet to the port is compared with them in turn."""
 
@@ -340,6 +343,13 @@ def _of_port_settings(
         text = "is for ports of mode ingress; of others clients are seen"
         yield Problem(f"{place}.hide_client", text, "limit")
     for name, addresses in (("host_ips", settings.host_ips), ("allow_at", settings.allow_at)):
+        if len(addresses) > MAX_PORT_ADDRESSES:
+            text = (
+                f"port {settings.published or settings.target}/{settings.protocol} has"
+                f" {len(addresses)} addresses, at most {MAX_PORT_ADDRESSES}: name fewer, or none"
+                " for all addresses of a node"
+            )
+            yield Problem(f"{place}.{name}", text, "limit", may_stay=True)
         for number, address in enumerate(addresses):
             yield from _of_address(f"{place}.{name}[{number}]", address, (4, 6))
             if "%" in address and (has_ingress or settings.allow):

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from cluster.api.convert.services import service_json
 from cluster.api.convert.tasks import task_json
+from cluster.commands.service_validation import validate_service_spec
 from cluster.commands.services import create_service, update_service
 from cluster.errors import FailedPrecondition, InvalidArgument
 from cluster.model.endpoint import EndpointSpec, PortConfig
@@ -268,3 +269,16 @@ def test_nodes_that_do_not_know_allowed_sources_are_named() -> None:
     assert "ports with x-allow answer only on 127.0.0.1 of old" in warning
     with pytest.raises(FailedPrecondition, match="manager old does not know x-allow"):
         create(MemoryStore(replace(worker, role="manager")), wanted)
+
+
+def test_a_port_has_16_addresses_at_most_unless_it_was_stored_with_more() -> None:
+    def on(count: int) -> ServiceSpec:
+        port = {**GUARDED, "allow_at": [f"192.0.2.{number}" for number in range(count)]}
+        return extended({"ports": [port]}, endpoint_spec=PORTS)
+
+    create(MemoryStore(), on(16))
+    with pytest.raises(InvalidArgument, match="allow_at: port 8080/tcp has 17 addresses, at most"):
+        create(MemoryStore(), on(17))
+    validate_service_spec(make_state(), on(40), on(40))
+    with pytest.raises(InvalidArgument, match="has 41 addresses"):
+        validate_service_spec(make_state(), on(41), on(40))
