@@ -507,6 +507,7 @@ def _service(service: Service, network_id: NetworkId) -> ServiceEndpoint:
         name=service.spec.name,
         aliases=_aliases(service, network_id),
         vip=next((ip.address for ip in ips if ip.network_id == network_id), ""),
+        stack=stack_of(service.spec.labels),
     )
 
 

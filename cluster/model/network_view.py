@@ -120,6 +120,7 @@ class ServiceEndpoint(ObjectStruct, frozen=True, kw_only=True, gc=False):
     name: str
     aliases: tuple[str, ...] = ()
     vip: str = ""
+    stack: str = ""
 
 
 class NetworkView(ObjectStruct, frozen=True, kw_only=True, gc=False):

@@ -13,7 +13,9 @@ and would not have set the policy. There the policy is reset to ACCEPT.
 
 from __future__ import annotations
 
+import re
 import shutil
+import socket
 import subprocess
 from pathlib import Path
 from typing import Final
@@ -34,6 +36,10 @@ ENGINE_CHAINS: Final = frozenset({"DOCKER-FORWARD", "DOCKER-ISOLATION-STAGE-1"})
 
 OWN_CHAIN: Final = "STACKYARD"
 """In FORWARD if `stack-netd` has set its policy."""
+
+USUAL_BRIDGES: Final = {"docker0": True, "br-*": True}
+_USUAL_NAME: Final = re.compile(r"docker0|docker_gwbridge|br-[0-9a-f]{12}")
+_BRIDGE_RULE: Final = re.compile(r"(?m)-o (\S+) -j DOCKER$|^-A DOCKER-I.* -o (\S+) -j DROP$")
 
 UPLINK_RULES: Final = tuple(f"{way} {UPLINK_HOST} -j ACCEPT" for way in ("-i", "-o"))
 
@@ -163,6 +169,20 @@ def forward_chain() -> ForwardChain | None:
     """Return the state of FORWARD, None without iptables."""
     listing = _iptables("-S", "FORWARD")
     return None if listing is None else parse_forward_chain(listing)
+
+
+def engine_bridges() -> dict[str, bool]:
+    """Return whether devices are bridges of the engine, by name; the first that matches counts.
+
+    The engine's own names match before it creates the bridge, so the host's devices with similar
+    names are listed. A name that a user has chosen is found in the engine's rules; but a bridge
+    with the default route is the way out, even if the engine uses it.
+    """
+    routes = map(str.split, Path("/proc/thread-self/net/route").read_text().splitlines())
+    chosen = set(map("".join, _BRIDGE_RULE.findall(saved_rules("IPv4"))))
+    chosen -= {device for device, destination, *_ in routes if destination == "00000000"}
+    names = {name for _, name in socket.if_nameindex() if name in chosen or name.startswith("br-")}
+    return {n: n in chosen for n in sorted(names) if not _USUAL_NAME.fullmatch(n)} | USUAL_BRIDGES
 
 
 def saved_rules(family: str) -> str:

@@ -28,10 +28,11 @@ from cluster.network.device_names import (
     UPLINK_PREFIX,
 )
 from cluster.network.half_open_connections import HalfOpenConnections
-from cluster.network.host_firewall import HostFirewall
+from cluster.network.host_firewall import USUAL_BRIDGES, HostFirewall, engine_bridges
 from cluster.network.ingress_rules import (
     IngressRules,
     PortRule,
+    beyond_share,
     chain_name,
     plan_ports,
     plan_rules,
@@ -40,7 +41,6 @@ from cluster.network.ingress_rules import (
     render_ingress6,
     render_ingress_change,
     render_uplink,
-    unserved_ports,
 )
 from cluster.network.netlink import Netlink
 from cluster.network.nftables import Nftables, RulesError
@@ -49,6 +49,7 @@ from cluster.network.port_guards import PortGuards
 from cluster.network.port_relay import PortRelay, Target
 from cluster.network.port_reservations import PortReservations
 from cluster.network.stored_state import EngineEndpoint
+from cluster.open_files import file_limit
 from stack.engine_api.extensions import EVERY_ADDRESS
 
 UPLINK_MAC = "02:4e:ff:00:00:02"
@@ -84,6 +85,7 @@ class Ingress:
         self._retired: set[tuple[int, int]] = set()  # not published any more, but possibly in use
         self._applied: IngressRules | None = None
         self._applied_host: str | None = None
+        self._bridges = USUAL_BRIDGES
         self._changes = 0
         self.firewall = HostFirewall()
         self._port_problems: list[str] = []
@@ -128,9 +130,11 @@ class Ingress:
 
         `host_mode` are the ports that only this node publishes, for its own containers.
         """
-        ports = {**plan_ports(ingress), **host_mode}
+        ports, unserved = plan_ports(ingress, host_mode)
+        surplus = beyond_share(ports, file_limit() // 2)
+        ports = {key: rule for key, rule in ports.items() if key not in surplus}
         unavailable = self._reservations.reserve(ports)
-        self._port_problems = [*unserved_ports(ingress), *unavailable.values()]
+        self._port_problems = [*unserved, *sorted(set(surplus.values())), *unavailable.values()]
         wanted = plan_rules(
             ingress, view, {key: rule for key, rule in ports.items() if key not in unavailable}
         )
@@ -152,7 +156,7 @@ class Ingress:
             self._rules.run(text)
         self._applied = wanted
         # The host's rules do not depend on tasks, so they seldom change.
-        host_text = render_host(wanted.ports)
+        host_text = render_host(wanted.ports, self._bridges)
         if self._applied_host != host_text:
             self._host_rules.run(host_text)
             self._applied_host = host_text
@@ -171,7 +175,8 @@ class Ingress:
             self._applied = None
         if self._applied6 and not self._rules.has_table("ip6", TABLE):
             self._applied = self._applied6 = None
-        if not self._host_rules.has_table("ip", TABLE):
+        before, self._bridges = self._bridges, engine_bridges()
+        if before != self._bridges or not self._host_rules.has_table("ip", TABLE):
             self._applied_host = None
         self.firewall.verify()
 
@@ -292,9 +297,8 @@ def _guard(rule: PortRule, *, has_ipv6: bool) -> PortGuard | None:
 
 def _target(rule: PortRule, direct: Mapping[str, str]) -> Target:
     tasks = tuple(direct.get(address, "") for address in rule.backends) if direct else ()
-    return Target(
-        rule.published_port, rule.target_port, tasks if rule.keeps_source and any(tasks) else ()
-    )
+    tasks = tasks if rule.keeps_source and any(tasks) else ()
+    return Target(rule.published_port, rule.target_port, tasks, rule.stack)
 
 
 def is_to_uplink(connection: Connection) -> bool:

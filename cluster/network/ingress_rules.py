@@ -14,9 +14,11 @@ keeps these connections apart.
 from __future__ import annotations
 
 import ipaddress
+from collections import Counter
 from collections.abc import Iterable, Mapping
 
 import msgspec
+from msgspec.structs import replace
 
 from cluster.model.network_view import IngressView, NodeView
 from cluster.network.balancer_rules import (
@@ -44,6 +46,9 @@ REFUSED = "refused"
 _OF_CONTAINERS = ("docker*", "br-*", UPLINK_HOST)
 """Devices through which containers of the host send: the engine's bridges, and the uplink."""
 
+_UNPUBLISHED = "ct direction original ct status & dnat == 0"
+"""Matches the packets of a client that has not called a published port."""
+
 OWN_ZONE = 65535
 _CLEAR_DF = "meta l4proto udp ip frag-off 0x4000 ip frag-off set 0"
 """Lets UDP datagrams be fragmented, as the tunnel's MTU is smaller than the host's.
@@ -59,7 +64,8 @@ HIDING_MARK = 0x10000
 class PortRule(msgspec.Struct, frozen=True, kw_only=True):
     """A published port on this node and the tasks behind it.
 
-    `host_ips` are of both IP versions, () for all addresses.
+    `host_ips` are of both IP versions, () for all addresses. `stack` is whose share of the node's
+    limits the port uses.
     """
 
     protocol: str
@@ -69,6 +75,7 @@ class PortRule(msgspec.Struct, frozen=True, kw_only=True):
     host_ips: tuple[str, ...] = ()
     keeps_source: bool = True
     allow: tuple[str, ...] = ()
+    stack: str = ""
 
     @property
     def key(self) -> str:
@@ -95,37 +102,54 @@ class IngressRules(msgspec.Struct, frozen=True, kw_only=True):
     behind_proxy: Chains = {}
 
 
-def plan_ports(ingress: IngressView) -> dict[str, PortRule]:
-    """Return the published ports with their serving tasks; of equal ports the first is used."""
-    serving = serving_addresses(ingress.network)
+def plan_ports(
+    ingress: IngressView, host_mode: Mapping[str, PortRule]
+) -> tuple[dict[str, PortRule], list[str]]:
+    """Return the ports of a view and of `host_mode`, and why any of the view are not among them."""
+    network = ingress.network
+    serving = {key: tuple(sorted(found)) for key, found in serving_addresses(network).items()}
+    stacks = {one.service_id: one.stack or one.name for one in network.services}
     rules: dict[str, PortRule] = {}
+    problems = []
     for port in ingress.ports:
-        if port.protocol not in {"tcp", "udp"}:
-            continue
         rule = PortRule(
             protocol=port.protocol,
             published_port=port.published_port,
             target_port=port.target_port,
-            backends=tuple(sorted(serving.get(port.service_id, ()))),
+            backends=serving.get(port.service_id, ()),
             host_ips=port.bound_to,
             keeps_source=port.keeps_source,
             allow=port.allow,
+            stack=stacks.get(port.service_id, ""),
         )
-        rules.setdefault(rule.key, rule)
-    return rules
-
-
-def unserved_ports(ingress: IngressView) -> list[str]:
-    """Return why ports of a view are not published, one line for each."""
-    problems, taken = [], set()
-    for port in ingress.ports:
         name = f"{port.published_port}/{port.protocol}"
         if port.protocol not in {"tcp", "udp"}:
             problems.append(f"port {name}: only tcp and udp can be published in ingress mode")
-        elif name in taken:
+        elif rules.setdefault(rule.key, rule) is not rule:
             problems.append(f"port {name}: published twice; only the first is served")
-        taken.add(name)
-    return problems
+    of_tasks = {task.address: stacks.get(task.service_id, "") for task in network.tasks}
+    for key, rule in host_mode.items():
+        rules[key] = replace(rule, stack=of_tasks.get(rule.backends[0], ""))
+    return rules, problems
+
+
+def beyond_share(ports: Mapping[str, PortRule], sockets: int) -> dict[str, str]:
+    """Return the ports for which `sockets` do not suffice, with the reason.
+
+    They are the last ports of the stacks that need most.
+    """
+    needed: Counter[str] = Counter()
+    ranked = []
+    for key, rule in ports.items():
+        count = len(rule.host_ips or EVERY_ADDRESS)
+        needed[rule.stack] += count
+        ranked.append((needed[rule.stack], key, rule.stack, count))
+    return {
+        key: f"some ports of {stack} are not published on this node, as they need {needed[stack]}"
+        " sockets: publish fewer, or allow stack-netd more open files (LimitNOFILE=)"
+        for _, key, stack, count in sorted(ranked)
+        if (sockets := sockets - count) < 0
+    }
 
 
 def plan_rules(ingress: IngressView, view: NodeView, ports: Mapping[str, PortRule]) -> IngressRules:
@@ -265,8 +289,11 @@ def render_ingress_change(have: IngressRules, wanted: IngressRules, turn: str) -
     return "".join(f"{line}\n" for line in lines)
 
 
-def render_host(ports: Mapping[str, PortRule]) -> str:
-    """Return the commands that replace the host's table for published ports."""
+def render_host(ports: Mapping[str, PortRule], bridges: Mapping[str, bool]) -> str:
+    """Return the commands that replace the host's table for published ports.
+
+    `bridges` tells of devices whether they are the engine's; the first name that matches counts.
+    """
     on_all_addresses = _elements(
         f"{p.protocol} . {p.published_port}" for p in _sorted(ports) if "" in p.addresses(4)
     )
@@ -300,7 +327,13 @@ def render_host(ports: Mapping[str, PortRule]) -> str:
         "  chain forward {",
         "    type filter hook forward priority -1;",
         # Only connections to published ports may use the uplink.
-        f'    oifname "{UPLINK_HOST}" ct direction original ct status & dnat == 0 drop',
+        f'    oifname "{UPLINK_HOST}" {_UNPUBLISHED} drop',
+        # `host_firewall` accepts all from the uplink, before the engine isolates its bridges.
+        *(
+            f'    iifname "{UPLINK_HOST}" oifname "{name}" {_UNPUBLISHED}'
+            f" {'drop' if is_of_engine else 'accept'}"
+            for name, is_of_engine in bridges.items()
+        ),
         "  }",
         "  chain input {",
         "    type filter hook input priority -1;",
@@ -317,6 +350,9 @@ def render_tunnel_filter(view: NodeView) -> str:
     address and be accepted there, so it is dropped on the way out; tunnels themselves do not pass
     `forward`. A container can also forge a node's address. Then the reverse path does not lead to
     the device from which the packet came, and it is dropped as well.
+
+    The table also closes two ways that engines before release 28 leave to a neighbour who routes
+    through this host: to the tasks on the engine's bridge, and to ports on a loopback address.
     """
     addresses = sorted(n.address for n in view.nodes if n.index != view.own_index)
     v4 = _elements(a for a in addresses if ":" not in a)
@@ -338,6 +374,11 @@ def render_tunnel_filter(view: NodeView) -> str:
         "    type filter hook forward priority -1;",
         f"    {port} ip daddr @nodes ip saddr != @nodes {drop}",
         f"    {port} ip6 daddr @nodes6 ip6 saddr != @nodes6 {drop}",
+        "  }",
+        "  chain unpublished {",
+        "    type filter hook forward priority 1;",  # after `port_guard_rules`, which reject
+        f'    oifname "docker_gwbridge" {_UNPUBLISHED} drop',
+        "    ct original ip daddr 127.0.0.0/8 drop",
         "  }",
         "  chain input {",
         "    type filter hook input priority -1;",

@@ -9,9 +9,13 @@ from __future__ import annotations
 import ctypes
 import functools
 import json
+import os
 import re
-from contextlib import closing
+import threading
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager
 from ctypes.util import find_library
+from pathlib import Path
 from typing import Any, Final
 
 from cluster.errors import FailedPrecondition
@@ -27,6 +31,10 @@ from cluster.network.netlink_socket import (
 _GET_TABLE, _TABLE_NAME = 10 << 8 | 1, 1
 _JSON, _TERSE = 1 << 4, 1 << 11  # output flags of nftables/libnftables.h
 _FAMILIES: Final = {"inet": 1, "ip": 2, "ip6": 10}
+_FD_SETSIZE: Final = 1024
+_NOTHING: Final = os.open(os.devnull, os.O_RDONLY)
+_LOW_DESCRIPTOR: Final = os.dup(_NOTHING)  # taken at the start, while low numbers are free
+_LOW_DESCRIPTOR_LOCK: Final = threading.Lock()
 
 
 class RulesError(Exception):
@@ -67,7 +75,8 @@ class Nftables:
         """
         assert self._context is not None, "closed"
         self._has_cache = True
-        failed = self._library.nft_run_cmd_from_buffer(self._context, text.encode())
+        with _low_descriptor(self._context):
+            failed = self._library.nft_run_cmd_from_buffer(self._context, text.encode())
         output: bytes = self._library.nft_ctx_get_output_buffer(self._context)
         if failed:
             message: bytes = self._library.nft_ctx_get_error_buffer(self._context)
@@ -133,6 +142,27 @@ def parse_counters(listing: str) -> dict[str, int]:
 
 
 _COUNTER: Final = re.compile(r"counter (\S+) \{\s*packets (\d+)")
+
+
+@contextmanager
+def _low_descriptor(context: int) -> Iterator[None]:
+    """Have a context use its socket under a number that select() accepts.
+
+    The library calls select(), which aborts the process for a number from 1024 on, and it has no
+    function that replaces the socket. But `struct nft_ctx` begins with a pointer to `struct
+    mnl_socket`, and that begins with the number. This layout is private, so only a process that has
+    had so many descriptors relies on it.
+    """
+    table_size = int(Path("/proc/self/status").read_text().partition("FDSize:")[2].split()[0])
+    with ExitStack() as undo:
+        if table_size > _FD_SETSIZE:
+            number = ctypes.POINTER(ctypes.c_int).from_address(context).contents
+            undo.enter_context(_LOW_DESCRIPTOR_LOCK)
+            os.dup2(number.value, _LOW_DESCRIPTOR, inheritable=False)
+            undo.callback(os.dup2, _NOTHING, _LOW_DESCRIPTOR, inheritable=False)
+            undo.callback(setattr, number, "value", number.value)
+            number.value = _LOW_DESCRIPTOR
+        yield
 
 
 @functools.cache

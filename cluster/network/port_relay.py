@@ -22,19 +22,21 @@ from collections import Counter, OrderedDict
 from collections.abc import Coroutine, Iterator, Mapping
 from concurrent.futures import Future
 from typing import Any, Final, NamedTuple
+from weakref import WeakValueDictionary
 
 import msgspec
 
 from cluster.log import log
 from cluster.network import namespaces
 from cluster.network.device_names import UPLINK_INSIDE_ADDRESS
+from cluster.network.shares import OverShareError, Shares
 from cluster.open_files import is_reserved
 
 MAX_CONNECTIONS: Final = 8192
 MAX_CONNECTIONS_OF_CLIENT: Final = 2048
 """Of one /64, which is what one machine usually has."""
 MAX_FLOWS: Final = 2048
-"""A further UDP client replaces the one that was silent longest."""
+"""A further UDP client replaces the one that was silent longest, of the stack that has most."""
 
 FLOW_TIMEOUT_S: Final = 120.0  # as conntrack's for a stream of datagrams
 CONNECT_TIMEOUT_S: Final = 10.0
@@ -68,6 +70,7 @@ class Target(NamedTuple):
     port: int
     target_port: int = 0
     tasks: tuple[str, ...] = ()
+    stack: str = ""
 
 
 class PortRelay:
@@ -81,8 +84,9 @@ class PortRelay:
         self._targets: Mapping[socket.socket, Target] = {}
         self._turns: Counter[socket.socket] = Counter()
         self._refused: dict[tuple[str, int, int], float] = {}  # when; by task, port, kind
-        self._connections: Counter[bytes] = Counter()  # by the client's /64
-        self._open = 0
+        self._connections = Shares()
+        self._of_clients: WeakValueDictionary[bytes, Shares] = WeakValueDictionary()  # by /64
+        self._flows_of_stacks: Counter[str] = Counter()
         self._flows: OrderedDict[tuple[socket.socket, Address, bytes], _Flow] = OrderedDict()
         self._buffer = memoryview(bytearray(1 << 18))
         self._over_limit = 0
@@ -171,48 +175,38 @@ class PortRelay:
             except OSError:  # no descriptor is left
                 await asyncio.sleep(ACCEPT_PAUSE_S)
                 continue
-            network = ipaddress.IPv6Address(client[0]).packed[:8]
-            is_full = self._open >= MAX_CONNECTIONS or is_reserved(connection.fileno())
-            if is_full or self._connections[network] >= MAX_CONNECTIONS_OF_CLIENT:
-                self._over_limit += 1
-                if self._over_limit.bit_count() == 1:  # ever more seldom
-                    log.warning(
-                        "too many IPv6 connections", client=client[0], refused=self._over_limit
-                    )
-                _reset(connection)
-                continue
-            self._open += 1
-            self._connections[network] += 1
             task = self._next_task(listener, client)
-            self._start(self._relay(connection, client, network, self._targets[listener], task))
+            self._start(self._relay(connection, client, self._targets[listener], task))
 
     async def _relay(
-        self, connection: socket.socket, client: Address, network: bytes, target: Target, task: str
+        self, connection: socket.socket, client: Address, target: Target, task: str
     ) -> None:
         ends = [connection]
         is_complete = False
+        network = ipaddress.IPv6Address(client[0]).packed[:8]
+        of_client = self._of_clients.setdefault(network, Shares())
+        limit = 0 if is_reserved(connection.fileno()) else MAX_CONNECTIONS
         try:
-            ends.append(await self._connect(client, target, task))
-            if ends[1].family == socket.AF_INET6:
-                self._direct[ends[1]] = task
-            for end in ends:
-                end.setblocking(False)  # noqa: FBT003 - the library's signature
-                end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                end.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-                end.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_S)
-                end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES)
-            await self._carry(ends)
+            async with (
+                of_client.place(target.stack, MAX_CONNECTIONS_OF_CLIENT),
+                self._connections.place(target.stack, limit),
+            ):
+                ends.append(await self._connect(client, target, task))
+                if ends[1].family == socket.AF_INET6:
+                    self._direct[ends[1]] = task
+                await self._carry(ends)
             is_complete = True
+        except OverShareError:
+            self._over_limit += 1
+            if self._over_limit.bit_count() == 1:  # ever more seldom
+                facts = {"stack": target.stack, "client": client[0], "refused": self._over_limit}
+                log.warning("too many IPv6 connections", **facts)
         except OSError:
             pass  # the other end learns it by a reset
         finally:
             for end in ends:
                 self._direct.pop(end, None)
                 (socket.socket.close if is_complete else _reset)(end)
-            self._open -= 1
-            self._connections[network] -= 1
-            if not self._connections[network]:
-                del self._connections[network]
 
     async def _connect(self, client: Address, target: Target, task: str) -> socket.socket:
         if task:
@@ -235,6 +229,12 @@ class PortRelay:
 
         So a client cannot keep a connection that its server has given up.
         """
+        for end in ends:
+            end.setblocking(False)  # noqa: FBT003 - the library's signature
+            end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            end.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+            end.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_S)
+            end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES)
         pumps = {self._loop.create_task(self._pump(*way)): way for way in (ends, ends[::-1])}
         try:
             while True:
@@ -307,12 +307,15 @@ class PortRelay:
 
     def _new_flow(self, key: tuple[socket.socket, Address, bytes], task: str) -> _Flow:
         if len(self._flows) >= MAX_FLOWS:
-            self._end_flow(next(iter(self._flows.values())))
-        with _towards(socket.SOCK_DGRAM, key[1], self._targets[key[0]], task) as (inner, place):
+            ((largest, _),) = self._flows_of_stacks.most_common(1)
+            self._end_flow(next(flow for flow in self._flows.values() if flow.stack == largest))
+        target = self._targets[key[0]]
+        with _towards(socket.SOCK_DGRAM, key[1], target, task) as (inner, place):
             if is_reserved(inner.fileno()):
                 raise OSError("no descriptor is left")
             inner.connect(place)
-        flow = self._flows[key] = _Flow(key, inner, task, [] if task else None)
+        flow = self._flows[key] = _Flow(key, inner, target.stack, task, [] if task else None)
+        self._flows_of_stacks[flow.stack] += 1
         self._loop.add_reader(inner, self._from_task, flow)
         return flow
 
@@ -360,6 +363,7 @@ class PortRelay:
 
     def _end_flow(self, flow: _Flow) -> None:
         del self._flows[flow.key]
+        self._flows_of_stacks -= {flow.stack: 1}
         self._loop.remove_reader(flow.inner)
         flow.inner.close()
 
@@ -369,6 +373,7 @@ class _Flow(msgspec.Struct, eq=False):
 
     key: tuple[socket.socket, Address, bytes]
     inner: socket.socket
+    stack: str
     task: str
     unanswered: list[bytes] | None  # the first ones, over IPv6
     used_at: float = msgspec.field(default_factory=time.monotonic)

@@ -16,23 +16,23 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
+from weakref import WeakValueDictionary
 
 from cluster.network.names.dns_cache import ResponseCache
 from cluster.network.names.dns_message import HEADER_BYTES, NOERROR
+from cluster.network.shares import Shares
 
 PORT: Final = 53
 RESPONSE_TIMEOUT_S: Final = 2.0
 MAX_DATAGRAM_BYTES: Final = 65535
 BOOT_CLOCK_S: Final = functools.partial(time.clock_gettime, time.CLOCK_BOOTTIME)
 RESOLV_CONF: Final = Path("/etc/resolv.conf")
-MAX_CONCURRENT: Final = 256
 
 MAX_PENDING: Final = 1024
 """Queries in progress and in the queue. More are refused at once, since the client would give up
 before they are sent."""
-
-SHARES: Final = 4
-"""One container gets at most this fraction of both limits, so that it cannot block the others."""
+MAX_PENDING_OF_CLIENT: Final = 256
+MAX_SENT_OF_CLIENT: Final = 64
 
 
 class Forwarder:
@@ -50,28 +50,25 @@ class Forwarder:
         self._cache = ResponseCache()
         self._read_at = 0
         self._servers: list[str] = []
-        self._all = _Quota(1)
-        self._per_client: dict[str, _Quota] = {}
+        self._pending = Shares()
+        self._quotas: WeakValueDictionary[tuple[str, str], _Quota] = WeakValueDictionary()
 
-    async def forward(self, client: str, query: bytes, *, over_tcp: bool = False) -> bytes | None:
+    async def forward(
+        self, stack: str, client: str, query: bytes, *, over_tcp: bool = False
+    ) -> bytes | None:
         """Return the response to a query, None if no resolver responds or too many queries wait."""
         servers = self.servers()
         if servers and not over_tcp and (cached := self._cached(servers[0], query)):
             return cached
-        own = self._per_client.get(client) or _Quota(SHARES)
-        if own.is_full or self._all.is_full:
-            return None
-        self._per_client[client] = own
-        own.pending += 1
-        self._all.pending += 1
-        try:
-            async with own.sending, self._all.sending:
+        own = self._quotas.setdefault((stack, client), _Quota())
+        with contextlib.suppress(OSError):
+            async with (
+                own.pending.place(stack, MAX_PENDING_OF_CLIENT),
+                self._pending.place(stack, MAX_PENDING),
+                own.sending,
+            ):
                 return await self._ask_in_order(query, over_tcp=over_tcp)
-        finally:
-            own.pending -= 1
-            self._all.pending -= 1
-            if not own.pending:
-                del self._per_client[client]
+        return None
 
     def servers(self) -> list[str]:
         """Return the host's resolvers; a changed file is read again."""
@@ -103,17 +100,11 @@ class Forwarder:
 
 
 class _Quota:
-    """The limits for all clients or for one of them: queries that are sent, and those that wait."""
+    """The queries of one container: all that have no response yet, and those that are sent."""
 
-    def __init__(self, shares: int) -> None:
-        self.sending = asyncio.Semaphore(MAX_CONCURRENT // shares)
-        self.pending = 0
-        self._max_pending = MAX_PENDING // shares
-
-    @property
-    def is_full(self) -> bool:
-        """Whether no more queries may wait."""
-        return self.pending >= self._max_pending
+    def __init__(self) -> None:
+        self.pending = Shares()
+        self.sending = asyncio.Semaphore(MAX_SENT_OF_CLIENT)
 
 
 def parse_resolv_conf(text: str) -> list[str]:

@@ -61,6 +61,7 @@ class Client(msgspec.Struct, frozen=True):
     may_forward: bool
     has_resolvers: bool = False
     is_mixed: bool = False
+    stack: str = ""
 
 
 class Directory(msgspec.Struct, frozen=True, kw_only=True):
@@ -117,8 +118,11 @@ def build_directory(view: NodeView, before: Directory | None = None) -> Director
 def stack_of(service: ServiceEndpoint) -> str:
     """Return the stack of a service, "" if it has none.
 
-    A stack's service is called ``<stack>_<name>`` and has its name as the last alias that fits.
+    Older leaders do not send it. But a stack's service is called ``<stack>_<name>``, and has its
+    name as the last alias that fits.
     """
+    if service.stack:
+        return service.stack
     for alias in reversed(service.aliases):
         if alias and service.name.endswith("_" + alias):
             return service.name[: -len(alias) - 1]
@@ -191,6 +195,7 @@ def _client(
         may_forward=any(not zone.view.is_internal for zone in known),
         has_resolvers=has_resolvers,
         is_mixed=len({(zone.view.has_ipv4, zone.view.ipv6 is None) for zone in known}) > 1,
+        stack=stack,
     )
 
 

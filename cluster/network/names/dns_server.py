@@ -14,8 +14,9 @@ import functools
 import random
 import socket
 from collections import Counter, defaultdict
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
+from weakref import WeakValueDictionary
 
 from cluster.log import log
 from cluster.model.network_counters import NameCounts
@@ -41,17 +42,16 @@ from cluster.network.names.dns_message import (
     pointer_response,
 )
 from cluster.network.names.dns_records import Directory, build_directory, look_up
+from cluster.network.shares import Shares
 from cluster.open_files import is_reserved
 from cluster.task_group import TaskGroup
 
 PORT: Final = 53
 RECEIVE_BUFFER_BYTES: Final = 1 << 20
 TCP_IDLE_S: Final = 10.0
+MAX_TCP: Final = 1024
 MAX_TCP_PER_CLIENT: Final = 32
 """Each connection takes one of the open files of `stack-netd`, which all containers share."""
-
-Responder = Callable[[str, bytes], Awaitable[bytes | None]]
-"""Returns the response to a query of a client's address, None if the query is invalid."""
 
 _Place = tuple[str, str, tuple[int, int]]
 """A network's ID, one of its gateway addresses, and the identity of its namespace."""
@@ -64,6 +64,8 @@ class DnsServer:
         self._tasks = tasks
         self._forwarder = Forwarder(rng)
         self._forwarding: set[asyncio.Task[None]] = set()
+        self._connections = Shares()
+        self._of_clients: WeakValueDictionary[tuple[str, str], Shares] = WeakValueDictionary()
         self._directory = Directory()
         self._listeners: dict[_Place, contextlib.ExitStack] = {}
         self._offset = rng.getrandbits(16)
@@ -107,8 +109,8 @@ class DnsServer:
                 listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
                 listener.bind((gateway, PORT))
             opened.enter_context(self.serving_udp(datagrams, network_id))
-            tcp = TcpConnections(functools.partial(self.respond_over_tcp, network_id))
-            opened.callback((await asyncio.start_server(tcp.serve, sock=streams)).close)
+            serve = functools.partial(self.serve_tcp, network_id)
+            opened.callback((await asyncio.start_server(serve, sock=streams)).close)
             return opened.pop_all()
 
     @contextlib.contextmanager
@@ -173,13 +175,37 @@ class DnsServer:
         self._forwarding.add(task)
         task.add_done_callback(self._forwarding.discard)
 
-    async def respond_over_tcp(self, network_id: str, client: str, data: bytes) -> bytes | None:
-        """Return the response to a query over TCP, None if it is invalid."""
-        query = parse_query(data)
-        if query is None:
-            return None
-        response = self.respond(network_id, client, query, TCP_LIMIT_BYTES)
-        return response or await self._forward(network_id, client, data, query, over_tcp=True)
+    async def serve_tcp(
+        self, network_id: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
+        """Serve a connection until it ends or is idle; close it at once if there are too many."""
+        client = writer.get_extra_info("peername")[0]
+        stack = self._stack_of(network_id, client)
+        own = self._of_clients.setdefault((network_id, client), Shares())
+        limit = 0 if is_reserved(writer.get_extra_info("socket").fileno()) else MAX_TCP
+        writer.transport.set_write_buffer_limits(0)  # `drain` leaves nothing for `abort` to drop
+        try:
+            async with own.place(stack, MAX_TCP_PER_CLIENT), self._connections.place(stack, limit):
+                await self._respond_over_tcp(network_id, client, reader, writer)
+        except (OSError, asyncio.IncompleteReadError):
+            pass
+        finally:
+            writer.transport.abort()  # `close` would wait forever for a client that does not read
+
+    async def _respond_over_tcp(
+        self, network: str, client: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
+        while True:
+            async with asyncio.timeout(TCP_IDLE_S):
+                await writer.drain()
+                size = int.from_bytes(await reader.readexactly(2), "big")
+                data = await reader.readexactly(size)
+            if (query := parse_query(data)) is None:
+                return
+            response = self.respond(network, client, query, TCP_LIMIT_BYTES)
+            response = response or await self._forward(network, client, data, query, over_tcp=True)
+            writer.write(len(response).to_bytes(2, "big") + response)
+            await asyncio.sleep(0)  # nothing above yields while queries are buffered
 
     def respond(self, network_id: str, client: str, query: Query, limit: int) -> bytes | None:
         """Return the response to a query, None if the query must be forwarded."""
@@ -207,10 +233,16 @@ class DnsServer:
         self, network_id: str, client: str, data: bytes, query: Query, *, over_tcp: bool
     ) -> bytes:
         counter = self._counters[network_id]
-        response = await self._forwarder.forward(client, data, over_tcp=over_tcp)
+        stack = self._stack_of(network_id, client)
+        response = await self._forwarder.forward(stack, client, data, over_tcp=over_tcp)
         if response is None:
             counter["failed"] += 1
         return response or error_response(query, SERVFAIL)
+
+    def _stack_of(self, network_id: str, client: str) -> str:
+        """Return whose share a client uses; those outside of stacks use that of their network."""
+        known = self._directory.clients.get((network_id, client))
+        return (known.stack if known else "") or network_id
 
     def _rotated(self, addresses: tuple[bytes, ...]) -> tuple[bytes, ...]:
         count = len(addresses)
@@ -219,41 +251,3 @@ class DnsServer:
         self._offset += 1
         start = self._offset % count
         return addresses[start:] + addresses[:start]
-
-
-class TcpConnections:
-    """The TCP connections in one network, with a limit for each client."""
-
-    def __init__(self, respond: Responder) -> None:
-        """Have `respond` handle the queries."""
-        self._respond = respond
-        self._open: Counter[str] = Counter()
-
-    async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Serve a connection until it ends or is idle; close it at once if there are too many."""
-        client = writer.get_extra_info("peername")[0]
-        descriptor = writer.get_extra_info("socket").fileno()
-        self._open[client] += 1
-        try:
-            if self._open[client] <= MAX_TCP_PER_CLIENT and not is_reserved(descriptor):
-                with contextlib.suppress(OSError, TimeoutError, asyncio.IncompleteReadError):
-                    await self._serve(client, reader, writer)
-        finally:
-            self._open[client] -= 1
-            if not self._open[client]:
-                del self._open[client]
-            writer.close()
-
-    async def _serve(
-        self, client: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
-    ) -> None:
-        while True:
-            async with asyncio.timeout(TCP_IDLE_S):
-                size = int.from_bytes(await reader.readexactly(2), "big")
-                data = await reader.readexactly(size)
-            response = await self._respond(client, data)
-            if response is None:
-                return
-            writer.write(len(response).to_bytes(2, "big") + response)
-            async with asyncio.timeout(TCP_IDLE_S):
-                await writer.drain()

@@ -11,7 +11,6 @@ from cluster.network.ingress_rules import (
     render_ingress,
     render_ingress_change,
     render_tunnel_filter,
-    unserved_ports,
 )
 from tests.unit.cluster.network.views import ingress, port, view
 
@@ -76,7 +75,7 @@ add element ip stackyard hiding { tcp . 9000 }
 
 
 def rules() -> IngressRules:
-    return plan_rules(ingress(), view(), plan_ports(ingress()))
+    return plan_rules(ingress(), view(), plan_ports(ingress(), {})[0])
 
 
 def test_the_ingress_namespace_selects_a_task_and_marks_the_return_path() -> None:
@@ -89,14 +88,14 @@ def test_a_cluster_of_one_node_has_no_zones_for_others() -> None:
 
 
 def test_the_host_redirects_only_published_ports_and_addresses() -> None:
-    text = render_host(plan_ports(ingress()))
+    text = render_host(plan_ports(ingress(), {})[0], {})
     assert "set published { type inet_proto . inet_service; elements = { tcp . 8080 }; }" in text
     assert (
         "set published_at { type ipv4_addr . inet_proto . inet_service;"
         " elements = { 127.0.0.1 . tcp . 9000 }; }" in text
     )
     assert 'oifname "stk-up" ct direction original ct status & dnat == 0 drop' in text
-    assert "elements" not in render_host({})
+    assert "elements" not in render_host({}, {})
 
 
 def test_only_nodes_may_send_to_the_tunnel_port() -> None:
@@ -143,8 +142,9 @@ def test_a_new_node_replaces_the_whole_table() -> None:
 
 def test_ports_that_cannot_be_published_are_reported() -> None:
     twice = ingress(port(80), port(80, service="other"))
-    assert unserved_ports(twice) == ["port 80/tcp: published twice; only the first is served"]
-    assert plan_ports(twice) == {
+    planned, problems = plan_ports(twice, {})
+    assert problems == ["port 80/tcp: published twice; only the first is served"]
+    assert planned == {
         "tcp_80": PortRule(
             protocol="tcp",
             published_port=80,

@@ -16,9 +16,9 @@ from dnslib import RR, A, DNSRecord
 
 from cluster.network.names import dns_forwarder
 from cluster.network.names.dns_forwarder import (
-    MAX_CONCURRENT,
     MAX_PENDING,
-    SHARES,
+    MAX_PENDING_OF_CLIENT,
+    MAX_SENT_OF_CLIENT,
     Forwarder,
     connected_socket,
     parse_resolv_conf,
@@ -50,7 +50,9 @@ class Host:
         os.utime(self.resolv_conf, (0, len(self.asked) + len(self.sockets)))
 
     def ask(self, name: str = "example.org", client: str = "10.0.0.1") -> Asked:
-        self.asked.append(self.tasks.create_task(self.forwarder.forward(client, query(name))))
+        self.asked.append(
+            self.tasks.create_task(self.forwarder.forward("shop", client, query(name)))
+        )
         return self.asked[-1]
 
 
@@ -93,13 +95,13 @@ async def test_queries_to_silent_resolvers_are_limited(host: Host) -> None:
     asked = [host.ask(client=f"10.0.0.{n % 10}") for n in range(MAX_PENDING + 3)]
     assert [await task for task in asked[MAX_PENDING:]] == [None] * 3
     assert not any(task.done() for task in asked[:MAX_PENDING])
-    assert await host.forwarder.forward("10.0.0.11", query(), over_tcp=True) is None
+    assert await host.forwarder.forward("shop", "10.0.0.11", query(), over_tcp=True) is None
 
 
 async def test_one_container_cannot_block_the_queries_of_others(host: Host) -> None:
     greedy = [host.ask() for _ in range(MAX_PENDING)]
     modest = host.ask("other.org", client="10.0.0.2")
-    for _ in range(MAX_CONCURRENT // SHARES):
+    for _ in range(MAX_SENT_OF_CLIENT):
         await receive(host.resolver)
     host.resolver.sendto(*await receive(host.resolver))
     assert await modest == query("other.org")
@@ -107,7 +109,7 @@ async def test_one_container_cannot_block_the_queries_of_others(host: Host) -> N
 
 
 async def test_queries_above_the_limit_are_sent_later_in_their_order(host: Host) -> None:
-    names = [f"n{number}.org" for number in range(MAX_CONCURRENT // SHARES + 40)]
+    names = [f"n{number}.org" for number in range(MAX_SENT_OF_CLIENT + 40)]
     asked = [host.ask(name) for name in names]
     for name, task in zip(names, asked, strict=True):
         host.resolver.sendto(*await receive(host.resolver))
@@ -115,8 +117,8 @@ async def test_queries_above_the_limit_are_sent_later_in_their_order(host: Host)
 
 
 async def test_cancelled_queries_give_their_places_back(host: Host) -> None:
-    asked = [host.ask() for _ in range(MAX_PENDING // SHARES)]
-    for _ in range(MAX_CONCURRENT // SHARES):
+    asked = [host.ask() for _ in range(MAX_PENDING_OF_CLIENT)]
+    for _ in range(MAX_SENT_OF_CLIENT):
         await receive(host.resolver)
     for task in asked:
         task.cancel()
@@ -201,8 +203,8 @@ async def test_queries_without_a_free_descriptor_fail_and_give_their_place_back(
     assert host.forwarder.servers()
     with no_free_descriptor():
         for _ in range(MAX_PENDING + 1):
-            assert await host.forwarder.forward("10.0.0.1", query()) is None
-        assert await host.forwarder.forward("10.0.0.1", query(), over_tcp=True) is None
+            assert await host.forwarder.forward("shop", "10.0.0.1", query()) is None
+        assert await host.forwarder.forward("shop", "10.0.0.1", query(), over_tcp=True) is None
     host.ask()
     await receive(host.resolver)
 

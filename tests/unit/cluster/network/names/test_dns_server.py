@@ -1,56 +1,143 @@
-"""The counts of queries, and the limit for TCP connections over real sockets."""
+"""The counts of queries, and the resolver's limits, filled over real sockets."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import random
+import socket
+import tracemalloc
+from collections.abc import AsyncIterator, Iterator
 
-from dnslib import DNSRecord
+import pytest
+from dnslib import RCODE, DNSRecord
+from msgspec.structs import replace
 
+from cluster.model.ids import ServiceId, TaskId
 from cluster.model.network_counters import NameCounts
+from cluster.model.network_view import ServiceEndpoint, TaskEndpoint
+from cluster.network.names import dns_forwarder, dns_server
+from cluster.network.names.dns_forwarder import MAX_PENDING, Forwarder
 from cluster.network.names.dns_message import Query, parse_query
-from cluster.network.names.dns_server import (
-    MAX_TCP_PER_CLIENT,
-    TCP_IDLE_S,
-    DnsServer,
-    TcpConnections,
-)
+from cluster.network.names.dns_server import MAX_TCP, MAX_TCP_PER_CLIENT, TCP_IDLE_S, DnsServer
+from tests.support.open_file_limit import open_file_limit
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.cluster.network.views import view
 
-QUERY = b"\0\3abc"
+NETWORK = "front000"
+MODEST, *GREEDY = (f"127.0.0.{number}" for number in range(2, 42))
+QUESTION = bytes(DNSRecord.question("tasks.web").pack())
+FRAMED = len(QUESTION).to_bytes(2, "big") + QUESTION
 
 
-async def echo(client: str, data: bytes) -> bytes:
-    return client.encode() + data
+class Resolver:
+    """The resolver of a network with containers of two stacks, each of its own service."""
+
+    def __init__(self, dns: DnsServer, port: int, opened: contextlib.AsyncExitStack) -> None:
+        self.dns, self._port, self._opened = dns, port, opened
+
+    async def is_served(self, client: str) -> bool:
+        """Send a query over TCP and keep the connection open."""
+        place = "127.0.0.1", self._port
+        reader, writer = await asyncio.open_connection(*place, local_addr=(client, 0))
+        self._opened.callback(writer.close)
+        writer.write(FRAMED)
+        with contextlib.suppress(ConnectionError):
+            return bool(await reader.read(1000))
+        return False
+
+
+@contextlib.asynccontextmanager
+async def resolving() -> AsyncIterator[Resolver]:
+    stacks = {MODEST: "modest"} | dict.fromkeys(GREEDY, "greedy")
+    services = tuple(
+        ServiceEndpoint(service_id=ServiceId(one), name="web", stack=stacks[one]) for one in stacks
+    )
+    task = functools.partial(TaskEndpoint, name="t", node_index=view().own_index, state="serving")
+    tasks = tuple(task(task_id=TaskId(a), address=a, service_id=ServiceId(a)) for a in stacks)
+    (network,) = (one for one in view().networks if one.id == NETWORK)
+    async with asyncio.TaskGroup() as group, contextlib.AsyncExitStack() as opened:
+        dns = opened.enter_context(contextlib.closing(DnsServer(group, random.Random(1))))
+        network = replace(network, services=services, tasks=tasks)
+        await dns.update(replace(view(), networks=(network,)))
+        server = await asyncio.start_server(
+            lambda *ends: group.create_task(dns.serve_tcp(NETWORK, *ends)), "127.0.0.1", 0
+        )
+        opened.callback(server.close)
+        yield Resolver(dns, server.sockets[0].getsockname()[1], opened)
+
+
+@pytest.fixture
+def capped(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Cap open files and memory, and let no timeout make room."""
+    monkeypatch.setattr(dns_server, "TCP_IDLE_S", 600)
+    monkeypatch.setattr(dns_forwarder, "RESPONSE_TIMEOUT_S", 600)
+    tracemalloc.start()
+    with open_file_limit(4096):
+        yield
+    _, peak_bytes = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+    assert peak_bytes < 64 << 20
 
 
 @in_virtual_time
 async def test_one_container_cannot_use_up_all_connections() -> None:
-    server = await asyncio.start_server(TcpConnections(echo).serve, "127.0.0.1", 0)
-    port = server.sockets[0].getsockname()[1]
-
-    async def query(client: str) -> tuple[bytes, asyncio.StreamWriter]:
-        """Send a query and keep the connection open."""
-        reader, writer = await asyncio.open_connection("127.0.0.1", port, local_addr=(client, 0))
-        writer.write(QUERY)
-        with contextlib.suppress(ConnectionError, asyncio.IncompleteReadError):
-            size = int.from_bytes(await reader.readexactly(2), "big")
-            return await reader.readexactly(size), writer
-        return b"", writer
-
-    async with server:
-        greedy = [await query("127.0.0.2") for _ in range(MAX_TCP_PER_CLIENT + 5)]
-        answers = [answer for answer, _ in greedy]
-        assert answers == [b"127.0.0.2abc"] * MAX_TCP_PER_CLIENT + [b""] * 5
-        modest = await query("127.0.0.3")
-        assert modest[0] == b"127.0.0.3abc"
+    async with resolving() as resolver:
+        served = [await resolver.is_served(GREEDY[0]) for _ in range(MAX_TCP_PER_CLIENT + 5)]
+        assert served == [True] * MAX_TCP_PER_CLIENT + [False] * 5
+        assert await resolver.is_served(GREEDY[1])
         await asyncio.sleep(TCP_IDLE_S + 1)  # idle connections are closed
-        again = await query("127.0.0.2")
-        assert again[0] == b"127.0.0.2abc"
-        for _, writer in (*greedy, modest, again):
-            writer.close()
+        assert await resolver.is_served(GREEDY[0])
+
+
+@pytest.mark.usefixtures("capped")
+async def test_one_stack_cannot_use_up_all_connections() -> None:
+    async with resolving() as resolver:
+        served = [await resolver.is_served(GREEDY[n % len(GREEDY)]) for n in range(MAX_TCP + 5)]
+        assert served == [True] * MAX_TCP + [False] * 5
+        assert all([await resolver.is_served(MODEST) for _ in range(MAX_TCP_PER_CLIENT)])
+        assert not await resolver.is_served(GREEDY[0])
+
+
+@in_virtual_time
+async def test_a_client_that_reads_no_responses_loses_its_connection() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as server, socket.socket() as client:
+        client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1)
+        client.connect(server.getsockname())
+        accepted, _ = server.accept()
+        accepted.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1)
+        client.sendall(FRAMED * 300)
+        async with resolving() as resolver:
+            await resolver.dns.serve_tcp(NETWORK, *await asyncio.open_connection(sock=accepted))
+        await asyncio.sleep(1)
+        assert accepted.fileno() == -1
+
+
+@pytest.mark.usefixtures("capped")
+async def test_unanswered_queries_of_one_stack_do_not_block_those_of_another(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    silent, known = (bytes(DNSRecord.question(f"{name}.test").pack()) for name in ("no", "yes"))
+    failed, answered = asyncio.Queue[bytes](), asyncio.Queue[bytes]()
+    with socket.socket(type=socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as upstream:
+        upstream.bind(("127.0.0.1", 0))
+        monkeypatch.setattr(dns_forwarder, "PORT", upstream.getsockname()[1])
+        monkeypatch.setattr(Forwarder, "servers", lambda _: ["127.0.0.1"])
+        receive = functools.partial(asyncio.get_running_loop().sock_recvfrom, upstream, 512)
+        async with asyncio.timeout(60), resolving() as resolver:
+            ask = functools.partial(resolver.dns.respond_over_udp, NETWORK)
+            for number in range(MAX_PENDING):
+                ask(GREEDY[number % len(GREEDY)], silent, failed.put_nowait)
+                await receive()
+            ask(GREEDY[0], known, failed.put_nowait)
+            ask(MODEST, known, answered.put_nowait)
+            upstream.sendto(*await receive())
+            assert await answered.get() == known
+            for name in ("yes.test", "no.test"):  # the one above the limit, and the one replaced
+                response = DNSRecord.parse(await failed.get())
+                assert (response.q.qname, response.header.rcode) == (name, RCODE.SERVFAIL)
+            assert failed.empty()
 
 
 def query(name: str) -> Query:
