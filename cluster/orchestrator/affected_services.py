@@ -1,28 +1,34 @@
-"""Maps a change of the state to the services that must be reconciled, for all service modes."""
+"""Maps a change of the state to the services and slots that must be reconciled, for all modes.
+
+Most changes of a task or a node concern one slot. That has a key of its own, ``SERVICE SLOT``, so
+that the work does not grow with the service. The service's key covers all slots, and is used
+whenever a decision may depend on several.
+"""
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Iterable
 
-from cluster.model.ids import ServiceId
+from cluster.model.hooks import extensions_of
+from cluster.model.ids import NewId, ServiceId
 from cluster.model.node import Node
 from cluster.model.service import ModeName, Service
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
+from cluster.model.units import Timestamp
+from cluster.orchestrator.dependencies import unmet_dependencies
+from cluster.orchestrator.pre_start import has_steps_left, has_surely_begun
 from cluster.orchestrator.scheduled_services import is_scheduled
-from cluster.store.change import Change, Deleted
+from cluster.orchestrator.slot_reconciler import SlotReconciler
+from cluster.orchestrator.slots import Slot, SlotKey
+from cluster.orchestrator.update_failures import is_in_progress, is_paused
+from cluster.store.change import NOTHING, Change, Deleted, Plan
 from cluster.store.state import ClusterState
+from stack.engine_api.extensions import dependencies_of
 
-_TRANSIENT = frozenset(
-    {
-        TaskState.NEW,
-        TaskState.ASSIGNED,
-        TaskState.ACCEPTED,
-        TaskState.PREPARING,
-        TaskState.STARTING,
-    }
-)
-"""Task states on which no decision about a service depends."""
+_TRANSIENT = frozenset(one for one in TaskState if one < TaskState.RUNNING) - {TaskState.READY}
+"""Task states on which no decision about a service depends, unless they come with an error."""
 
 
 class ServiceKeys:
@@ -31,22 +37,26 @@ class ServiceKeys:
     modes: frozenset[ModeName]
 
     def keys_of(self, change: Change, state: ClusterState) -> Iterable[str]:
-        match change.item:
-            case Service() as service:
-                candidates = _dependents(state, service.spec.name)
-                if not isinstance(change, Deleted):
-                    candidates.add(service.id)
-            case Task() as task if (
-                isinstance(change, Deleted) or task.status.state not in _TRANSIENT
-            ):
-                candidates = {task.service_id, *_dependents(state, task.service_name)}
-            case Node() as node:
-                candidates = {task.service_id for task in state.tasks_of_node(node.id)}
+        keys: set[str] = set()
+        match item := change.item:
+            case Service():
+                keys = {one.id for one in (item, *_dependents(state, item.spec.name))}
+            case Task() if isinstance(change, Deleted) or not _is_under_way(state, item):
+                dependents = _dependents(state, item.service_name)
+                keys = {one.id for one in dependents if not has_surely_begun(state, one)}
+                keys.add(self.key_of(state, item.service_id, item.place, item))
+            case Node():
+                slots = {(task.service_id, task.place) for task in state.tasks_of_node(item.id)}
                 # the node may now need a task of any global service
-                candidates.update(s.id for s in state.services if s.spec.is_global)
+                slots.update((one.id, item.id) for one in state.services.each("global", ""))
+                keys = {self.key_of(state, *slot, None) for slot in slots}
             case _:
-                candidates = set()
-        return sorted(c for c in candidates if self.find(state, c) is not None)
+                pass
+        return sorted(key for key in keys if self.find(state, key.partition(" ")[0]))
+
+    def key_of(self, state: ClusterState, key: str, place: SlotKey, task: Task | None) -> str:
+        """Return the key for a change in a slot: of one of its tasks, or else of a node."""
+        return key
 
     def all_keys(self, state: ClusterState) -> Iterable[str]:
         return [s.id for s in state.services if s.spec.mode_name in self.modes]
@@ -59,6 +69,77 @@ class ServiceKeys:
         return None if is_scheduled(state, service) else service
 
 
-def _dependents(state: ClusterState, name: str) -> set[ServiceId]:
+class SlotKeys(ServiceKeys, ABC):
+    """A reconciler with a key for each service, and one for each slot."""
+
+    @abstractmethod
+    def plan_service(
+        self, state: ClusterState, stored: Service, now: Timestamp, new_id: NewId
+    ) -> Plan:
+        """Plan all slots of a service."""
+
+    @abstractmethod
+    def plan_slot(self, reconciler: SlotReconciler, place: str) -> Plan:
+        """Plan one slot, as `plan_service` would."""
+
+    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:
+        service_id, _, place = key.partition(" ")
+        if (service := self.find(state, service_id)) is None:
+            return NOTHING
+        if not place:
+            return self.plan_service(state, service, now, new_id)
+        reconciler = SlotReconciler(state, service, now, new_id)
+        is_held = unmet_dependencies(state, service) or has_steps_left(state, service)
+        if is_held or _concerns_update(reconciler, place):
+            return NOTHING  # the change that made it so has queued the service's key
+        return self.plan_slot(reconciler, place)
+
+    def key_of(self, state: ClusterState, key: str, place: SlotKey, task: Task | None) -> str:
+        service = self.find(state, key)
+        if service is None or _concerns_others(state, service, task):
+            return key
+        reconciler = SlotReconciler(state, service, Timestamp(0), str)
+        return key if _concerns_update(reconciler, place) else f"{key} {place}"
+
+
+def _is_under_way(state: ClusterState, task: Task) -> bool:
+    is_to_go = task.is_restarted or task.is_moving or not task.is_wanted
+    service = state.service(task.service_id) if task.status.state is TaskState.NEW else None
+    if service and dependencies_of(service.spec.labels):
+        return False  # with its first task a service no longer waits
+    return task.status.state in _TRANSIENT and not (task.status.error or is_to_go)
+
+
+def _concerns_others(state: ClusterState, service: Service, task: Task | None) -> bool:
+    """Whether the change of a task, or else of a node, may let other slots go on."""
+    spec = service.spec
+    may_wait = dependencies_of(spec.labels) or extensions_of(spec.task_template).pre_start
+    if may_wait and not has_surely_begun(state, service):
+        return True
+    if task is None:
+        return is_in_progress(service.update_status)
+    if any(not extensions_of(task.spec).pre_start[n].per_replica for n in task.steps):
+        return True
+    if is_in_progress(service.update_status):
+        is_replaced = not task.is_wanted and task.spec_version != service.spec_version
+        return not is_replaced and task.status.state is not TaskState.READY
+    if spec.mode_name == "replicated-job":
+        return not task.is_active and spec.max_concurrent < spec.total_completions
+    return False
+
+
+def _concerns_update(reconciler: SlotReconciler, place: int | str) -> bool:
+    """Whether a slot may begin an update, fail it or be passed over by it."""
+    service = reconciler.service
+    if service.spec.is_job or is_paused(service.update_status):
+        return False
+    slot = Slot(0, reconciler.state.tasks_of_service(service.id, place))
+    if not is_in_progress(service.update_status):
+        return reconciler.is_all_outdated(slot)
+    current = reconciler.current_task(slot)
+    return current is None or bool(current.status.error)
+
+
+def _dependents(state: ClusterState, name: str) -> list[Service]:
     """Return the services that depend on the one with that name."""
-    return {ServiceId(i) for i in state.services.ids("dependency", name.lower())}
+    return state.services.find("dependency", name.lower())

@@ -30,7 +30,7 @@ from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.orchestrator.outdated_tasks import present_tasks
-from cluster.orchestrator.pre_start import is_first_task
+from cluster.orchestrator.pre_start import has_surely_begun, is_first_task
 from cluster.orchestrator.update_failures import is_in_progress, is_rollback
 from cluster.store.change import NOTHING, Plan
 from cluster.store.state import ClusterState
@@ -124,7 +124,7 @@ def dependents_among(
 
 
 def _has_started(state: ClusterState, service: Service) -> bool:
-    return any(
+    return has_surely_begun(state, service) or any(
         service.spec.is_job or task.is_active or task.spec_version == service.spec_version
         for task in present_tasks(state, service)
     )

@@ -83,7 +83,9 @@ def place_of_first_task(
 
     A node of a global service that cannot take it is left for one that was not tried yet.
     """
-    last = max(attempts, key=lambda task: (task.meta.created_at, task.id), default=None)
+    last = max(
+        attempts, key=lambda task: (task.meta.created_at, task.is_active, task.id), default=None
+    )
     if not nodes:
         return last.place if last is not None else next(iter(old), 1)
     is_stuck = last is not None and last.status.state is TaskState.PENDING and last.status.error

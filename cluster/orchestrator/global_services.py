@@ -10,13 +10,13 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from cluster.model.constraint import node_fits
-from cluster.model.ids import NewId, TaskId
+from cluster.model.ids import NewId, NodeId, TaskId
 from cluster.model.node import Node
 from cluster.model.placement import Placement
 from cluster.model.service import Service
 from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
-from cluster.orchestrator.affected_services import ServiceKeys
+from cluster.orchestrator.affected_services import SlotKeys
 from cluster.orchestrator.dependencies import plan_running_spec, unmet_dependencies
 from cluster.orchestrator.first_task import plan_first_task
 from cluster.orchestrator.pre_start import (
@@ -26,23 +26,22 @@ from cluster.orchestrator.pre_start import (
 )
 from cluster.orchestrator.rolling_update import SERVICE_WRITES, RollingUpdate
 from cluster.orchestrator.slot_reconciler import SlotReconciler
-from cluster.orchestrator.slots import Slot, group
+from cluster.orchestrator.slots import Slot, group, plan_of
 from cluster.orchestrator.update_failures import with_failure_action
-from cluster.store.change import NOTHING, Plan
+from cluster.store.change import Plan
 from cluster.store.state import ClusterState
 
 
-class GlobalServices(ServiceKeys):
-    """Keeps one task for each node that fits; one key a service."""
+class GlobalServices(SlotKeys):
+    """Keeps one task for each node that fits; keys for services and slots."""
 
     name = "global services"
     writes = SERVICE_WRITES
     modes = frozenset({"global"})
 
-    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:
-        stored = self.find(state, key)
-        if stored is None:
-            return NOTHING
+    def plan_service(
+        self, state: ClusterState, stored: Service, now: Timestamp, new_id: NewId
+    ) -> Plan:
         if unmet_dependencies(state, stored):
             return plan_running_spec(state, stored, self._plan, now, new_id)
         if has_steps_left(state, stored):
@@ -51,6 +50,11 @@ class GlobalServices(ServiceKeys):
             if nodes:
                 return plan_first_task(state, stored, self._plan, nodes, now, new_id)
         return self._plan(state, stored, now, new_id)
+
+    def plan_slot(self, reconciler: SlotReconciler, place: str) -> Plan:
+        slot = Slot(NodeId(place), reconciler.state.tasks_of_service(reconciler.service.id, place))
+        _reconcile_on_node(reconciler, slot)
+        return plan_of([slot], reconciler.wake_times, reconciler.now)
 
     def _plan(
         self,
@@ -64,24 +68,29 @@ class GlobalServices(ServiceKeys):
         service = with_failure_action(state, stored, every.values(), now)
         fitting = fitting_nodes(state, service)
         taking = [node.id for node in fitting if node.accepts_tasks]
-        keeping = {node.id for node in fitting if node.keeps_tasks}
         slots = [every.pop(node_id, Slot(node_id, ())) for node_id in taking]
         reconciler = SlotReconciler(state, service, now, new_id)
         kept = list(every.values())
         for slot in kept:
-            if slot.key in keeping:
-                reconciler.reconcile(slot, may_create=False)
-            elif str(slot.key) in state.nodes:
-                slot.set_all_desired(TaskState.SHUTDOWN, now)
-            else:
-                slot.set_all_desired(TaskState.REMOVE, now)
+            _reconcile_on_node(reconciler, slot)
         # after a change of leaders nodes are unknown until they register again
         is_complete = all(node.status.state != "unknown" for node in fitting)
         update = RollingUpdate(service, reconciler, now)
         return update.reconcile(stored, slots, kept=kept, may_finish=is_complete)
 
 
-def fitting_nodes(state: ClusterState, service: Service) -> list[Node]:
-    """Return the nodes that meet the constraints of a service."""
+def fitting_nodes(state: ClusterState, service: Service, only: str = "") -> list[Node]:
+    """Return the nodes that meet the constraints of a service; with `only`, at most that one."""
     placement = service.spec.task_template.placement or Placement()
-    return [node for node in state.nodes if node_fits(placement.constraints, node)]
+    nodes = filter(None, [state.nodes.get(only)]) if only else state.nodes
+    return [node for node in nodes if node_fits(placement.constraints, node)]
+
+
+def _reconcile_on_node(reconciler: SlotReconciler, slot: Slot) -> None:
+    fitting = fitting_nodes(reconciler.state, reconciler.service, str(slot.key))
+    if fitting and fitting[0].keeps_tasks:
+        reconciler.reconcile(slot, may_create=fitting[0].accepts_tasks)
+    elif str(slot.key) in reconciler.state.nodes:
+        slot.set_all_desired(TaskState.SHUTDOWN, reconciler.now)
+    else:
+        slot.set_all_desired(TaskState.REMOVE, reconciler.now)

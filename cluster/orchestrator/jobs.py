@@ -21,7 +21,7 @@ from cluster.model.node import Node
 from cluster.model.service import Service
 from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
-from cluster.orchestrator.affected_services import ServiceKeys
+from cluster.orchestrator.affected_services import SlotKeys
 from cluster.orchestrator.dependencies import unmet_dependencies
 from cluster.orchestrator.first_task import place_of_first_task
 from cluster.orchestrator.global_services import fitting_nodes
@@ -33,31 +33,37 @@ from cluster.store.change import NOTHING, Plan
 from cluster.store.state import ClusterState
 
 
-class Jobs(ServiceKeys):
-    """Runs tasks to their end; one key a service."""
+class Jobs(SlotKeys):
+    """Runs tasks to their end; keys for services and slots."""
 
     name = "jobs"
     writes = TASK_WRITES
     modes = frozenset({"replicated-job", "global-job"})
 
-    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:
-        service = self.find(state, key)
-        if service is None or unmet_dependencies(state, service):
+    def plan_service(
+        self, state: ClusterState, stored: Service, now: Timestamp, new_id: NewId
+    ) -> Plan:
+        if unmet_dependencies(state, stored):
             return NOTHING
-        return JobRun(state, service, now, new_id).plan()
+        return JobRun(state, stored, now, new_id).plan()
+
+    def plan_slot(self, reconciler: SlotReconciler, place: str) -> Plan:
+        run = JobRun(reconciler.state, reconciler.service, reconciler.now, reconciler.new_id, place)
+        return run.plan()
 
 
 class JobRun:
-    """One reconciliation of a job's current iteration."""
+    """One reconciliation of a job's current iteration, or of its slot `only`."""
 
     def __init__(
-        self, state: ClusterState, service: Service, now: Timestamp, new_id: NewId
+        self, state: ClusterState, service: Service, now: Timestamp, new_id: NewId, only: str = ""
     ) -> None:
+        self._only = only
         self._state = state
         self._service = service
         self._now = now
         self._reconciler = SlotReconciler(state, service, now, new_id)
-        tasks = state.tasks_of_service(service.id)
+        tasks = state.tasks_of_service(service.id, only)
         present = [t for t in tasks if t.job_iteration == service.job_iteration]
         self._earlier = group(t for t in tasks if t.job_iteration != service.job_iteration)
         self._slots = group(present)
@@ -82,6 +88,8 @@ class JobRun:
         total = spec.total_completions
         for slot in self._slots.values():
             self._reconcile(slot)
+        if self._only:
+            return
         active = sum(1 for slot in self._slots.values() if self._is_active(slot))
         free = (n for n in range(total) if n not in self._slots or not self._slots[n].tasks)
         number_missing = max(0, spec.max_concurrent - active)
@@ -94,7 +102,7 @@ class JobRun:
 
     def _reconcile_nodes(self) -> None:
         """Run the job once on every suitable node."""
-        fitting = fitting_nodes(self._state, self._service)
+        fitting = fitting_nodes(self._state, self._service, self._only)
         keeping = {node.id for node in fitting if node.keeps_tasks}
         for key, slot in self._slots.items():
             if str(key) not in keeping:

@@ -20,7 +20,7 @@ from cluster.model.service import Service
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.orchestrator.outdated_tasks import OutdatedCheck
-from cluster.orchestrator.slots import Slot, SlotKey, group, with_desired_state
+from cluster.orchestrator.slots import with_desired_state
 from cluster.store.state import ClusterState, carried_key, place_key
 from cluster.store.transaction import Transaction
 
@@ -32,22 +32,18 @@ def keep_tasks(tx: Transaction, node_id: NodeId, running: Collection[TaskId]) ->
     """
     state = tx.state
     places = TaskPlaces(state, tx.now)
-    slots: dict[str, dict[SlotKey, Slot]] = {}  # by service
     kept = 0
     lost = (task for task in state.tasks.find("load", carried_key(node_id)) if task.id in running)
     for task in sorted(lost, key=lambda task: task.meta.created_at, reverse=True):
         service = state.service(task.service_id)
         if service is None or task.desired_state is not TaskState.SHUTDOWN:
             continue
-        if service.id not in slots:
-            slots[service.id] = group(state.tasks_of_service(service.id))
-        slot = slots[service.id][task.place]
         if is_replaced(tx.state, task) or _must_go(state, service, task, places):
             continue
         goal = TaskState.COMPLETE if task.is_of_job else TaskState.RUNNING
         tx.update(replace(task, desired_state=goal))
-        for waiting in slot.active:
-            if waiting.status.state < TaskState.ASSIGNED:
+        for waiting in state.tasks_of_service(service.id, task.place):
+            if waiting.is_active and waiting.status.state < TaskState.ASSIGNED:
                 tx.update(with_desired_state(waiting, TaskState.REMOVE, tx.now))
         kept += 1
     return kept

@@ -17,6 +17,7 @@ might fail now.  So there all of that version's tasks count.
 from __future__ import annotations
 
 from collections.abc import Collection
+from itertools import islice
 
 from cluster.model.hooks import extensions_of
 from cluster.model.ids import NodeId
@@ -24,9 +25,12 @@ from cluster.model.node import Node
 from cluster.model.service import Service
 from cluster.model.stack import stack_of
 from cluster.model.task import Task
-from cluster.orchestrator.outdated_tasks import present_tasks
+from cluster.model.task_state import TaskState
+from cluster.orchestrator.outdated_tasks import OutdatedCheck, present_tasks
 from cluster.orchestrator.update_failures import is_rollback
 from cluster.store.state import ClusterState
+
+_SAMPLE = 32
 
 
 def steps_of_next_task(state: ClusterState, service: Service) -> tuple[int, ...]:
@@ -39,6 +43,21 @@ def steps_of_next_task(state: ClusterState, service: Service) -> tuple[int, ...]
 def has_steps_left(state: ClusterState, service: Service) -> bool:
     """Whether a step that runs once for the service has not succeeded yet."""
     return bool(_steps_left(state, service))
+
+
+def has_surely_begun(state: ClusterState, service: Service) -> bool:
+    """Whether a sample of its tasks shows that a service is past its dependencies and steps.
+
+    This is a shortcut for large services: after False, callers look at all tasks.
+    """
+    is_outdated = OutdatedCheck(state, service)
+    return any(
+        task.job_iteration == service.job_iteration
+        if service.spec.is_job
+        else (task.is_active or task.spec_version == service.spec_version) and not is_outdated(task)
+        for task in islice(state.tasks.each("service", service.id), _SAMPLE)
+        if task.status.state > TaskState.NEW and not is_first_task(task)
+    )
 
 
 def may_run_steps(node: Node, begun: Collection[NodeId]) -> bool:
@@ -72,7 +91,7 @@ def tasks_of_present_version(state: ClusterState, service: Service) -> list[Task
 def _steps_left(state: ClusterState, service: Service) -> frozenset[int]:
     steps = extensions_of(service.spec.task_template).pre_start
     once = frozenset(number for number, step in enumerate(steps) if not step.per_replica)
-    if not once:
+    if not once or has_surely_begun(state, service):
         return frozenset()
     tasks = tasks_of_present_version(state, service)
     if not tasks and not service.spec.is_job and _goes_back(state, service):

@@ -20,37 +20,42 @@ from cluster.model.placement import Placement
 from cluster.model.service import Service
 from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
-from cluster.orchestrator.affected_services import ServiceKeys
+from cluster.orchestrator.affected_services import SlotKeys
 from cluster.orchestrator.dependencies import plan_running_spec, unmet_dependencies
 from cluster.orchestrator.first_task import plan_first_task
 from cluster.orchestrator.pre_start import has_steps_left
 from cluster.orchestrator.rolling_update import SERVICE_WRITES, RollingUpdate
 from cluster.orchestrator.slot_reconciler import SlotReconciler
-from cluster.orchestrator.slots import Slot, SlotKey, group
+from cluster.orchestrator.slots import Slot, SlotKey, group, plan_of
 from cluster.orchestrator.update_failures import is_in_progress, with_failure_action
-from cluster.store.change import NOTHING, Plan
+from cluster.store.change import Plan
 from cluster.store.state import ClusterState
 
 MAX_NEW_SLOTS = 250
 """Slots filled in one plan; the controller yields to other coroutines between plans."""
 
 
-class ReplicatedServices(ServiceKeys):
-    """Keeps one task for each slot from 1 to the number of replicas; one key a service."""
+class ReplicatedServices(SlotKeys):
+    """Keeps one task for each slot up to the number of replicas; keys for services and slots."""
 
     name = "replicated services"
     writes = SERVICE_WRITES | {"Cluster.volume_homes", "Cluster.path_homes"}
     modes = frozenset({"replicated"})
 
-    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:
-        stored = self.find(state, key)
-        if stored is None:
-            return NOTHING
+    def plan_service(
+        self, state: ClusterState, stored: Service, now: Timestamp, new_id: NewId
+    ) -> Plan:
         if unmet_dependencies(state, stored):
             return plan_running_spec(state, stored, self._plan, now, new_id)
         if stored.spec.replicas and has_steps_left(state, stored):
             return plan_first_task(state, stored, self._plan, (), now, new_id)
         return self._plan(state, stored, now, new_id)
+
+    def plan_slot(self, reconciler: SlotReconciler, place: str) -> Plan:
+        slot = Slot(int(place), reconciler.state.tasks_of_service(reconciler.service.id, place))
+        if slot.tasks:  # otherwise the service was scaled down
+            reconciler.reconcile(slot)
+        return plan_of([slot], reconciler.wake_times, reconciler.now)
 
     def _plan(
         self,

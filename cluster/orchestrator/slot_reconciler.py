@@ -73,10 +73,10 @@ class SlotReconciler:
         """Reconcile slots of `service`; with `only_prepares` tasks are made, but do not run yet."""
         self.wake_times: list[Timestamp] = []
         self.is_outdated = OutdatedCheck(state, service)
-        self._state = state
-        self._service = service
-        self._now = now
-        self._new_id = new_id
+        self.state = state
+        self.service = service
+        self.now = now
+        self.new_id = new_id
         self._places = TaskPlaces(state, now)
         is_asked = policy_in_force(service).order == "start-first"
         self._is_overridden = is_asked and self._places.volumes.has_one_writer(service)
@@ -122,11 +122,11 @@ class SlotReconciler:
         if self._is_settled(slot):
             return
         self._shut_down_unneeded(slot)
-        if is_paused(self._service.update_status) and self._has_outdated_running(slot):
+        if is_paused(self.service.update_status) and self._has_outdated_running(slot):
             # without a trace, so that the slot waits for its turn when the update is resumed
             for task in slot.active:
                 if not self.is_outdated(task):
-                    slot.set_desired(task, TaskState.REMOVE, self._now)
+                    slot.set_desired(task, TaskState.REMOVE, self.now)
             return
         current = self.current_task(slot)
         if current is not None:
@@ -165,14 +165,14 @@ class SlotReconciler:
 
     def is_on_drained_node(self, task: Task) -> bool:
         """Whether the task's node is drained."""
-        node = self._state.node(task.node_id) if task.node_id else None
+        node = self.state.node(task.node_id) if task.node_id else None
         return node is not None and node.spec.availability == "drain"
 
     def is_lost(self, task: Task) -> bool:
         """Whether the task's node is down or no longer in the cluster."""
         if not task.node_id:
             return False
-        node = self._state.node(task.node_id)
+        node = self.state.node(task.node_id)
         return node is None or node.status.state == "down"
 
     def have_ended(self, slot: Slot, replacement: Task | None = None) -> bool:
@@ -186,9 +186,9 @@ class SlotReconciler:
                 continue
             if task.is_wanted:
                 return False
-            stopped_at = self._now if slot.has_changed(task) else task.meta.updated_at
+            stopped_at = self.now if slot.has_changed(task) else task.meta.updated_at
             deadline = stop_deadline(task, stopped_at)
-            if deadline > self._now:
+            if deadline > self.now:
                 self.wake_times.append(deadline)
                 has_ended = False
         return has_ended
@@ -219,10 +219,10 @@ class SlotReconciler:
         """Shut down tasks that ended or are lost, and stale ones that do not run yet."""
         for task in tuple(slot.tasks):
             if task.is_wanted and (task.status.state.is_terminal or self.is_lost(task)):
-                slot.set_desired(task, TaskState.SHUTDOWN, self._now)
+                slot.set_desired(task, TaskState.SHUTDOWN, self.now)
         for task in slot.active:
             if task.status.state is not TaskState.RUNNING and self.is_stale(task):
-                slot.set_desired(task, TaskState.SHUTDOWN, self._now)
+                slot.set_desired(task, TaskState.SHUTDOWN, self.now)
 
     def _replace_latest(self, slot: Slot) -> None:
         """Create the current task of a slot that has none."""
@@ -231,7 +231,7 @@ class SlotReconciler:
         for old in slot.active:
             has_failed_replacement = latest is not None and latest.id != old.id
             if self.is_on_drained_node(old) and (decision is None or has_failed_replacement):
-                slot.set_desired(old, TaskState.SHUTDOWN, self._now)
+                slot.set_desired(old, TaskState.SHUTDOWN, self.now)
         if decision is None:
             return
         if latest is not None and self._ended_before_its_start(latest):
@@ -243,7 +243,7 @@ class SlotReconciler:
     def _ended_before_its_start(self, task: Task) -> bool:
         # SHUTDOWN is not a failure
         return (
-            task.start_after > self._now
+            task.start_after > self.now
             and task.status.state is not TaskState.SHUTDOWN
             and ended_by_itself(task)
             and not self.is_outdated(task)
@@ -254,8 +254,8 @@ class SlotReconciler:
         if latest is None or self.is_outdated(latest):
             return RESTART_NOW
         if ended_by_itself(latest):
-            return restart_after_end(latest, slot.stored, self._now)
-        decision = restart_after_loss(latest, self._now)
+            return restart_after_end(latest, slot.stored, self.now)
+        decision = restart_after_loss(latest, self.now)
         if decision is None and self._was_cancelled(latest):
             return RESTART_NOW
         return decision
@@ -266,24 +266,24 @@ class SlotReconciler:
         A one-shot task is not restarted after a loss, but here it is requested again. So is one
         that never reached its node, after another one has run the `pre_start` steps.
         """
-        is_of_before = task.spec_version != self._service.spec_version
+        is_of_before = task.spec_version != self.service.spec_version
         was_passed_over = is_first_task(task) and task.status.container is None
         return task.status.state is TaskState.SHUTDOWN and (is_of_before or was_passed_over)
 
     def _create(self, slot: Slot, decision: RestartDecision) -> None:
-        waits = decision.start_after > self._now
+        waits = decision.start_after > self.now
         may_run = (
             not waits and not self.only_prepares and (self._is_start_first or self.have_ended(slot))
         )
         slot.add(
             new_task(
-                self._service,
+                self.service,
                 slot.key,
-                self._new_id(),
+                self.new_id(),
                 desired_state=self._goal if may_run else TaskState.READY,
                 start_after=decision.start_after if waits else _AT_ONCE,
                 restarts=decision.restarts,
-                now=self._now,
+                now=self.now,
                 steps=self._steps,
             )
         )
@@ -292,19 +292,19 @@ class SlotReconciler:
 
     @functools.cached_property
     def _steps(self) -> tuple[int, ...]:
-        return steps_of_next_task(self._state, self._service)
+        return steps_of_next_task(self.state, self.service)
 
     def _hand_over(self, slot: Slot, replacement: Task) -> None:
         """Shut down old tasks once the replacement is ready, and let it run once they ended."""
         for old in slot.active:
             if old.id != replacement.id and self._may_stop(old, replacement):
-                slot.set_desired(old, TaskState.SHUTDOWN, self._now)
+                slot.set_desired(old, TaskState.SHUTDOWN, self.now)
         if replacement.desired_state is not TaskState.READY or self.only_prepares:
             return
-        if replacement.start_after > self._now:
+        if replacement.start_after > self.now:
             self.wake_times.append(replacement.start_after)
         elif self._is_start_first or self.have_ended(slot, replacement):
-            slot.set_desired(replacement, self._goal, self._now)
+            slot.set_desired(replacement, self._goal, self.now)
 
     def _may_stop(self, old: Task, replacement: Task) -> bool:
         state = replacement.status.state
@@ -317,7 +317,7 @@ class SlotReconciler:
             return False
         if self._is_overridden and replacement.desired_state is self._goal:
             return True  # scaled to one meanwhile; the node lets the replacement wait for this stop
-        return state >= TaskState.READY and replacement.start_after <= self._now
+        return state >= TaskState.READY and replacement.start_after <= self.now
 
 
 def stop_deadline(task: Task, stopped_at: Timestamp) -> Timestamp:

@@ -35,8 +35,8 @@ from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from cluster.orchestrator.restart_policy import is_attempt, policy_of
 from cluster.orchestrator.slot_reconciler import stop_deadline
 from cluster.orchestrator.slots import TASK_WRITES, Slot, group, with_desired_state
-from cluster.store.change import Change, Created, Deleted, Plan
-from cluster.store.state import ClusterState
+from cluster.store.change import NOTHING, Change, Created, Deleted, Plan
+from cluster.store.state import ClusterState, live_key
 
 ORPHANED_AFTER_NS = 24 * 3600 * SECOND_NS
 """Replaced tasks of a node that has been down for this long become ORPHANED."""
@@ -49,7 +49,7 @@ NODE_IS_DOWN = "Task belonged to a node that has been down for more than 24 hour
 
 
 class TaskReaper:
-    """Deletes tasks that are no longer needed; one key a service."""
+    """Deletes tasks that are no longer needed; keys for services and slots."""
 
     name = "task reaper"
     writes = TASK_WRITES
@@ -57,31 +57,37 @@ class TaskReaper:
     def keys_of(self, change: Change, state: ClusterState) -> Iterable[str]:
         match change.item:
             case Task() as task:
-                adds_to_history = isinstance(change, Created) and _may_have_history(state, task)
-                is_over = task.status.state.is_terminal or not task.is_wanted
-                return (task.service_id,) if is_over or adds_to_history else ()
+                is_due = not task.is_active or (
+                    isinstance(change, Created)
+                    and state.tasks_of_service(task.service_id, task.place)[1:]
+                )
+                return _keys_of(state, task) if is_due else ()
             case Service() as service:
                 return (service.id,)
             case Node() as node:
                 if node.status.state != "down" and not isinstance(change, Deleted):
                     return ()
-                return sorted({task.service_id for task in state.tasks_of_node(node.id)})
+                return sorted(
+                    {key for t in state.tasks_of_node(node.id) for key in _keys_of(state, t)}
+                )
             case Cluster():
                 return self.all_keys(state)
             case _:
                 return ()
 
     def all_keys(self, state: ClusterState) -> Iterable[str]:
-        return sorted({task.service_id for task in state.tasks} | {s.id for s in state.services})
+        return sorted({*state.tasks.index("service"), *(s.id for s in state.services)})
 
     def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:
         reaping = _Reaping(state, now)
-        service_id = ServiceId(key)
+        service_id, _, place = key.partition(" ")
+        if place and service_id not in state.services:
+            return NOTHING
         tasks = [
             task if reaping.is_present(task.node_id) else reaping.orphaned_if_lost(task)
-            for task in state.tasks_of_service(service_id)
+            for task in state.tasks_of_service(ServiceId(service_id), place)
         ]
-        if state.service(service_id) is None:
+        if service_id not in state.services:
             reaping.remove_together(tasks)
         else:
             reaping.remove_each(t for t in tasks if t.desired_state is TaskState.REMOVE)
@@ -94,12 +100,20 @@ class TaskReaper:
         return reaping.plan()
 
 
-def _may_have_history(state: ClusterState, task: Task) -> bool:
-    """Return whether a slot of the task's service may have several tasks."""
-    service = state.service(task.service_id)
-    if service is None or service.spec.mode_name != "replicated":
-        return True
-    return state.tasks.count("service", service.id) > service.spec.replicas
+def _keys_of(state: ClusterState, task: Task) -> tuple[str, ...]:
+    """Return the key of a task's slot; that of a removed service once its last task has ended."""
+    if task.service_id in state.services:
+        return (f"{task.service_id} {task.place}",)
+    if task.desired_state is TaskState.REMOVE and task.status.state.is_terminal:
+        live = state.tasks.each("load", live_key(task.service_id))
+        if any(_is_present(state, one.node_id) for one in live):
+            return ()
+    return (task.service_id,)
+
+
+def _is_present(state: ClusterState, node_id: NodeId) -> bool:
+    node = state.node(node_id)
+    return node is not None and node.status.state != "down"
 
 
 class _Reaping:
@@ -112,7 +126,7 @@ class _Reaping:
         self._updated: dict[str, Task] = {}
         self._deleted: dict[str, Task] = {}
         self._wakes: list[Timestamp] = []
-        self.is_present = functools.cache(self._is_present)
+        self.is_present = functools.cache(functools.partial(_is_present, state))
 
     def plan(self) -> Plan:
         return Plan(
@@ -219,7 +233,3 @@ class _Reaping:
         state = task.status.state
         has_begun = not state.is_terminal and state >= TaskState.ASSIGNED
         return not (has_begun and self.is_present(task.node_id))
-
-    def _is_present(self, node_id: NodeId) -> bool:
-        node = self._state.node(node_id)
-        return node is not None and node.status.state != "down"

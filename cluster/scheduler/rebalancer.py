@@ -120,13 +120,13 @@ def _progress_plan(cluster: Cluster, progress: Rebalancing, tasks: Iterable[Task
 
 def _awaits_replacement(state: ClusterState, moved: Task) -> bool:
     """Whether the replacement of a task that moved does not run yet."""
-    slot = (task for task in state.tasks_of_service(moved.service_id) if task.slot == moved.slot)
+    slot = state.tasks_of_service(moved.service_id, moved.slot)
     return any(task.is_active and task.status.state is not TaskState.RUNNING for task in slot)
 
 
 def _failure(state: ClusterState, moving: Task) -> str:
     """Return why the replacement of a task failed, "" if it has not."""
-    slot = [task for task in state.tasks_of_service(moving.service_id) if task.slot == moving.slot]
+    slot = state.tasks_of_service(moving.service_id, moving.slot)
     slot.sort(key=lambda task: (task.meta.created_at, task.id))
     for status in (task.status for task in slot[slot.index(moving) + 1 :]):
         why = status.error or status.message

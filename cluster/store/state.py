@@ -46,21 +46,23 @@ def wanted_key(node_id: NodeId) -> str:
     return "w" + node_id
 
 
+def live_key(service_id: ServiceId) -> str:
+    """Return the key of the index `load` for the assigned, unfinished tasks of a service."""
+    return "l" + service_id
+
+
 def place_key(service_id: ServiceId, place: int | str) -> str:
-    """Return the key of the index `load` for the assigned, unfinished tasks of a slot."""
+    """Return the key of a slot: in the index `slot` for all tasks, in `load` for those at work."""
     return f"s{service_id} {place}"
 
 
 def _task_keys_by_load(task: Task) -> tuple[str, ...]:
     if not TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING:
         return ()
-    place = place_key(task.service_id, task.place)
-    node_id = task.node_id
+    keys = place_key(task.service_id, task.place), "c" + task.node_id, "l" + task.service_id
     if task.desired_state is TaskState.READY:
-        return (place, "c" + node_id, "w" + node_id, PREPARED)
-    if task.is_wanted:
-        return (place, "c" + node_id, "w" + node_id)
-    return (place, "c" + node_id)
+        return (*keys, "w" + task.node_id, PREPARED)
+    return (*keys, "w" + task.node_id) if task.is_wanted else keys
 
 
 def _task_keys_by_network(task: Task) -> tuple[str, ...]:
@@ -145,6 +147,7 @@ class ClusterState(ObjectStruct, frozen=True, kw_only=True, gc=False, eq=False):
             "awaits port": lambda service: (
                 (stack_of(service.spec.labels),) if awaited_ports(service) else ()
             ),
+            "global": lambda service: ("",) if service.spec.is_global else (),
             "host port": _service_keys_by_host_port,
             "secret": lambda service: _distinct(r.secret_id for r in _container(service).secrets),
             "config": lambda service: _distinct(r.config_id for r in _container(service).configs),
@@ -159,6 +162,7 @@ class ClusterState(ObjectStruct, frozen=True, kw_only=True, gc=False, eq=False):
     tasks: Table[Task] = Table(
         {
             "service": lambda task: (task.service_id,),
+            "slot": lambda task: (place_key(task.service_id, task.place),),
             "node": lambda task: (task.node_id,) if task.node_id else (),
             "state": lambda task: (task.status.state.name,),
             "load": _task_keys_by_load,  # see `carried_key`
@@ -225,9 +229,11 @@ class ClusterState(ObjectStruct, frozen=True, kw_only=True, gc=False, eq=False):
     def config(self, config_id: ConfigId) -> Config | None:
         return self.configs.get(config_id)
 
-    def tasks_of_service(self, service_id: ServiceId) -> list[Task]:
-        """Return the service's tasks, sorted by ID."""
-        return self.tasks.find("service", service_id)
+    def tasks_of_service(self, service_id: ServiceId, place: int | str = "") -> list[Task]:
+        """Return the service's tasks, or those of one slot, sorted by ID."""
+        if place == "":
+            return self.tasks.find("service", service_id)
+        return self.tasks.find("slot", place_key(service_id, place))
 
     def tasks_of_node(self, node_id: NodeId) -> list[Task]:
         """Return the tasks assigned to the node, sorted by ID."""

@@ -288,7 +288,7 @@ def test_after_any_events_the_cluster_reaches_its_specs(
         make_service("agent", is_global=True, image="agent:1", update=update),
         behaviours={"bad": Behaviour(crash_after_s=1), "none": Behaviour(is_missing=True)},
     )
-    model.checks.append(one_task_runs_per_slot)
+    model.checks += [one_task_runs_per_slot, ClusterModel.check_at_rest]
     for event, pause_s in course:
         _happen(model, event)
         model.run_for(pause_s)

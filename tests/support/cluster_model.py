@@ -28,7 +28,9 @@ from cluster.model.service import Service
 from cluster.model.task import Task
 from cluster.model.task_state import TRANSITIONS, TaskState, Writer, may_move
 from cluster.model.units import SECOND_NS, Timestamp, after
+from cluster.orchestrator.affected_services import SlotKeys
 from cluster.orchestrator.node_return import keep_tasks
+from cluster.orchestrator.task_reaper import TaskReaper
 from cluster.store.change import Change, Created, Deleted, Plan, StoredObject
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
@@ -257,6 +259,15 @@ class ClusterModel:
             for key in reconciler.all_keys(self.state):
                 self._queue.add((number, key))
         self.settle()
+
+    def check_at_rest(self) -> None:
+        """Check that the keys of slots have left nothing to a pass over whole services."""
+        for reconciler in self._reconcilers:
+            if isinstance(reconciler, SlotKeys | TaskReaper):
+                for key in reconciler.all_keys(self.state):
+                    plan = reconciler.reconcile(self.state, key, self.now, counting_ids("x"))
+                    assert plan.is_empty, f"{reconciler.name} {key} was not woken for {plan}"
+                    assert not plan.wake_at or self._queue.next_due() <= plan.wake_at
 
     def _run(self, entry: tuple[int, str]) -> None:
         number, key = entry

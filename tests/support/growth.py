@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import sys
 import time
 from collections.abc import Callable
 
@@ -18,6 +19,24 @@ def seconds_of(work: Callable[[], object]) -> float:
     finally:
         if was_enabled:
             gc.enable()
+
+
+def lines_of(work: Callable[[], object]) -> int:
+    """Do something and return how many lines of Python that has executed."""
+    lines = 0
+
+    def trace(*_):
+        nonlocal lines
+        lines += 1
+        return trace
+
+    before = sys.gettrace()
+    sys.settrace(trace)
+    try:
+        work()
+    finally:
+        sys.settrace(before)
+    return lines
 
 
 def grows_too_fast(seconds: Callable[[int], float], size: int, *, noticeable_s: float) -> bool:

@@ -27,20 +27,22 @@ def test_changes_of_a_service_affect_it() -> None:
     assert affected(Deleted(make_service("gone"))) == ([], [])
 
 
-@pytest.mark.parametrize("state", [S.READY, S.RUNNING, S.FAILED, S.PENDING, S.SHUTDOWN])
-def test_states_of_tasks_that_affect_their_service(state: TaskState) -> None:
-    assert affected(Updated(make_task("t", WEB, state=state))) == (["web"], [])
+@pytest.mark.parametrize("state", [S.READY, S.RUNNING, S.FAILED, S.SHUTDOWN])
+def test_states_of_tasks_that_affect_their_slot(state: TaskState) -> None:
+    assert affected(Updated(make_task("t", WEB, state=state))) == (["web 1"], [])
 
 
-@pytest.mark.parametrize("state", [S.NEW, S.ASSIGNED, S.ACCEPTED, S.PREPARING, S.STARTING])
+@pytest.mark.parametrize(
+    "state", [S.NEW, S.PENDING, S.ASSIGNED, S.ACCEPTED, S.PREPARING, S.STARTING]
+)
 def test_states_of_tasks_that_affect_no_service(state: TaskState) -> None:
     assert affected(Updated(make_task("t", WEB, state=state))) == ([], [])
-    assert affected(Deleted(make_task("t", WEB, state=state))) == (["web"], [])
+    assert affected(Deleted(make_task("t", WEB, state=state))) == (["web 1"], [])
 
 
 def test_a_node_affects_the_services_on_it_and_all_global_ones() -> None:
-    assert affected(Updated(make_node("a"))) == (["web"], ["agent"])
-    assert affected(Created(make_node("b"))) == ([], ["agent"])
+    assert affected(Updated(make_node("a"))) == (["web 1"], ["agent a"])
+    assert affected(Created(make_node("b"))) == ([], ["agent b"])
 
 
 def test_the_cluster_affects_no_service() -> None:

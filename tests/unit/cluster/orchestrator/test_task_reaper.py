@@ -123,12 +123,12 @@ def test_only_services_with_surplus_tasks_are_reconciled() -> None:
     state = make_state(node, WEB, running)
     assert list(reaper.keys_of(Updated(running), state)) == []
     assert list(reaper.keys_of(Created(running), state)) == []  # no slot has a history
-    assert list(reaper.keys_of(Created(running), make_state(WEB, running, ended))) == ["web"]
-    assert list(reaper.keys_of(Updated(ended), state)) == ["web"]
+    assert list(reaper.keys_of(Created(running), make_state(WEB, running, ended))) == ["web 1"]
+    assert list(reaper.keys_of(Updated(ended), state)) == ["web 1"]
     assert list(reaper.keys_of(Deleted(WEB), state)) == ["web"]
     assert list(reaper.keys_of(Updated(node), state)) == []
-    assert list(reaper.keys_of(Deleted(node), state)) == ["web"]
-    assert list(reaper.keys_of(Updated(make_node("a", state="down")), state)) == ["web"]
+    assert list(reaper.keys_of(Deleted(node), state)) == ["web 1"]
+    assert list(reaper.keys_of(Updated(make_node("a", state="down")), state)) == ["web 1"]
     assert list(reaper.keys_of(Updated(make_cluster()), state)) == ["web"]
     orphan = replace(running, id="x", service_id="forgotten")
     assert list(reaper.all_keys(make_state(WEB, orphan))) == ["forgotten", "web"]
