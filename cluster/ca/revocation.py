@@ -139,12 +139,8 @@ def revoke_manager_certificates(
 
     As a worker the node keeps using them until it has a worker's certificate.
 
-    Args:
-        cluster: the current cluster object.
-        node: the node as it was while it was a manager.
-        now: the current time.
-        is_new_generation: the cluster starts a new generation, while the node may still run as a
-            manager of the old one.
+    `node` is as it was while it was a manager. With `is_new_generation` the cluster starts a new
+    generation, while the node may still run as a manager of the old one.
     """
     mark = _OLDER_GENERATION if is_new_generation else ""
     revoked = tuple(

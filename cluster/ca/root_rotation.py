@@ -59,12 +59,7 @@ def replace_at_once(
 ) -> Cluster:
     """Return the cluster with a new root and new join tokens, while all nodes are stopped.
 
-    Args:
-        cluster: the current cluster object.
-        root: the new root.
-        nodes: the nodes that may return, with their issued certificates.
-        now: the current time.
-        new_id: creates the secrets of the tokens.
+    `nodes` may return with their issued certificates. `new_id` creates the secrets of the tokens.
     """
     begun = begin(cluster, root)
     assert begun.root_rotation is not None, "`begin` has set it"

@@ -20,15 +20,11 @@ _STDERR: Final = 2
 
 
 class Ending:
-    """Watches the running loop for signals, and the calling task and its children for failures.
-
-    Attributes:
-        stop: set by SIGTERM and SIGINT.
-    """
+    """Watches the running loop for signals, and the calling task and its children for failures."""
 
     def __init__(self) -> None:
         """Begin to watch."""
-        self.stop = asyncio.Event()
+        self.stop = asyncio.Event()  # set by SIGTERM and SIGINT
         self._is_limited = self._has_failed = False
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):

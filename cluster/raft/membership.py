@@ -27,12 +27,7 @@ class Membership:
     """The configurations in one member's log, beginning with that of its newest snapshot."""
 
     def __init__(self, snapshot: Snapshot, entries: Sequence[Entry]) -> None:
-        """Collect the configurations.
-
-        Args:
-            snapshot: the newest snapshot.
-            entries: all entries after it.
-        """
+        """Collect the configurations of the newest snapshot and of all entries after it."""
         self._steps: list[tuple[int, ConfState]] = [(snapshot.index, snapshot.conf)]
         self.append(entries)
 

@@ -23,28 +23,7 @@ class LostEntries(Exception):
 
 
 class RaftLog:
-    """The entries after a compacted base.
-
-    Attributes:
-        commit: highest index known to be committed.
-        applied: highest index that the state machine has applied.
-        handed_out: highest index handed to the state machine.
-        stable: highest index that is durable on this member.
-        snapshot: the newest snapshot, which followers that lag too far get.
-        unstable_snapshot: a snapshot from the leader that is not durable yet.
-    """
-
-    __slots__ = (
-        "_base_index",
-        "_base_term",
-        "_entries",
-        "applied",
-        "commit",
-        "handed_out",
-        "snapshot",
-        "stable",
-        "unstable_snapshot",
-    )
+    """The entries after a compacted base."""
 
     def __init__(self, snapshot: Snapshot, entries: Sequence[Entry], commit: int) -> None:
         """Create the log from what is on disk.
@@ -61,12 +40,13 @@ class RaftLog:
         self._base_index = snapshot.index
         self._base_term = snapshot.term
         self._entries = list(entries)
-        self.snapshot = snapshot
+        self.snapshot = snapshot  # the newest snapshot, which followers that lag too far get
+        # A snapshot from the leader that is not durable yet.
         self.unstable_snapshot: Snapshot | None = None
-        self.applied = snapshot.index
-        self.handed_out = snapshot.index
-        self.stable = self.last_index
-        self.commit = max(commit, snapshot.index)
+        self.applied = snapshot.index  # highest index that the state machine has applied
+        self.handed_out = snapshot.index  # highest index handed to the state machine
+        self.stable = self.last_index  # highest index that is durable on this member
+        self.commit = max(commit, snapshot.index)  # highest index known to be committed
         assert self.commit <= self.last_index, (
             f"log: commit {self.commit} is beyond the last entry {self.last_index}"
         )

@@ -20,54 +20,35 @@ class Role(Enum):
 
 
 class SoftState(msgspec.Struct, frozen=True):
-    """State that need not survive a crash.
+    """State that need not survive a crash."""
 
-    Attributes:
-        role: this member's role.
-        leader: Raft ID of the leader, 0 while unknown.
-        term: the current term.
-    """
-
-    role: Role = Role.FOLLOWER
-    leader: int = 0
-    term: int = 0
+    role: Role = Role.FOLLOWER  # this member's role
+    leader: int = 0  # Raft ID of the leader, 0 while unknown
+    term: int = 0  # the current term
 
 
 class ReadState(msgspec.Struct, frozen=True):
-    """A read that is ready once `index` is applied (Raft thesis, section 6.4).
+    """A read that is ready once `index` is applied (Raft thesis, section 6.4)."""
 
-    Attributes:
-        number: as `RaftCore.read_index` returned it.
-        index: the state must include this entry.
-    """
-
-    number: int
-    index: int
+    number: int  # as `RaftCore.read_index` returned it
+    index: int  # the state must include this entry
 
 
 class Ready(msgspec.Struct, frozen=True, kw_only=True):
-    """A batch of work. Its order is part of the algorithm: see `cluster.raft.core`.
+    """A batch of work. Its order is part of the algorithm: see `cluster.raft.core`."""
 
-    Attributes:
-        soft: role, leader and term, if they changed.
-        hard: the hard state to write, if it changed.
-        entries: to append to the log on disk. If the first index is within that log, it replaces
-            all entries from there on.
-        snapshot: from the leader; replaces the log and the state machine's state.
-        committed: entries to apply, in order.
-        messages: to send immediately.
-        messages_after_persist: to send once snapshot, entries and hard state are durable.
-        read_states: confirmed reads.
-        must_sync: the write must be synced. If false, only the commit index has changed, and
-            writing it can wait for the next batch.
-    """
-
-    soft: SoftState | None = None
-    hard: HardState | None = None
+    soft: SoftState | None = None  # role, leader and term, if they changed
+    hard: HardState | None = None  # the hard state to write, if it changed
+    # To append to the log on disk. If the first index is within that log, it replaces all entries
+    # from there on.
     entries: tuple[Entry, ...] = ()
+    # From the leader; replaces the log and the state machine's state.
     snapshot: Snapshot | None = None
-    committed: tuple[Entry, ...] = ()
-    messages: tuple[Message, ...] = ()
+    committed: tuple[Entry, ...] = ()  # entries to apply, in order
+    messages: tuple[Message, ...] = ()  # to send immediately
+    # To send once snapshot, entries and hard state are durable.
     messages_after_persist: tuple[Message, ...] = ()
-    read_states: tuple[ReadState, ...] = ()
+    read_states: tuple[ReadState, ...] = ()  # confirmed reads
+    # The write must be synced. If false, only the commit index has changed, and writing it can wait
+    # for the next batch.
     must_sync: bool = False

@@ -28,14 +28,10 @@ def call_timeout_s(size_bytes: int, base_s: float = BASE_TIMEOUT_S) -> float:
 
 
 class ChunkSizer:
-    """Adapts the size of chunks to the link to one member.
-
-    Attributes:
-        size_bytes: size of the next chunk.
-    """
+    """Adapts the size of chunks to the link to one member."""
 
     def __init__(self) -> None:
-        self.size_bytes = FIRST_BYTES
+        self.size_bytes = FIRST_BYTES  # size of the next chunk
         self._round_trip_s = float("inf")  # of the fastest chunk
 
     def record(self, size_bytes: int, took_s: float) -> None:

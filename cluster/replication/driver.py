@@ -126,11 +126,7 @@ class DriverOptions(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Driver:
-    """Runs one Raft member; the module's docstring says how to use it.
-
-    Attributes:
-        snapshot_times: how long it took to encode and write each snapshot.
-    """
+    """Runs one Raft member; the module's docstring says how to use it."""
 
     def __init__(
         self,
@@ -147,7 +143,7 @@ class Driver:
         self._wake = asyncio.Event()
         self._has_peers = asyncio.Event()
         self._unwritten_hard: HardState | None = None
-        self.snapshot_times = Histogram()
+        self.snapshot_times = Histogram()  # how long it took to encode and write each snapshot
         self._last_snapshot = core.log.snapshot.index
         self._snapshot_policy = SnapshotPolicy(options.snapshot_entries, options.snapshot_bytes)
         self._is_saving = False

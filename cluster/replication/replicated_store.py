@@ -88,15 +88,11 @@ class _Step:
 
 
 class Feed:
-    """A subscription: a position in the linked list of committed entries.
-
-    Attributes:
-        start: the state before the first change.
-    """
+    """A subscription: a position in the linked list of committed entries."""
 
     def __init__(self, place: _Step) -> None:
         """Start after `place`."""
-        self.start = place.committed.state
+        self.start = place.committed.state  # the state before the first change
         self.woken = asyncio.Event()
         self._place = place
         self._is_closed = False
@@ -128,17 +124,13 @@ class Feed:
 
 
 class ReplicatedStore:
-    """The store of one manager; the module's docstring says how to use it.
-
-    Attributes:
-        leader: the Raft ID of the leader, 0 while unknown.
-        commit_times: from the proposal of each entry until it was committed, on the leader.
-    """
+    """The store of one manager; the module's docstring says how to use it."""
 
     def __init__(self, driver: Driver, clock: Clock, state: ClusterState) -> None:
         """Begin with the `state` in the member's snapshot; `clock` gives changes their times."""
         self.driver = driver
         self._clock = clock
+        # From the proposal of each entry until it was committed, on the leader.
         self.commit_times = Histogram()
         self._committed = state
         self._head = state
@@ -147,7 +139,7 @@ class ReplicatedStore:
         self._proposed_bytes = 0
         self._watch: asyncio.TimerHandle | None = None
         self._leading_term = 0
-        self.leader = 0
+        self.leader = 0  # the Raft ID of the leader, 0 while unknown
         self.on_leader: Callable[[], None] = lambda: None
         """Called when another manager leads, or none."""
 

@@ -87,12 +87,7 @@ class _Closed:
 
 
 class WriteAheadLog:
-    """The log on disk of one member; the module's docstring says how to use it.
-
-    Attributes:
-        content: what the log held when it was opened.
-        sync_times: how long the disk took for each batch.
-    """
+    """The log on disk of one member; the module's docstring says how to use it."""
 
     def __init__(
         self, directory: Path, keys: DataKeys, *, segment_bytes: int = DEFAULT_SEGMENT_BYTES
@@ -112,7 +107,7 @@ class WriteAheadLog:
         self._segment_bytes = segment_bytes
         self._closed: list[_Closed] = []
         self._failure: str | None = None
-        self.sync_times = Histogram()
+        self.sync_times = Histogram()  # how long the disk took for each batch
         # The current segment.
         self._path = directory
         self._descriptor = -1
@@ -122,7 +117,7 @@ class WriteAheadLog:
         self._highest_index = 0
         make_directory(directory)
         remove_leftovers(directory)
-        self.content = self._recover()
+        self.content = self._recover()  # what the log held when it was opened
         self._hard = self.content.hard
         self._snapshot = self.content.snapshot
         self._start_segment(self.content.last_written)
