@@ -27,6 +27,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, Sequence
+from dataclasses import dataclass
 
 from msgspec.structs import replace
 
@@ -48,27 +49,22 @@ from cluster.rpc.messages import AssignmentsMessage, ManagerAddress, TaskStatusU
 from cluster.task_group import TaskGroup
 
 
+@dataclass(eq=False, repr=False)
 class Worker:
     """The tasks of this node."""
 
-    def __init__(
-        self,
-        executor: Executor,
-        local_state: LocalState,
-        clock: Clock,
-        files: TaskDependencies,
-        networks: NodeNetworks,
-    ) -> None:
+    _executor: Executor
+    _local_state: LocalState
+    _clock: Clock
+    _files: TaskDependencies
+    _networks: NodeNetworks
+
+    def __post_init__(self) -> None:
         """Read the local state; `run` continues from there.
 
         Raises:
             FatalStorageError: the local state cannot be read.
         """
-        self._executor = executor
-        self._local_state = local_state
-        self._clock = clock
-        self._files = files
-        self._networks = networks
         self.reporter = Reporter()
         self._runners: dict[TaskId, TaskRunner] = {}
         self._leaving: dict[TaskId, TaskRunner] = {}
@@ -76,7 +72,7 @@ class Worker:
         self._is_idle = asyncio.Event()
         self._is_dropping = False  # then assignments are ignored
         self._group: TaskGroup | None = None
-        saved = local_state.load()
+        saved = self._local_state.load()
         self.tasks = {task.id: task for task in saved.tasks}  # as assigned; others only read
         self._restored = {update.task_id: update.status for update in saved.statuses}
         self._restored_leaving = saved.leaving

@@ -54,18 +54,24 @@ class EngineResponse(NamedTuple):
 class RunningEngine(NamedTuple):
     """One run of the engine, from its start to its end, and the API versions that it serves."""
 
-    connection: IdleConnection  # to this engine
+    connection: socket.socket | None  # carries no data, and closes when this engine ends
     oldest: ApiVersion
     newest: ApiVersion
     release: str  # as 20.10.24
 
     def has_ended(self) -> bool:
         """Whether this engine is gone, so that another release may run in its place."""
-        return self.connection.is_closed()
+        try:
+            if self.connection is not None:
+                self.connection.recv(1, socket.MSG_PEEK)
+        except OSError as error:
+            return not isinstance(error, BlockingIOError)
+        return True
 
     def forget(self) -> None:
         """Count it as ended."""
-        self.connection.close()
+        if self.connection is not None:
+            self.connection.close()
 
 
 class EngineClient:
@@ -137,8 +143,11 @@ class EngineClient:
             Unavailable: the engine cannot be reached.
         """
         with ExitStack() as undo:
-            connection = IdleConnection(self.socket)  # before the request: see the module's head
-            undo.callback(connection.close)
+            connection = None  # opened before the request: see the module's head
+            with suppress(OSError):  # one that cannot be opened at once counts as closed
+                connection = undo.enter_context(socket.socket(socket.AF_UNIX))
+                connection.settimeout(0)
+                connection.connect(str(self.socket))
             response = await self.request("GET", "/version", timeout_s=timeout_s)
             content = response.json()
             if response.status != 200 or not isinstance(content, dict):
@@ -283,30 +292,3 @@ async def lines_of(chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
             yield line + b"\n"
     if rest:
         yield rest + b"\n"
-
-
-class IdleConnection:
-    """A connection that carries no data; it closes when the engine that accepted it ends."""
-
-    def __init__(self, path: Path) -> None:
-        """Connect without waiting; a connection that cannot be opened counts as closed."""
-        self._socket: socket.socket | None = None
-        with suppress(OSError):
-            self._socket = socket.socket(socket.AF_UNIX)
-            self._socket.settimeout(0)
-            self._socket.connect(str(path))
-
-    def is_closed(self) -> bool:
-        """Whether either side has closed it."""
-        if self._socket is None:
-            return True
-        try:
-            self._socket.recv(1, socket.MSG_PEEK)
-        except OSError as error:
-            return not isinstance(error, BlockingIOError)
-        return True
-
-    def close(self) -> None:
-        """Close this side."""
-        if self._socket is not None:
-            self._socket.close()

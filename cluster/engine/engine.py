@@ -14,7 +14,7 @@ import tarfile
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 from urllib.parse import quote, urlencode
 
 import docker
@@ -35,10 +35,9 @@ from cluster.model.ids import TaskId
 from cluster.model.image_origin import ImageOrigin, OriginSource, image_origin, origin_source
 from cluster.model.logs import ALL_LINES, LogLine, LogOptions
 from cluster.model.registry_login import decode_registry_auth
+from cluster.model.spec_struct import Json
 from cluster.model.units import SECOND_NS
 from stack.engine_api.log_frames import STDOUT, split_frames
-
-Json = dict[str, Any]
 
 _OK: Final = 200
 _KEPT_OUTPUT_BYTES: Final = 16 * 1024

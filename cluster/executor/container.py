@@ -29,6 +29,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from typing import Any
 
 import msgspec
@@ -103,32 +104,23 @@ class NodeParts(msgspec.Struct, kw_only=True):
     hooks: VolumeHooks = VolumeHooks()
 
 
+@dataclass(eq=False, repr=False)
 class ContainerController:
     """The container of one task; methods without a docstring are described in `TaskController`."""
 
-    def __init__(
-        self,
-        task: Task,
-        node: NodeParts,
-        on_change: Callable[[], None],
-        *,
-        has_login: bool = True,
-    ) -> None:
-        """Control the container of `task`, and call `on_change` after each change of its state.
+    task: Task
+    _node: NodeParts
+    _on_change: Callable[[], None]  # called after each change of the container's state
+    has_login: bool = True  # the login of the service is for the registry of the image
 
-        With `has_login` the login of the service is for the registry of the image.
-        """
-        self.task = task
-        self._node = node
-        self._engine = node.engine
-        self._monitor = node.monitor
-        self._files = node.files
-        self._on_change = on_change
-        self._has_login = has_login
+    def __post_init__(self) -> None:
+        self._engine = self._node.engine
+        self._monitor = self._node.monitor
+        self._files = self._node.files
         self._changed = asyncio.Event()
         self.unapplied: dict[str, str] = {}  # see `VolumeFills.make_ready`
         self._steps: dict[int, ContainerController] = {}
-        self._monitor.listen(task.id, self._on_container_change)
+        self._monitor.listen(self.task.id, self._on_container_change)
 
     @property
     def container(self) -> ObservedContainer | None:
@@ -243,9 +235,7 @@ class ContainerController:
         self._monitor.record_created(self.task.id, container_id)
 
     def _login(self) -> RegistryAuth | None:
-        if not self._has_login:
-            return None
-        return self._node.source.registry_auth(self.task.service_id)
+        return self._node.source.registry_auth(self.task.service_id) if self.has_login else None
 
     async def run_step(self, number: int) -> HookResult:
         step = self._step(number)

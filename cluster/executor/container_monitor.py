@@ -13,7 +13,6 @@ from __future__ import annotations
 import asyncio
 import itertools
 from collections.abc import Callable, Mapping
-from typing import Any
 
 from msgspec.structs import replace
 
@@ -29,10 +28,9 @@ from cluster.executor.observed_container import (
 from cluster.log import log
 from cluster.model.ids import ClusterId, TaskId
 from cluster.model.observed_container import ObservedContainer
+from cluster.model.spec_struct import Json
 from cluster.task_group import TaskGroup
 from stack.engine_api.well_known import TASK_ID_LABEL
-
-Json = dict[str, Any]
 
 MIN_PAUSE_S = 0.1
 MAX_PAUSE_S = 1.0

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import base64
 from collections.abc import Iterable, Mapping
-from typing import Any, Final
+from typing import Final
 
 from msgspec import to_builtins
 from msgspec.structs import replace
@@ -22,7 +22,6 @@ from cluster.executor.extension_payload import (
     config_settings,
     host_ips,
     host_settings,
-    kept,
     newer_settings,
 )
 from cluster.executor.template_context import TemplateContext
@@ -33,6 +32,7 @@ from cluster.model.network_view import OWN_OPTIONS
 from cluster.model.node import NodeDescription
 from cluster.model.resources import ResourceRequirements
 from cluster.model.service import DEFAULT_STOP_GRACE_PERIOD_NS
+from cluster.model.spec_struct import Json, kept
 from cluster.model.task import Task
 from cluster.model.units import SECOND_NS
 from stack.engine_api.backup_policy import without_policy
@@ -42,8 +42,6 @@ from stack.engine_api.well_known import (
     SERVICE_ID_LABEL,
     TASK_ID_LABEL,
 )
-
-Json = dict[str, Any]
 
 CLUSTER_LABEL: Final = "com.stackyard.cluster"
 HAS_SUBPATHS: Final = ApiVersion(1, 45)

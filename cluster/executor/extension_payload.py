@@ -6,17 +6,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import Any, Final
+from typing import Final
 
 from cluster.engine.api_version import ApiVersion
 from cluster.model.generic_resources import with_names
 from cluster.model.hooks import extensions_of
 from cluster.model.port_guard import PortGuard
 from cluster.model.resources import GenericResource
+from cluster.model.spec_struct import Json, kept
 from cluster.model.task import Task
 from stack.engine_api.extensions import BlockIo, ContainerExtensions, DeviceRate, DeviceRequest
-
-Json = dict[str, Any]
 
 ENDPOINTS_HAVE_MACS: Final = ApiVersion(1, 44)
 """From this API on a MAC address belongs to an endpoint; newer engines refuse or ignore one for the
@@ -140,8 +139,3 @@ def _block_io(blkio: BlockIo) -> Json:
 
 def _rates(limits: tuple[DeviceRate, ...]) -> list[Json]:
     return [{"Path": limit.path, "Rate": limit.rate} for limit in limits]
-
-
-def kept(**settings: Any) -> Json:
-    """Leave out unset values, so that the image's or the engine's defaults apply."""
-    return {name: value for name, value in settings.items() if value}

@@ -11,7 +11,7 @@ import asyncio
 import re
 from collections.abc import Callable, Collection, Iterable
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
@@ -22,8 +22,7 @@ from cluster.executor.disks import engine_directories, measure
 from cluster.model.ids import ClusterId
 from cluster.model.image_origin import CONTAINERD_STORE, repository, tagged_name
 from cluster.model.node_images import ImagesOrder, ImagesReport
-
-Json = dict[str, Any]
+from cluster.model.spec_struct import Json
 
 _NO_NAME: Final = "<none>"
 _ID: Final = re.compile(r"(sha256:)?[0-9a-f]{64}")

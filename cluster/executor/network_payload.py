@@ -9,10 +9,9 @@ the address is an option of the endpoint.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from cluster.executor.create_payload import CLUSTER_LABEL, driver_options
-from cluster.executor.extension_payload import kept
 from cluster.model.dns_search import EngineResolver, with_search_domain
 from cluster.model.endpoint import NetworkAttachment
 from cluster.model.ids import ClusterId
@@ -25,10 +24,9 @@ from cluster.model.network_view import (
     NETWORK_OPTION,
     NetworkView,
 )
+from cluster.model.spec_struct import Json, kept
 from cluster.model.task import Task
 from stack.engine_api.well_known import PREDEFINED_NETWORKS
-
-Json = dict[str, Any]
 
 
 class JoinedNetwork(NamedTuple):

@@ -11,8 +11,7 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Final
 
 from cluster.errors import InvalidArgument, PermissionDenied
-
-Json = dict[str, Any]
+from cluster.model.spec_struct import Json
 
 FORBIDDABLE: Final[Mapping[str, str]] = {
     "privileged": "privileged containers",

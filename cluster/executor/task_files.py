@@ -15,15 +15,15 @@ import errno
 import os
 from collections.abc import Iterable, Sequence
 from pathlib import Path, PurePath
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from cluster.errors import FailedPrecondition, Unavailable
 from cluster.executor.mounted_files import MountedFile
 from cluster.executor.project_files import MountedTree
 from cluster.log import log
 from cluster.model.ids import TaskId
+from cluster.model.spec_struct import Json
 
-Json = dict[str, Any]
 Mounted = MountedFile | MountedTree
 
 # <sys/mount.h>. Not MS_NOEXEC: scripts are often delivered as configs and run.

@@ -19,7 +19,7 @@ import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -35,6 +35,7 @@ from cluster.executor.volume_files import Owner, Unapplied, locked_volume
 from cluster.model.container import Mount, VolumeOptions
 from cluster.model.hooks import extensions_of, is_step, owner_of, part_id
 from cluster.model.ids import TaskId
+from cluster.model.spec_struct import Json
 from cluster.model.task import Task
 from cluster.model.volume import DUMP_FILE, PENDING_DUMP, is_own
 from cluster.model.volume_mounts import mounts_of
@@ -42,8 +43,6 @@ from stack.engine_api.extensions import VolumeFill
 from stack.engine_api.host_paths import normal_path
 from stack.engine_api.project_files import Entry
 from stack.engine_api.wording import name_some
-
-Json = dict[str, Any]
 
 CLONE_LABEL: Final = "com.stackyard.clone-of"
 """On an anonymous volume that takes the place of a named one, as in a restore test."""

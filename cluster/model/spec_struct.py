@@ -10,7 +10,7 @@ reference cycles, and a full collection over 100,000 tasks would pause the proce
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import msgspec
 
@@ -38,3 +38,9 @@ def always(value: T) -> T:
 
 
 Labels = Mapping[str, str]
+Json = dict[str, Any]
+
+
+def kept(**members: Any) -> Json:
+    """Leave out unset members, as Go's ``omitempty`` does, so that defaults apply."""
+    return {name: value for name, value in members.items() if value}

@@ -23,6 +23,8 @@ LONG_STEP_S: Final = 120
 SHORT_HISTORY_S: Final = 3600
 LONG_HISTORY_S: Final = 24 * 3600
 
+SERIES_MEMBERS: Final = ("cpu_cores", "memory_bytes", "received_bytes_per_s", "sent_bytes_per_s")
+
 ByDevice = Mapping[str, Mapping[str, int]]
 """The parts of a sum by the member that has it, then by network interface or disk."""
 

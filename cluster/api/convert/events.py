@@ -17,19 +17,9 @@ from cluster.model.units import SECOND_NS, Timestamp
 from cluster.store.change import Change, Created, Deleted, StoredObject
 from cluster.store.state import ClusterState
 
-_TYPES: Final = frozenset({"node", "service", "network", "secret", "config"})
+_TYPES: Final = ("network", "node", "service", "secret", "config")
 
-_NAMED_BY_ANY: Final = (
-    "daemon",
-    "container",
-    "plugin",
-    "volume",
-    "network",
-    "node",
-    "service",
-    "secret",
-    "config",
-)
+_NAMED_BY_ANY: Final = ("daemon", "container", "plugin", "volume", *_TYPES)
 """Filters that the engine compares with ID and name of whatever an event is about."""
 
 FILTERS: Final = (*_NAMED_BY_ANY, "event", "image", "label", "scope", "type")
@@ -79,14 +69,11 @@ def event_of(change: Change, before: StoredObject | None, now: Timestamp) -> Clu
     if kind not in _TYPES:
         return None
     attributes = {"name": _name(item)}
-    match change:
-        case Created():
-            action: Literal["create", "update", "remove"] = "create"
-        case Deleted():
-            action = "remove"
-        case _:
-            action = "update"
-            attributes |= _differences(before, item)
+    action: Literal["create", "update", "remove"] = "update"
+    if isinstance(change, Created | Deleted):
+        action = "create" if isinstance(change, Created) else "remove"
+    else:
+        attributes |= _differences(before, item)
     return ClusterEvent(
         type=kind,
         action=action,
@@ -132,15 +119,12 @@ def _differences(before: StoredObject | None, item: StoredObject) -> dict[str, s
             old, new = _node_facts(before), _node_facts(item)
         case _:
             return {}
-    found = {}
-    for key, value in new.items():
-        if value == old[key]:
-            continue
-        if value:
-            found[f"{key}.new"] = value
-        if old[key]:
-            found[f"{key}.old"] = old[key]
-    return found
+    return {
+        f"{key}.{age}": facts[key]
+        for key in new
+        for age, facts in (("new", new), ("old", old))
+        if new[key] != old[key] and facts[key]
+    }
 
 
 def _service_facts(service: Service) -> dict[str, str]:

@@ -14,7 +14,8 @@ from cluster.model.endpoint import NetworkAttachment
 from cluster.model.ids import NetworkId
 from cluster.model.ipv6 import ipv6_subnet
 from cluster.model.meta import Meta
-from cluster.model.network import Network, NetworkSpec
+from cluster.model.network import Ipam, Network, NetworkSpec
+from cluster.model.spec_struct import kept
 from cluster.store.state import ClusterState
 
 DEFAULT_DRIVER = "overlay"
@@ -110,22 +111,18 @@ def predefined_network_json(name: str, driver: str, version: ApiVersion) -> dict
 
 
 def _spec_inside_task(spec: NetworkSpec) -> dict[str, Any]:
-    driver: dict[str, Any] = {"Name": spec.driver or DEFAULT_DRIVER}
-    if spec.options:
-        driver["Options"] = dict(spec.options)
     shown: dict[str, Any] = {
         "Name": spec.name,
         "Labels": dict(spec.labels or {}),
-        "DriverConfiguration": driver,
+        "DriverConfiguration": kept(
+            Name=spec.driver or DEFAULT_DRIVER, Options=dict(spec.options or {})
+        ),
         "Scope": "swarm",
     }
     if spec.ipam is not None:
-        shown["IPAMOptions"] = {"Driver": {"Name": spec.ipam.driver or "default"}}
-        if spec.ipam.config:
-            configs = [msgspec.to_builtins(config) for config in spec.ipam.config]
-            shown["IPAMOptions"]["Configs"] = configs
-    flags = {"Internal": spec.internal, "Attachable": spec.attachable, "Ingress": spec.ingress}
-    return shown | {name: True for name, is_set in flags.items() if is_set}
+        configs = [msgspec.to_builtins(config) for config in spec.ipam.config]
+        shown["IPAMOptions"] = kept(Driver={"Name": spec.ipam.driver or "default"}, Configs=configs)
+    return shown | kept(Internal=spec.internal, Attachable=spec.attachable, Ingress=spec.ingress)
 
 
 def _options(network: Network) -> dict[str, str]:
@@ -144,16 +141,14 @@ def _subnets(network: Network) -> dict[str, str]:
 
 
 def _ipam(network: Network) -> dict[str, Any]:
-    ipam = network.spec.ipam
-    configs = [msgspec.to_builtins(config) for config in ipam.config] if ipam else []
+    ipam = network.spec.ipam or Ipam()
+    configs = [msgspec.to_builtins(config) for config in ipam.config]
     for subnet, gateway in reversed(_subnets(network).items()):
         # the allocated range, beside the user's other settings
         alike = (c for c in configs if (":" in c.get("Subnet", "")) == (":" in subnet))
         named: dict[str, Any] = next(alike, {})
         chosen = {**named, "Subnet": subnet, "Gateway": gateway}
         configs = [chosen, *(c for c in configs if c is not named)]
-    if ipam is None:
-        return {"Driver": "default", "Options": None, "Config": configs}
     return {
         "Driver": ipam.driver or "default",
         "Options": dict(ipam.options) if ipam.options else None,

@@ -9,6 +9,7 @@ import msgspec
 from cluster.api.convert.objects import common_members
 from cluster.model.manager_lag import ManagerLag
 from cluster.model.node import Node
+from cluster.model.spec_struct import kept
 
 
 def node_json(node: Node, *, is_leader: bool, lag: ManagerLag | None = None) -> dict[str, Any]:
@@ -16,12 +17,8 @@ def node_json(node: Node, *, is_leader: bool, lag: ManagerLag | None = None) -> 
     shown = common_members(node.id, node.meta)
     shown["Spec"] = msgspec.to_builtins(node.spec)
     shown["Description"] = {} if node.description is None else msgspec.to_builtins(node.description)
-    status: dict[str, str] = {"State": node.status.state}
-    if message := node.status.message or (str(lag) if lag else ""):
-        status["Message"] = message
-    if node.address:
-        status["Addr"] = node.address
-    shown["Status"] = status
+    message = node.status.message or (str(lag) if lag else "")
+    shown["Status"] = kept(State=node.status.state, Message=message, Addr=node.address)
     if node.manager_status is not None:
         manager: dict[str, Any] = {"Leader": True} if is_leader else {}
         manager["Reachability"] = "unreachable" if lag else reachability(node, is_leader=is_leader)

@@ -19,8 +19,8 @@ from cluster.model.service import (
     Service,
     ServiceSpec,
     TaskSpec,
-    UpdateStatus,
 )
+from cluster.model.spec_struct import kept
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.orchestrator.restart_policy import policy_of
@@ -44,18 +44,18 @@ def service_json(
             if with_swap:
                 show_swap(shown[name]["TaskTemplate"], spec.task_template)
     shown["Endpoint"] = _endpoint(service, state)
-    if service.update_status is not None:
-        shown["UpdateStatus"] = _update_status(service.update_status)
+    if (update := service.update_status) is not None:
+        shown["UpdateStatus"] = kept(
+            State=update.state,
+            StartedAt=update.started_at and rfc3339(update.started_at),
+            CompletedAt=update.completed_at and rfc3339(update.completed_at),
+            Message=update.message,
+        )
     if service.spec.is_job:
-        shown["JobStatus"] = {"JobIteration": job_iteration_json(service.job_iteration)}
+        shown["JobStatus"] = {"JobIteration": kept(Index=service.job_iteration)}
         if service.job_began_at:
             shown["JobStatus"]["LastExecution"] = rfc3339(service.job_began_at)
     return shown
-
-
-def job_iteration_json(iteration: int) -> dict[str, int]:
-    """Return a job's iteration as the API shows it: the number 0 is left out."""
-    return {"Index": iteration} if iteration else {}
 
 
 def down_nodes(state: ClusterState) -> frozenset[NodeId]:
@@ -138,8 +138,8 @@ def service_spec_json(spec: ServiceSpec, *, insert_defaults: bool = False) -> di
     if insert_defaults:
         _insert_defaults(shown)
     for name in ("UpdateConfig", "RollbackConfig"):
-        if name in shown:
-            _show_ratio(shown[name])
+        if name in shown and (ratio := shown[name]["MaxFailureRatio"]) == int(ratio):
+            shown[name]["MaxFailureRatio"] = int(ratio)  # without a fraction, as Go writes it
     return shown
 
 
@@ -177,13 +177,6 @@ def _show_privileges(template: dict[str, Any]) -> None:
             privileges["CredentialSpec"].setdefault(name, "")
 
 
-def _show_ratio(config: dict[str, Any]) -> None:
-    """Write a whole number without a fraction, as Go does."""
-    ratio = config["MaxFailureRatio"]
-    if ratio == int(ratio):
-        config["MaxFailureRatio"] = int(ratio)
-
-
 def _endpoint(service: Service, state: ClusterState) -> dict[str, Any]:
     spec, given = service.spec.endpoint_spec, service.endpoint
     shown: dict[str, Any] = {"Spec": {}}
@@ -196,20 +189,7 @@ def _endpoint(service: Service, state: ClusterState) -> dict[str, Any]:
         for ip in given.virtual_ips
         if (network := state.network(ip.network_id)) is not None
     ]
-    if addresses:
-        shown["VirtualIPs"] = addresses
-    return shown
-
-
-def _update_status(status: UpdateStatus) -> dict[str, Any]:
-    shown: dict[str, Any] = {"State": status.state}
-    if status.started_at:
-        shown["StartedAt"] = rfc3339(status.started_at)
-    if status.completed_at:
-        shown["CompletedAt"] = rfc3339(status.completed_at)
-    if status.message:
-        shown["Message"] = status.message
-    return shown
+    return shown | kept(VirtualIPs=addresses)
 
 
 def _insert_defaults(spec: dict[str, Any]) -> None:

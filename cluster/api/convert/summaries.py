@@ -17,6 +17,7 @@ from cluster.model.container import ContainerSpec
 from cluster.model.manager_lag import ManagerLag
 from cluster.model.node import Node
 from cluster.model.service import Service, numbers_of
+from cluster.model.spec_struct import kept
 from cluster.model.stack import stack_of
 from cluster.model.task import Task
 from cluster.store.state import ClusterState
@@ -72,8 +73,7 @@ def _limits(service: Service, port: dict[str, Any]) -> dict[str, tuple[str, ...]
     for published in (port.get("PublishedPort", 0), 0):  # 0: the cluster has chosen the number
         for one in settings:
             if numbers_of(one) == (port.get("TargetPort"), published, port.get("Protocol", "tcp")):
-                limits = {"HostIPs": one.addresses, "Allow": one.allow}
-                return {name: values for name, values in limits.items() if values}
+                return kept(HostIPs=one.addresses, Allow=one.allow)
     return {}
 
 

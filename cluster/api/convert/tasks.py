@@ -9,11 +9,12 @@ from msgspec.structs import replace
 
 from cluster.api.convert.networks import attachment_json
 from cluster.api.convert.objects import common_members, rfc3339
-from cluster.api.convert.services import job_iteration_json, show_swap, task_spec_json
+from cluster.api.convert.services import show_swap, task_spec_json
 from cluster.model.attachment import Attachment
 from cluster.model.endpoint import NetworkAttachment
 from cluster.model.ipv6 import named_by
 from cluster.model.service import NetworkAttachmentConfig, TaskSpec
+from cluster.model.spec_struct import kept
 from cluster.model.task import ContainerStatus, Task, TaskStatus
 from cluster.model.task_state import TaskState
 from cluster.store.state import ClusterState
@@ -46,7 +47,7 @@ def task_json(task: Task, state: ClusterState, *, with_swap: bool = False) -> di
     if attachments:
         shown["NetworksAttachments"] = attachments
     if task.is_of_job:
-        shown["JobIteration"] = job_iteration_json(task.job_iteration)
+        shown["JobIteration"] = kept(Index=task.job_iteration)
     return shown
 
 

@@ -88,20 +88,11 @@ def _directory(kind: Hashable) -> _Directory:
 class _Member(typing.NamedTuple):
     name: str
     fold: _Directory
-    drops_empty_text: bool
-    drops_empty_map: bool
+    missing: tuple[object, ...]  # the values that count as no value
 
 
 def _struct_directory(kind: type[msgspec.Struct]) -> _Directory:
-    members: dict[str, _Member] = {}
-    for field in msgspec.structs.fields(kind):
-        member = _Member(
-            field.encode_name,
-            _directory(field.type),
-            _allows_only_words(field.type),
-            field.default is None and _is_map(field.type),
-        )
-        members[field.encode_name.lower()] = member
+    members = {field.encode_name.lower(): _member(field) for field in msgspec.structs.fields(kind)}
 
     def fold(tree: Any) -> Any:
         if not isinstance(tree, dict):
@@ -109,30 +100,21 @@ def _struct_directory(kind: type[msgspec.Struct]) -> _Directory:
         folded: dict[str, Any] = {}
         for key, value in tree.items():
             member = members.get(key.lower())
-            if member is None or value is None or (key != member.name and member.name in tree):
+            if member is None or (key != member.name and member.name in tree):
                 continue
-            if (value == "" and member.drops_empty_text) or (
-                value == {} and member.drops_empty_map
-            ):
-                continue
-            folded[member.name] = member.fold(value)
+            if value not in member.missing:
+                folded[member.name] = member.fold(value)
         return folded
 
     return fold
 
 
-def _alternatives(kind: Any) -> tuple[Any, ...]:
-    if typing.get_origin(kind) in {Union, types.UnionType}:
-        return typing.get_args(kind)
-    return (kind,)
-
-
-def _allows_only_words(kind: Any) -> bool:
-    words = [a for a in _alternatives(kind) if typing.get_origin(a) is Literal]
-    return bool(words) and not any("" in typing.get_args(word) for word in words)
-
-
-def _is_map(kind: Any) -> bool:
-    return any(
-        typing.get_origin(a) in {dict, Mapping} or a in {dict, Mapping} for a in _alternatives(kind)
-    )
+def _member(field: msgspec.structs.FieldInfo) -> _Member:
+    is_union = typing.get_origin(field.type) in {Union, types.UnionType}
+    kinds = typing.get_args(field.type) if is_union else (field.type,)
+    words = [w for one in kinds if typing.get_origin(one) is Literal for w in typing.get_args(one)]
+    missing: tuple[object, ...] = (None, "") if words and "" not in words else (None,)
+    is_map = any((typing.get_origin(one) or one) in {dict, Mapping} for one in kinds)
+    if is_map and field.default is None:
+        missing += ({},)
+    return _Member(field.encode_name, _directory(field.type), missing)

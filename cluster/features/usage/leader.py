@@ -23,6 +23,7 @@ from cluster.model.usage import (
     FEATURE,
     LONG_HISTORY_S,
     LONG_STEP_S,
+    SERIES_MEMBERS,
     SHORT_HISTORY_S,
     STEP_S,
     ClusterUsage,
@@ -166,13 +167,8 @@ def _absence(node: Node) -> str:
 
 
 def _sum(one: UsageSeries, other: UsageSeries) -> UsageSeries:
-    return UsageSeries(
-        id=one.id,
-        cpu_cores=_plus(one.cpu_cores, other.cpu_cores),
-        memory_bytes=_plus(one.memory_bytes, other.memory_bytes),
-        received_bytes_per_s=_plus(one.received_bytes_per_s, other.received_bytes_per_s),
-        sent_bytes_per_s=_plus(one.sent_bytes_per_s, other.sent_bytes_per_s),
-    )
+    sums = {name: _plus(getattr(one, name), getattr(other, name)) for name in SERIES_MEMBERS}
+    return UsageSeries(id=one.id, **sums)
 
 
 def _plus(some: Sequence[float | None], others: Sequence[float | None]) -> tuple[float | None, ...]:

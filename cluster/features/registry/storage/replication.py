@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
 from contextlib import aclosing
+from dataclasses import dataclass
 from typing import Final
 
 from msgspec.structs import replace
@@ -51,25 +52,17 @@ FETCH_WAIT_S: Final = 20.0
 """How long another manager fetches what it lacks before it responds; then it is asked again."""
 
 
+@dataclass(eq=False, repr=False)
 class ImageReplication:
     """The images of one manager, whose disk is `files`, and its part in spreading them."""
 
-    def __init__(
-        self,
-        images: ImageStore,
-        store: ClusterStore,
-        others: Callable[[], Sequence[str]],
-        connect: Callable[[str], NodeChannel],
-    ) -> None:
-        """Replicate `images`; the state in `store` says which are used.
+    files: ImageStore
+    _store: ClusterStore  # says which images are used
+    _others: Callable[[], Sequence[str]]  # the addresses (host:port) of the other managers
+    _connect: Callable[[str], NodeChannel]
 
-        `others` returns the addresses (host:port) of the other managers.
-        """
-        self.files = images
-        self._store = store
-        self._others = others
-        self._connect = connect
-        self._source = BlobSource(others, connect, asks_all=True)
+    def __post_init__(self) -> None:
+        self._source = BlobSource(self._others, self._connect, asks_all=True)
         self._fetching = asyncio.Lock()
         self._refused: dict[str, str] = {}  # by digest: why an image does not fit here
         self._streams = asyncio.Semaphore(STREAMS)

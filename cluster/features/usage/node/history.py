@@ -16,6 +16,7 @@ from typing import Final
 from cluster.model.usage import (
     LONG_HISTORY_S,
     LONG_STEP_S,
+    SERIES_MEMBERS,
     SHORT_HISTORY_S,
     STEP_S,
     NodeUsage,
@@ -82,7 +83,12 @@ class UsageHistory:
             for begin in range(first, first + width * times.count, width)
         ]
         values = series.long_steps if is_long else series.steps
-        return _selected(key, [values.mean(group) for group in groups])
+        means = [values.mean(group) for group in groups]
+        columns = {
+            member: tuple(None if math.isnan(one[at]) else round(one[at], 4) for one in means)
+            for at, member in enumerate(SERIES_MEMBERS)
+        }
+        return UsageSeries(id=key, **columns)
 
     def _make_room(self, present: Collection[str]) -> None:
         """Remove series that have ended, if those of what runs now need their place."""
@@ -153,16 +159,3 @@ def _values(node_id: str, sample: UsageSample) -> dict[str, Values]:
 
 def _values_of(usage: NodeUsage | TaskUsage) -> Values:
     return usage.cpu_cores, usage.memory_bytes, usage.received_bytes_per_s, usage.sent_bytes_per_s
-
-
-def _selected(key: str, values: list[Values]) -> UsageSeries:
-    def column(index: int) -> tuple[float | None, ...]:
-        return tuple(None if math.isnan(one[index]) else round(one[index], 4) for one in values)
-
-    return UsageSeries(
-        id=key,
-        cpu_cores=column(0),
-        memory_bytes=column(1),
-        received_bytes_per_s=column(2),
-        sent_bytes_per_s=column(3),
-    )
