@@ -32,6 +32,7 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True):
 
 Found = Iterator[tuple[Place, str] | tuple[Place, str, str]]  # place, message, a fix of its own
 FoundInService = Iterator[tuple[Place | str, str]]  # the same; a key stands for its place
+_About = tuple[str, Severity, str, str, str]  # the first members of a `Rule`
 
 
 class Rule(msgspec.Struct, frozen=True):
@@ -65,32 +66,18 @@ class RuleTable(list[Rule]):
     """Rules in the order of their functions, which decorators add."""
 
     def add(
-        self,
-        name: str,
-        severity: Severity,
-        title: str,
-        why: str,
-        instead: str,
-        *,
-        in_deploy: bool = False,
+        self, *about: *_About, in_deploy: bool = False
     ) -> Callable[[Callable[[Project], Found]], None]:
         """Add a rule whose function looks at a whole project."""
-        return lambda find: self.append(Rule(name, severity, title, why, instead, find, in_deploy))
+        return lambda find: self.append(Rule(*about, find, in_deploy))
 
     def add_for_services(
-        self,
-        name: str,
-        severity: Severity,
-        title: str,
-        why: str,
-        instead: str,
-        *,
-        in_deploy: bool = False,
+        self, *about: *_About, in_deploy: bool = False
     ) -> Callable[[Callable[[ServicePart], FoundInService]], None]:
         """Add a rule whose function looks at one service at a time."""
 
         def add(find: Callable[[ServicePart], FoundInService]) -> None:
-            @self.add(name, severity, title, why, instead, in_deploy=in_deploy)
+            @self.add(*about, in_deploy=in_deploy)
             def _(project: Project) -> Found:
                 for service in project.services:
                     for place, message in find(service):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import click
 
 from stack.console.command_context import if_unsupported, parse_since, pass_client
+from stack.console.option_groups import text_option
 from stack.console.output.tables import Listing, list_options
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
@@ -24,12 +25,9 @@ _SHOWN_CHANGES = 3
 
 
 @click.command()
-@click.option("--stack", default="", metavar="NAME", help="Show only changes of this stack.")
-@click.option(
-    "--since",
-    default="",
-    metavar="TIME",
-    help="Show only entries since then: an age such as 10m or 48h, or a Unix time.",
+@text_option("--stack NAME", "Show only changes of this stack.")
+@text_option(
+    "--since TIME", "Show only entries since then: an age such as 10m or 48h, or a Unix time."
 )
 @click.option(
     "-n",

@@ -1,28 +1,35 @@
-"""``stack build``, and --build of other commands: build a project's images, and push them."""
+"""``stack build``, and --build of other commands: build a project's images, and push them.
+
+Without --build a deployment builds what it lacks, as ``docker compose up`` does;
+`stack.console.image_options` finds out which images these are.
+"""
 
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 
 import click
 
 from stack.check.refusals import misnamed_images
 from stack.cli.deployable import deployable
-from stack.compose.builds import Build
-from stack.console.command_context import api_client
+from stack.compose.builds import Build, read_builds
+from stack.compose.loader import Loaded
+from stack.console.command_context import api_client, print_warnings
 from stack.console.image_options import ImageOptions, StackPinning
 from stack.console.project import ProjectOptions, load_project, project_options
 from stack.console.terminal import show_progress
-from stack.deploy.build import build_images, images_without_registry, pin_images
+from stack.deploy.build import build_images, images_without_registry, pin_images, why_not_built
+from stack.deploy.image_digests import Distribution, Unbuilt
 from stack.deploy.plan_file import PlanFile, check_plan
 from stack.deploy.stack_reader import read_stack
 from stack.deploy.trial import try_stack
 from stack.engine.client import EngineClient
 from stack.engine.local_engine import LocalEngine, find_local_engine
-from stack.errors import ComposeError, EngineError
+from stack.errors import ComposeError, EngineError, StackError
 from stack.features.registry.push import as_if_pushed, check_server, push_images
+from stack.translate.object_names import full_image
 from stack.translate.stack_spec import StackSpec
 
 
@@ -101,3 +108,43 @@ def _is_of_no_registry(client: EngineClient, image: str, stack: str) -> bool:
         check_server(client, [image])
         return True
     return False
+
+
+def supply_images(
+    client: EngineClient, loaded: Loaded, lacking: Mapping[str, Unbuilt], judge: Callable[[], None]
+) -> dict[str, Distribution]:
+    """Bring images to the cluster, and return their digests; `judge` is called before any work.
+
+    Raises:
+        StackError: a missing image cannot be built here; nothing was pushed.
+    """
+    why = {image: why_not_built(client, image) for image in lacking}
+    cannot = [(one, f"{one.text}, {why[image]}") for image, one in lacking.items() if why[image]]
+    if errors := [text for one, text in cannot if one.kind == "missing"]:
+        raise StackError("\n".join(errors))
+    print_warnings(text for one, text in cannot if one.kind == "always")
+    wanted = {image: one for image, one in lacking.items() if not why[image]}
+    if not wanted:
+        return {}
+    engine = LocalEngine(find_local_engine(os.environ))
+    built = {image for image, one in wanted.items() if one.kind != "local"}
+    images = [one for one in wanted if one in built or _is_only_here(client, engine, one)]
+    if not images:
+        return {}
+    judge()
+    builds = read_builds(loaded.root, loaded.environment, lambda one: print_warnings([one]))
+    for build in reversed(builds):  # each comes after its bases
+        if full_image(build.image) in built:
+            built |= set(map(full_image, build.bases.values()))
+    for image in images:
+        show_progress(f"{wanted[image].text}: it is {'built and ' * (image in built)}pushed")
+        if "/" in image and wanted[image].kind != "always":
+            print_warnings([f"deployments now take the pushed {image}, not that of its registry"])
+    needed = [one for one in builds if full_image(one.image) in built]
+    build_images(needed, engine.endpoint, show_progress)
+    return push_images(engine, client, images, show_progress)
+
+
+def _is_only_here(client: EngineClient, engine: LocalEngine, image: str) -> bool:
+    """Whether the manager's image is this machine's, and other nodes may need it."""
+    return engine.image_id(image) == client.image(image).get("Id") and len(client.nodes()) > 1

@@ -5,11 +5,10 @@ from __future__ import annotations
 import click
 
 from stack.check.check import check as find
-from stack.check.report import json_report, text_report
+from stack.check.report import json_report, sarif_report, text_report
 from stack.check.rule import Severity
 from stack.check.rules import RULES, check_ignored
-from stack.check.sarif import sarif_report
-from stack.console.option_groups import format_choice
+from stack.console.option_groups import format_choice, repeated_option
 from stack.console.project import ProjectOptions, source_options
 from stack.console.terminal import say
 from stack.version import package_version
@@ -31,9 +30,7 @@ Exit codes:
     type=click.IntRange(min=1),
     help="Number of nodes of the cluster, to check whether all tasks fit.",
 )
-@click.option(
-    "--ignore", "ignored", multiple=True, metavar="RULE", help="Ignore a rule. Repeatable."
-)
+@repeated_option("--ignore RULE", "Ignore a rule. Repeatable.", "ignored")
 @click.option("--strict", is_flag=True, help="Exit with 1 on warnings too.")
 def check(
     *,

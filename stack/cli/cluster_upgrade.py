@@ -8,10 +8,11 @@ from typing import TYPE_CHECKING
 
 import click
 
-from stack.cli.fleet_options import open_fleet, package_option
+from stack.cli.node_hosts import open_fleet, package_option
 from stack.console.command_context import pass_client, print_warnings
 from stack.console.confirmation import confirm, yes_option
 from stack.console.duration_type import seconds_option
+from stack.console.option_groups import repeated_option, text_option
 from stack.console.terminal import one_line, say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Node
@@ -27,11 +28,10 @@ if TYPE_CHECKING:
 @click.command("upgrade")
 @package_option
 @click.option("--dry-run", is_flag=True, help="Check the hosts and show the steps; change nothing.")
-@click.option("--skip", multiple=True, metavar="NODE", help="Leave a node out; repeatable.")
-@click.option(
-    "--user",
-    default="",
-    help="User for ssh on nodes that 'stack node add' has not added. Default: as in -H, or ssh's.",
+@repeated_option("--skip NODE", "Leave a node out; repeatable.")
+@text_option(
+    "--user TEXT",
+    "User for ssh on nodes that 'stack node add' has not added. Default: as in -H, or ssh's.",
 )
 @click.option(
     "--batch", type=click.IntRange(1, 64), default=5, help="Workers at a time. Default: 5."

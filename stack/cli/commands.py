@@ -46,7 +46,7 @@ SECTIONS = {
         "logs": ("cli.logs:stack_logs", "Show the logs of a stack, service or task."),
         "exec": ("cli.exec:exec_", "Run a command in a task, on any node."),
         "cp": ("cli.cp:cp", "Copy files from and to a task, on any node."),
-        "attach": ("cli.attach:attach", "Connect to the main process of a task."),
+        "attach": ("cli.exec:attach", "Connect to the main process of a task."),
         "history": ("cli.history:history", "List the revisions of a stack."),
         "rollback": ("cli.history:rollback", "Roll back a stack to an earlier revision."),
         "rm": ("cli.remove:rm", "Remove stacks."),

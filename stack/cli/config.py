@@ -30,27 +30,15 @@ if TYPE_CHECKING:
 _LISTS = ("services", "volumes", "networks", "images", "profiles")
 
 
+_HELP_OF_LISTS = {
+    "schema": "Print the JSON Schema of compose files, for editors.",
+    "objects": "Print the Engine API objects that a deployment would create.",
+    **{name: f"Print the {name[:-1]} names only." for name in _LISTS},
+}
 _list_options = option_group(
     "lists",
     lambda lists: lists,
-    click.option(
-        "--schema",
-        "lists",
-        flag_value="schema",
-        help="Print the JSON Schema of compose files, for editors.",
-    ),
-    click.option(
-        "--objects",
-        "lists",
-        flag_value="objects",
-        help="Print the Engine API objects that a deployment would create.",
-    ),
-    *(
-        click.option(
-            f"--{name}", "lists", flag_value=name, help=f"Print the {name[:-1]} names only."
-        )
-        for name in _LISTS
-    ),
+    *(click.option(f"--{k}", "lists", flag_value=k, help=v) for k, v in _HELP_OF_LISTS.items()),
 )
 
 
@@ -139,10 +127,7 @@ def _project(options: _Options) -> str:
 
 
 def _report_as_deployed(
-    source: Source,
-    options: _Options,
-    resolved: Resolved | None,
-    reported: tuple[Notice, ...] = (),
+    source: Source, options: _Options, resolved: Resolved | None, reported: tuple[Notice, ...] = ()
 ) -> None:
     """Print what a deployment would warn of, except what is `reported`; with --strict, fail.
 

@@ -18,6 +18,7 @@ from stack.cli.preflight import Preflight
 from stack.compose.source import open_file
 from stack.console.command_context import api_client
 from stack.console.image_options import ImageOptions, StackPinning, image_options
+from stack.console.option_groups import repeated_option, text_option
 from stack.console.output.deploy_output import JsonLines, Output, output_option
 from stack.console.project import ProjectOptions, load_project, project_options, report
 from stack.console.wait_options import lock_options, waiting_options
@@ -61,12 +62,10 @@ the last lines of its log.
     is_flag=True,
     help="Only show what would change, like stack diff, and what the managers would refuse.",
 )
-@click.option(
-    "--plan",
+@text_option(
+    "--plan FILE",
+    "Apply a plan of stack diff -o; fails if the stack or the files have changed since.",
     "plan_path",
-    default="",
-    metavar="FILE",
-    help="Apply a plan of stack diff -o; fails if the stack or the files have changed since.",
 )
 @lock_options
 @image_options
@@ -78,13 +77,7 @@ the last lines of its log.
     "--dry-run pushes none. Without it, only images that the cluster lacks are built.",
 )
 @click.option("--no-build", is_flag=True, help="Build no image, even if the cluster lacks it.")
-@click.option(
-    "--ignore",
-    "ignored",
-    multiple=True,
-    metavar="RULE",
-    help="Do not warn of a rule of stack check. Repeatable.",
-)
+@repeated_option("--ignore RULE", "Do not warn of a rule of stack check. Repeatable.", "ignored")
 @click.pass_context
 def deploy(  # noqa: PLR0913 (one for each group of options)
     ctx: click.Context,
@@ -154,7 +147,7 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
                 create_paths(wanted)
 
         def supply(lacking: Mapping[str, Unbuilt]) -> Mapping[str, Distribution]:
-            from stack.cli.missing_images import supply_images  # most deployments lack none
+            from stack.cli.build import supply_images  # most deployments lack none
 
             if judge is not None:
                 judge()

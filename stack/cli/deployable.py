@@ -8,14 +8,18 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable
 
-from stack.check.newer_names import refuse_newer_names
 from stack.check.refusals import Refusal, refusals, translated
 from stack.compose.loader import Loaded
 from stack.console.project import report
 from stack.engine.client import EngineClient
-from stack.errors import ComposeError, StackError
-from stack.translate.object_names import stack_label
+from stack.errors import ComposeError, EngineUnreachable, StackError
+from stack.translate.object_names import full_name, scoped, stack_label
 from stack.translate.stack_spec import StackSpec
+
+_NEWER_NAME = (
+    "with the stack's prefix, Docker Swarm and managers of earlier releases allow a service 63 "
+    "characters without dots, and a secret or config 64: rename it, or run `stack cluster upgrade`"
+)
 
 
 def deployable(loaded: Loaded, connect: Callable[[], EngineClient], *, strict: bool) -> StackSpec:
@@ -37,7 +41,7 @@ def stack_of(loaded: Loaded, connect: Callable[[], EngineClient], *, strict: boo
     Raises:
         ComposeError: what no request can say, or a mounted path that cannot be deployed.
     """
-    refuse_newer_names(loaded, connect)
+    _refuse_newer_names(loaded, connect)
     if not loaded.compose.mounts_own_paths:
         return translated(loaded)
     from stack.cli.project_paths import stack_with_paths  # other projects do not need it
@@ -64,3 +68,23 @@ def _refused_there(client: EngineClient, wanted: StackSpec, found: list[Refusal]
         return [one for one in found if not one.is_of_stackd]
     present = client.services({"label": stack_label(wanted.name)})
     return refusals(wanted, (one["Spec"] for one in present))
+
+
+def _refuse_newer_names(loaded: Loaded, connect: Callable[[], EngineClient]) -> None:
+    """Refuse the names that only upgraded managers take, unless the server takes them."""
+    compose = loaded.compose
+    found = [
+        f"services.{one.name}"
+        for one in compose.services
+        if "." in one.name or len(scoped(compose.name, one.name)) > 63
+    ]
+    for section, files in (("secrets", compose.secrets), ("configs", compose.configs)):
+        found += (f"{section}.{k}" for k in files if len(full_name(compose.name, files[k])) > 64)
+    with contextlib.suppress(EngineUnreachable):  # that is reported after slips in the files
+        if found and not connect().has_project_files(compose.name):  # of the same release
+            from stack.check.compose_keys import place_of_key
+
+            lines = (
+                f"{place_of_key(loaded.root, key).mark}: {key}: {_NEWER_NAME}" for key in found
+            )
+            raise ComposeError("\n".join(lines))

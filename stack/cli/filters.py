@@ -35,11 +35,7 @@ NETWORK_KEYS = ("dangling", "driver", "id", "label", "name", "scope", "type")
 
 
 def filter_option(*keys: str) -> Decorator:
-    """Return the option -f/--filter, passed to the command as `wanted`, of type `Wanted`.
-
-    Args:
-        keys: the keys for help and completion.
-    """
+    """Return the option -f/--filter, passed to the command as `wanted`, of type `Wanted`."""
 
     def read(_ctx: object, _param: object, values: Sequence[str]) -> Wanted:
         """Split the pairs like Docker's client."""

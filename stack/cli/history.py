@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Collection
+from collections.abc import Iterator
+from contextlib import contextmanager
 from itertools import zip_longest
 
 import click
@@ -19,7 +20,6 @@ from stack.deploy.deployment_status import last_rollout
 from stack.deploy.events import WarningEvent
 from stack.deploy.lease import StackLease, author
 from stack.deploy.options import WaitOptions
-from stack.deploy.poller import Poller
 from stack.deploy.progress import past_rollback
 from stack.deploy.rollout import follow_rollout
 from stack.deploy.way_back import add_way_back, harmless_rollbacks
@@ -133,30 +133,16 @@ def rollback(
         for warning in response["Warnings"]:
             output.show(WarningEvent(message=warning))
         if not waiting.is_detached:
-            _converge(client, stack, response["Services"], seen, waiting, output, lease.poller)
+            with _naming_way_back(client, stack):
+                ids = response["Services"]
+                converge(client, stack, ids, seen, waiting, output.show, lease.poller)
     output.end(is_detached=waiting.is_detached)
 
 
-def _converge(
-    client: EngineClient,
-    stack: str,
-    service_ids: Collection[str],
-    seen: Collection[str],
-    waiting: WaitOptions,
-    output: Output,
-    poller: Poller,
-) -> None:
+@contextmanager
+def _naming_way_back(client: EngineClient, stack: str) -> Iterator[None]:
     try:
-        converge(
-            client,
-            stack,
-            service_ids,
-            seen,
-            timeout_s=waiting.timeout_s,
-            stable_s=waiting.stable_s,
-            notify=output.show,
-            poller=poller,
-        )
+        yield
     except StackError as error:
         add_way_back(error, client, stack, ())
         raise
@@ -191,5 +177,6 @@ def wait(client: EngineClient, stack: str, *, waiting: WaitOptions, output: Outp
                 name = service["Spec"]["Name"]
                 output.show(WarningEvent(message=f"{name}: its last update was rolled back"))
             ids = [service["ID"] for service in services]
-            _converge(client, stack, ids, seen, waiting, output, output.poller())
+            with _naming_way_back(client, stack):
+                converge(client, stack, ids, seen, waiting, output.show, output.poller())
     output.end()

@@ -15,12 +15,11 @@ import msgspec
 
 from stack.cli.stack_argument import stack_here
 from stack.console.command_context import parse_since, pass_client
-from stack.console.option_groups import option_group
+from stack.console.option_groups import option_group, text_option
 from stack.console.service_names import add_full_names, services_called
 from stack.console.terminal import one_line
 from stack.engine.client import EngineClient
-from stack.engine.log_lines import LogLine
-from stack.engine.log_order import in_order_of_time
+from stack.engine.log_lines import LogLine, in_order_of_time
 from stack.engine.payloads import Json, Service, node_name
 from stack.errors import NotFound, StackError
 from stack.translate.object_names import stack_label
@@ -40,11 +39,8 @@ _options = option_group(
     "shown",
     _Format,
     click.option("-f", "--follow", is_flag=True, help="Follow the log output."),
-    click.option(
-        "--since",
-        default="",
-        metavar="TIME",
-        help="Show only lines since then: an age such as 10m or 1h30m, or a Unix time.",
+    text_option(
+        "--since TIME", "Show only lines since then: an age such as 10m or 1h30m, or a Unix time."
     ),
     click.option(
         "-n",
@@ -142,17 +138,17 @@ def _show(client: EngineClient, sources: list[_Source], shown: _Format) -> None:
 
 
 def _print(client: EngineClient, log: Iterable[list[LogLine]], shown: _Format) -> None:
-    with client.another() as other:
-        names = _Names(other)
+    with client.another() as other:  # for names, beside the connection of the log
+        names: dict[str, bytes] = {}  # what the lines of each task begin with
         unfinished: tuple[str, bool] | None = None  # whose line goes on: long ones come in parts
         for lines in log:
             for source, some in groupby(lines, key=attrgetter("task_id", "is_error")):
-                parts, name, is_whole = [], None, unfinished != source
+                parts, is_whole = [], unfinished != source
                 for line in some:
                     if is_whole:
-                        if name is None:
-                            name = b"" if shown.raw else names.before(line)
-                        parts.append(name)
+                        if not shown.raw and line.task_id not in names:
+                            names[line.task_id] = f"{one_line(_task_name(other, line))} | ".encode()
+                        parts.append(names.get(line.task_id, b""))
                         if shown.timestamps:
                             parts.append(f"{line.timestamp} ".encode())
                     parts.append(line.text)
@@ -178,34 +174,17 @@ def _has_terminal(template: Json) -> bool:
     return bool((template.get("ContainerSpec") or {}).get("TTY"))
 
 
-class _Names:
-    """The names of tasks and nodes, cached; uses a connection of its own, beside the log's."""
-
-    def __init__(self, client: EngineClient) -> None:
-        self._client = client
-        self._known: dict[str, bytes] = {}
-
-    def before(self, line: LogLine) -> bytes:
-        """Return what a line begins with, the names of its task and node: "web.1@h2 | "."""
-        if line.task_id not in self._known:
-            self._known[line.task_id] = f"{one_line(self._query(line))} | ".encode()
-        return self._known[line.task_id]
-
-    def _query(self, line: LogLine) -> str:
-        try:
-            task = self._client.task(line.task_id)
-            service = self._client.service(task["ServiceID"])["Spec"]["Name"]
-            node = node_name(self._client.node(line.node_id))
-        except NotFound:
-            return self._of_removed(line)
-        return f"{service}.{task.get('Slot') or line.node_id}@{node}"
-
-    def _of_removed(self, line: LogLine) -> str:
-        """Name a task that has left the history by what is still there."""
-        task, node = line.task_id, line.node_id
-        if line.service_id:
-            with suppress(NotFound):
-                task = f"{self._client.service(line.service_id)['Spec']['Name']}.{task[:12]}"
+def _task_name(client: EngineClient, line: LogLine) -> str:
+    """Return the names of a line's task and node: "web.1@h2"."""
+    with suppress(NotFound):
+        found = client.task(line.task_id)
+        service = client.service(found["ServiceID"])["Spec"]["Name"]
+        node = node_name(client.node(line.node_id))
+        return f"{service}.{found.get('Slot') or line.node_id}@{node}"
+    task, node = line.task_id, line.node_id  # it has left the history: take what is still there
+    if line.service_id:
         with suppress(NotFound):
-            node = node_name(self._client.node(node))
-        return f"{task}@{node}"
+            task = f"{client.service(line.service_id)['Spec']['Name']}.{task[:12]}"
+    with suppress(NotFound):
+        node = node_name(client.node(node))
+    return f"{task}@{node}"

@@ -61,10 +61,8 @@ class _ObjectName(click.types.StringParamType):
         given = ctx.params.get(param.name or "") or ()
         kinds = [kind for kind in self._kinds if kind != "TASK" or "." in incomplete]
         try:
-            with _time_limit():
-                client = new_client(ctx)
+            with _time_limit(), new_client(ctx) as client:
                 names = {name for kind in kinds for name in _LISTS[kind](client)}
-                client.close()
         except (StackError, OSError):
             return []
         left = names if isinstance(given, str) else names - set(given)

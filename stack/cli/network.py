@@ -6,6 +6,7 @@ import click
 
 from stack.cli.filters import NETWORK_KEYS, Wanted, filter_option
 from stack.console.command_context import pairs, pass_client, print_warnings
+from stack.console.option_groups import repeated_option, text_option
 from stack.console.output.tables import (
     Listing,
     label_list,
@@ -57,17 +58,13 @@ def ls(client: EngineClient, *, wanted: Wanted, listing: Listing) -> None:
 @network.command("create")
 @click.argument("name")
 @click.option("-d", "--driver", default="overlay", show_default=True, help="Network driver.")
-@click.option("--subnet", "subnets", multiple=True, metavar="CIDR", help="Subnet. Repeatable.")
-@click.option("--gateway", default="", metavar="ADDRESS", help="Gateway; needs one --subnet.")
+@repeated_option("--subnet CIDR", "Subnet. Repeatable.", "subnets")
+@text_option("--gateway ADDRESS", "Gateway; needs one --subnet.")
 @click.option("--attachable", is_flag=True, help="Let containers outside of services join.")
 @click.option("--internal", is_flag=True, help="Restrict external access to the network.")
 @click.option("--ipv6", is_flag=True, help="Give containers IPv6 addresses too.")
-@click.option(
-    "-l", "--label", "labels", multiple=True, metavar="KEY=VALUE", help="Label. Repeatable."
-)
-@click.option(
-    "-o", "--opt", "options", multiple=True, metavar="KEY=VALUE", help="Driver option. Repeatable."
-)
+@repeated_option("-l, --label KEY=VALUE", "Label. Repeatable.", "labels")
+@repeated_option("-o, --opt KEY=VALUE", "Driver option. Repeatable.", "options")
 @pass_client
 def create(  # noqa: PLR0913 - one for each option
     client: EngineClient,

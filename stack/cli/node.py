@@ -12,12 +12,13 @@ from stack.cli.filters import NODE_KEYS, Wanted, filter_option, of_tasks, within
 from stack.cli.node_hosts import add, uninstall
 from stack.console.command_context import now_s, pass_client, print_warnings
 from stack.console.duration_type import seconds_option
+from stack.console.option_groups import repeated_option
 from stack.console.output.listings import show_tasks
 from stack.console.output.tables import Listing, list_options, object_format_option, show_objects
 from stack.console.terminal import say
-from stack.engine.client import EngineClient
+from stack.engine.client import EngineClient, repeated_if_changed
 from stack.engine.payloads import Json, Node, node_name
-from stack.errors import EngineError, NotFound, OutOfSequence, StackError, UsageError
+from stack.errors import EngineError, NotFound, StackError, UsageError
 
 _COLUMNS = {
     "ID": "ID",
@@ -152,16 +153,8 @@ def ps(client: EngineClient, names: tuple[str, ...], *, wanted: Wanted, listing:
     type=click.Choice(["active", "pause", "drain"]),
     help="active: run tasks; pause: accept no new tasks; drain: move all tasks to other nodes.",
 )
-@click.option(
-    "--label-add",
-    "added",
-    multiple=True,
-    metavar="KEY[=VALUE]",
-    help="Add or change a label. Repeatable.",
-)
-@click.option(
-    "--label-rm", "removed", multiple=True, metavar="KEY", help="Remove a label. Repeatable."
-)
+@repeated_option("--label-add KEY[=VALUE]", "Add or change a label. Repeatable.", "added")
+@repeated_option("--label-rm KEY", "Remove a label. Repeatable.", "removed")
 @pass_client
 def update(
     client: EngineClient,
@@ -336,21 +329,15 @@ def _set_availability(client: EngineClient, node: Node, availability: str) -> No
     _change(client, node["ID"], lambda found: {**found["Spec"], "Availability": availability})
 
 
+@repeated_if_changed
 def _change(client: EngineClient, name: str, new_spec: Callable[[Node], Json]) -> bool:
     """Update a node; returns whether its spec was another one."""
-
-    def once() -> bool:
-        found = _find(client, name)
-        spec = new_spec(found)
-        if spec == found.get("Spec"):
-            return False
-        client.update_node(found["ID"], found["Version"]["Index"], spec)
-        return True
-
-    try:
-        return once()
-    except OutOfSequence:  # the node's status has changed in between
-        return once()
+    found = _find(client, name)
+    spec = new_spec(found)
+    if spec == found.get("Spec"):
+        return False
+    client.update_node(found["ID"], found["Version"]["Index"], spec)
+    return True
 
 
 def _find(client: EngineClient, name: str) -> Node:

@@ -1,4 +1,7 @@
-"""``stack node add`` and ``stack node uninstall``, which work on hosts through ssh."""
+"""``stack node add`` and ``stack node uninstall``, which work on hosts through ssh.
+
+`stack.cli.cluster_upgrade` shares their option --package, their questions and their progress.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +12,6 @@ from typing import TYPE_CHECKING
 
 import click
 
-from stack.cli.fleet_options import open_fleet, package_option
 from stack.console.command_context import (
     api_client,
     context_of,
@@ -19,7 +21,8 @@ from stack.console.command_context import (
 )
 from stack.console.confirmation import confirm, yes_option
 from stack.console.duration_type import seconds_option
-from stack.console.terminal import say
+from stack.console.option_groups import repeated_option
+from stack.console.terminal import one_line, say
 from stack.engine.client import EngineClient
 from stack.engine.endpoint import DOCKER_SOCKET
 from stack.engine.own_cluster import cluster_file, own_cluster, remember_cluster
@@ -30,6 +33,16 @@ from stack.hosts.destination import Destination, parse_destination
 if TYPE_CHECKING:
     from stack.hosts.fleet import Fleet
     from stack.hosts.host import Host
+
+
+_WORKER_VARIABLE = "STACK_WORKER_SUDO_PASSWORD"
+
+package_option = repeated_option(
+    "--package FILE",
+    "Archive of Stackyard for the hosts; repeat it for other architectures. Default: the"
+    " package that this command runs from, or the archives in dist/ of its clone.",
+    "packages",
+)
 
 
 @click.command(
@@ -176,3 +189,26 @@ def _remember(manager: Destination | None) -> None:
 def _raise_failures(fleet: Fleet, hosts: list[Host]) -> None:
     if failed := [host.name for host in hosts if host in fleet.failures]:
         raise StackError(f"failed on {', '.join(failed)}: the same command finishes the work")
+
+
+def open_fleet() -> Fleet:
+    """Return a fleet that prints its progress, and asks on the terminal if there is one."""
+    from stack.hosts.fleet import Fleet  # slow to import
+
+    return Fleet(
+        lambda name, text: say(f"{name}  {one_line(text)}"), _password, may_ask=sys.stdin.isatty()
+    )
+
+
+def _password(role: str) -> str:
+    from stack.hosts.host import PASSWORD_VARIABLE
+
+    has_own = role == "workers" and _WORKER_VARIABLE in os.environ
+    variable = _WORKER_VARIABLE if has_own else PASSWORD_VARIABLE
+    password = os.environ.get(variable, "")
+    if not password and sys.stdin.isatty():
+        question = f"Password for sudo on the {role}"
+        password = click.prompt(question, default="", show_default=False, hide_input=True, err=True)
+    if "\n" in password:
+        raise UsageError(f"{variable} has several lines: expected the password alone")
+    return password

@@ -11,6 +11,7 @@ from stack.compose.source import read_standard_input
 from stack.console.command_context import pairs, pass_client
 from stack.console.confirmation import confirm, yes_option
 from stack.console.files import read_bytes
+from stack.console.option_groups import repeated_option, text_option
 from stack.console.output.tables import (
     Listing,
     age,
@@ -47,13 +48,10 @@ def _group(kind: FileKind, name: str, summary: str) -> click.Group:
     )
     @click.argument("name")
     @click.argument("file")
-    @click.option(
-        "-l", "--label", "labels", multiple=True, metavar="KEY=VALUE", help="Label. Repeatable."
-    )
-    @click.option(
-        "--template-driver",
-        default="",
-        help="Treat the content as a template that is rendered for each task: golang.",
+    @repeated_option("-l, --label KEY=VALUE", "Label. Repeatable.", "labels")
+    @text_option(
+        "--template-driver TEXT",
+        "Treat the content as a template that is rendered for each task: golang.",
     )
     @pass_client
     def create(

@@ -19,10 +19,10 @@ from stack.console.output.listings import SERVICE_COLUMNS, service_rows, show_sc
 from stack.console.output.tables import Listing, list_options, object_format_option, show_objects
 from stack.console.service_names import add_full_names, find_service
 from stack.console.terminal import say
-from stack.engine.client import EngineClient
+from stack.engine.client import EngineClient, repeated_if_changed
 from stack.engine.payloads import Json
 from stack.engine_api.well_known import SCRATCH, SHARED, VOLUME_LABEL
-from stack.errors import NotFound, OutOfSequence, StackError, UsageError
+from stack.errors import NotFound, StackError, UsageError
 from stack.features.cron.commands import run, runs
 
 
@@ -78,10 +78,7 @@ def scale(client: EngineClient, scales: tuple[str, ...]) -> None:
     'stack deploy' sets the number that the compose file has under 'replicas'.
     """
     for name, replicas in [_parse_scale(text) for text in scales]:
-        try:
-            _scale(client, name, replicas)
-        except OutOfSequence:  # the service has changed in between
-            _scale(client, name, replicas)
+        _scale(client, name, replicas)
         say(f"{name} scaled to {replicas}")
 
 
@@ -92,6 +89,7 @@ def _parse_scale(text: str) -> tuple[str, int]:
     return name, int(number)
 
 
+@repeated_if_changed
 def _scale(client: EngineClient, name: str, replicas: int) -> None:
     found = find_service(client, name)
     spec = deepcopy(found["Spec"])

@@ -19,13 +19,14 @@ from stack.console.command_context import pass_client, print_warnings
 from stack.console.duration_type import seconds_option
 from stack.console.files import read_text
 from stack.console.image_options import IMAGE_OPTIONS, ImageOptions
-from stack.console.option_groups import option_group
+from stack.console.option_groups import option_group, repeated_option, text_option
 from stack.console.output.deploy_output import Lines, output_of
 from stack.console.service_names import find_service
 from stack.console.terminal import say
 from stack.deploy.converge import converge, list_ended
 from stack.deploy.events import AnyEvent, ObjectEvent, ServiceEvent
 from stack.deploy.image_digests import ResolveImage
+from stack.deploy.options import WaitOptions
 from stack.deploy.progress import past_rollback, update_state
 from stack.deploy.way_back import add_way_back, service_rollback
 from stack.engine.client import EngineClient
@@ -63,9 +64,7 @@ class _Waiting(msgspec.Struct, frozen=True):
         """Wait until the tasks run; what is in `seen` is no news."""
         if not self.detach:
             show = _show_failures if self.quiet else output_of().show
-            converge(
-                client, "", [service_id], seen, timeout_s=self.timeout_s, stable_s=0, notify=show
-            )
+            converge(client, "", [service_id], seen, WaitOptions(self.timeout_s, stable_s=0), show)
 
 
 _waiting = option_group(
@@ -145,6 +144,10 @@ def _adding(many: Many, *names: str) -> Any:
     )
 
 
+def _removing(many: Many) -> Any:
+    return repeated_option(f"--{many.name}-rm NAME", f"Remove one: {many.name}. Repeatable.")
+
+
 _SETTINGS = (
     click.option(
         "--max-concurrent", type=click.IntRange(min=1), help="Maximum number of parallel job tasks."
@@ -176,7 +179,7 @@ _SETTINGS = (
 @click.command("create", context_settings={"allow_interspersed_args": False})
 @click.argument("image")
 @click.argument("args", nargs=-1)
-@click.option("--name", default="", help="Service name. Default: a random one.")
+@text_option("--name TEXT", "Service name. Default: a random one.")
 @click.option(
     "--mode",
     type=click.Choice(_MODES),
@@ -240,19 +243,7 @@ def create(  # noqa: PLR0913 - one for each option
     "changes",
     _changes_of,
     *_SETTINGS,
-    *(
-        option
-        for many in LISTS
-        for option in (
-            click.option(
-                f"--{many.name}-rm",
-                multiple=True,
-                metavar="NAME",
-                help=f"Remove one: {many.name}. Repeatable.",
-            ),
-            _adding(many, f"--{many.adding}"),
-        )
-    ),
+    *(option for many in LISTS for option in (_removing(many), _adding(many, f"--{many.adding}"))),
 )
 @_image_options
 @_waiting
@@ -402,18 +393,13 @@ def _resolved(client: EngineClient, spec: Json) -> Json:
         for item in container.get(member) or ():
             if "name" in item:
                 name = item.pop("name")
-                item[f"{kind.capitalize()}ID"] = _file_id(client, kind, name)
+                try:
+                    item[f"{kind.capitalize()}ID"] = client.file(kind, name)["ID"]
+                except NotFound:
+                    group = "secret" if kind == "secret" else "configs"
+                    raise StackError(f"{kind} {name} not found: see 'stack {group} ls'") from None
                 item[f"{kind.capitalize()}Name"] = name
     return spec
-
-
-def _file_id(client: EngineClient, kind: FileKind, name: str) -> str:
-    try:
-        found = client.file(kind, name)
-    except NotFound:
-        group = "secret" if kind == "secret" else "configs"
-        raise StackError(f"{kind} {name} not found: see 'stack {group} ls'") from None
-    return str(found["ID"])
 
 
 def _by_name(client: EngineClient, spec: Json) -> Json:

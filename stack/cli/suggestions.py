@@ -80,12 +80,7 @@ IN_GROUPS = {
 
 
 def suggest(name: str, commands: Sequence[str]) -> str:
-    """Return a sentence about what to use instead of a command; "" if nothing is similar.
-
-    Args:
-        name: the unknown command.
-        commands: those that exist.
-    """
+    """Return a sentence about what to use instead of an unknown command; "" if none is similar."""
     from difflib import get_close_matches
 
     if name not in INSTEAD:

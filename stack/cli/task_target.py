@@ -33,11 +33,9 @@ class Target(NamedTuple):
 def find_target(client: EngineClient, text: str) -> Target:
     """Return the container that a user names.
 
-    Args:
-        client: the API.
-        text: a service (then its first running task is meant, or one that is not healthy yet), a
-            task such as ``shop_web.2``, for global services ``agent.NODE``, or a container. Names
-            without their stack do if only one stack has them.
+    That is a service (then its first running task is meant, or one that is not healthy yet), a task
+    such as ``shop_web.2``, for global services ``agent.NODE``, or a container. Names without their
+    stack do if only one stack has them.
 
     Raises:
         NotFound: there is no such task, or it does not run.

@@ -5,25 +5,21 @@ from __future__ import annotations
 import click
 
 from stack.console.command_context import print_warnings
-from stack.console.option_groups import option_group
+from stack.console.option_groups import option_group, text_option
 from stack.engine.payloads import Json
 
 node_options = option_group(
     "node",
     dict,
-    click.option(
-        "--advertise-addr",
+    text_option(
+        "--advertise-addr ADDRESS[:PORT]",
+        "Address at which other nodes reach this node. Default: chosen by the node.",
         "AdvertiseAddr",
-        default="",
-        metavar="ADDRESS[:PORT]",
-        help="Address at which other nodes reach this node. Default: chosen by the node.",
     ),
-    click.option(
-        "--data-path-addr",
+    text_option(
+        "--data-path-addr ADDRESS",
+        "Address for the traffic of networks. Default: the advertised address.",
         "DataPathAddr",
-        default="",
-        metavar="ADDRESS",
-        help="Address for the traffic of networks. Default: the advertised address.",
     ),
     click.option(
         "--listen-addr",
@@ -46,12 +42,7 @@ node_options = option_group(
 
 
 def print_address_warnings(node: Json, info: Json) -> None:
-    """Print the node's warnings about its address, if the user has chosen the address.
-
-    Args:
-        node: the values of the options.
-        info: the response of ``GET /info``.
-    """
+    """Print the warnings in ``GET /info`` about an address that the options `node` have chosen."""
     if node["AdvertiseAddr"]:
         warnings = (info.get("Swarm") or {}).get("Warnings") or ()
         print_warnings(str(warning).removeprefix("WARNING: ") for warning in warnings)

@@ -1,4 +1,4 @@
-"""Bundles options of click, so that a command gets their values as one argument."""
+"""Declares the usual kinds of options, and bundles options into one argument of a command."""
 
 from __future__ import annotations
 
@@ -44,3 +44,18 @@ def format_choice(*forms: str, text: str) -> Decorator:
     return click.option(
         "--format", "form", type=kind, default=forms[0], show_default=True, help=text
     )
+
+
+def text_option(usage: str, text: str, name: str = "") -> Decorator:
+    """Return an option whose value is "" unless it is given.
+
+    `usage` is as the help shows it, "-o, --out FILE". `name` is that of the command's argument.
+    """
+    *flags, metavar = usage.replace(",", "").split()
+    return click.option(*flags, *name.split(), default="", metavar=metavar, help=text)
+
+
+def repeated_option(usage: str, text: str, name: str = "") -> Decorator:
+    """Return an option with a value for each time that it is given; see `text_option`."""
+    *flags, metavar = usage.replace(",", "").split()
+    return click.option(*flags, *name.split(), multiple=True, metavar=metavar, help=text)

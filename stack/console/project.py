@@ -14,44 +14,33 @@ import msgspec
 from stack.compose.source import Source, read_source
 from stack.compose.tree import Notice
 from stack.console.command_context import print_warnings
-from stack.console.option_groups import option_group
+from stack.console.option_groups import option_group, repeated_option, text_option
 from stack.errors import ComposeError
 
 if TYPE_CHECKING:  # imported when used: not every command with these options loads a project
     from stack.compose.loader import Loaded
 
 _SOURCE_OPTIONS = (
-    click.option(
-        "-c",
-        "-f",
-        "--compose-file",
-        "--file",
-        "files",
-        multiple=True,
-        metavar="FILE",
-        help="Compose file, or '-' for standard input. Repeat it to merge several files in order. "
+    repeated_option(
+        "-c, -f, --compose-file, --file FILE",
+        "Compose file, or '-' for standard input. Repeat it to merge several files in order. "
         "Default: compose.yaml or docker-compose.yml in this directory or the nearest parent.",
+        "files",
     ),
-    click.option(
-        "--env-file",
+    repeated_option(
+        "--env-file FILE",
+        "Environment file to use instead of .env. Repeatable; later files win.",
         "env_files",
-        multiple=True,
-        metavar="FILE",
-        help="Environment file to use instead of .env. Repeatable; later files win.",
     ),
-    click.option(
-        "--profile",
+    repeated_option(
+        "--profile NAME",
+        "Profile to enable, in place of COMPOSE_PROFILES; '*' enables all. Repeatable.",
         "profiles",
-        multiple=True,
-        metavar="NAME",
-        help="Profile to enable, in place of COMPOSE_PROFILES; '*' enables all. Repeatable.",
     ),
-    click.option(
-        "--project-directory",
+    text_option(
+        "--project-directory DIRECTORY",
+        "Base directory of relative paths and of .env. Default: that of the first file.",
         "directory",
-        default="",
-        metavar="DIRECTORY",
-        help="Base directory of relative paths and of .env. Default: that of the first file.",
     ),
 )
 

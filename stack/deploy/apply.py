@@ -16,6 +16,8 @@ from stack.errors import OutOfSequence
 from stack.translate.json_members import plain
 from stack.translate.stack_spec import StackSpec
 
+FileIds = dict[FileKind, dict[str, str]]
+
 
 class Applied(msgspec.Struct, frozen=True):
     """The IDs of the stack's services, and the distinct warnings of the server."""
@@ -91,7 +93,6 @@ def apply_at_once(
     stack: str,
     steps: Sequence[Step],
     notify: Callable[[ObjectEvent | ScaleEvent], None],
-    *,
     logins: Mapping[str, str],
     about: Json,
 ) -> Applied:
@@ -151,7 +152,7 @@ def deployment_request(steps: Iterable[Step], logins: Mapping[str, str]) -> Json
     return request
 
 
-def file_ids(observed: ObservedStack) -> dict[FileKind, dict[str, str]]:
+def file_ids(observed: ObservedStack) -> FileIds:
     """Return the IDs of secrets and of configs by name."""
     return {
         "secret": {name: item["ID"] for name, item in observed.secrets.items()},
@@ -159,7 +160,7 @@ def file_ids(observed: ObservedStack) -> dict[FileKind, dict[str, str]]:
     }
 
 
-def with_file_ids(spec: Json, ids: Mapping[FileKind, Mapping[str, str]]) -> Json:
+def with_file_ids(spec: Json, ids: FileIds) -> Json:
     """Return a service's spec with the IDs of its secrets and configs."""
     spec = plain(spec)
     container = spec["TaskTemplate"]["ContainerSpec"]
@@ -195,12 +196,7 @@ def _send_login(client: EngineClient, step: Step, login: str) -> None:
 
 
 def _update(
-    client: EngineClient,
-    step: Step,
-    ids: Mapping[FileKind, Mapping[str, str]],
-    login: str,
-    *,
-    exact: bool,
+    client: EngineClient, step: Step, ids: FileIds, login: str, *, exact: bool
 ) -> list[str]:
     version, spec = step.current["Version"]["Index"], step.request
     try:

@@ -9,6 +9,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable
 
 from stack.deploy.events import ServiceEvent, WarningEvent
+from stack.deploy.options import WaitOptions
 from stack.deploy.poller import Poller
 from stack.deploy.progress import Progress, has_ended, progress_of, update_id, update_state
 from stack.engine.client import EngineClient, Filters
@@ -51,9 +52,7 @@ def converge(
     stack: str,
     service_ids: Collection[str],
     seen: Collection[str],
-    *,
-    timeout_s: float,
-    stable_s: float,
+    waiting: WaitOptions,
     notify: Notify,
     poller: Poller = Poller(),  # noqa: B008 (frozen)
 ) -> None:
@@ -69,7 +68,7 @@ def converge(
         Unschedulable: a task found no node for some seconds.
         TimedOut: `timeout_s` has passed.
     """
-    watch = _Watch(notify, stable_s)
+    watch, timeout_s = _Watch(notify, waiting.stable_s), waiting.timeout_s
 
     def look() -> bool:
         services = read_progress(client, stack, seen, service_ids)

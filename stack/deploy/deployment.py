@@ -25,6 +25,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Collection, Iterable, Sequence
+from dataclasses import dataclass
 from typing import Protocol
 
 import msgspec
@@ -47,7 +48,7 @@ from stack.deploy.plan import (
 from stack.deploy.plan_file import PlanFile, check_plan
 from stack.deploy.poller import Poller
 from stack.deploy.progress import update_state
-from stack.deploy.removal import remove_objects, stop_services
+from stack.deploy.removal import Removal
 from stack.deploy.rollout import follow_rollout
 from stack.deploy.stack_reader import adopt, read_stack, superseded_files
 from stack.deploy.trial import try_steps
@@ -112,24 +113,20 @@ class Comparison(msgspec.Struct, frozen=True):
     removals: Sequence[Step]
 
 
+@dataclass(eq=False, repr=False)
 class Deployment:
     """One run of ``stack deploy``."""
 
-    def __init__(
-        self,
-        client: EngineClient,
-        wanted: StackSpec,
-        notify: Callable[[AnyEvent], None],
-        options: DeployOptions,
-        poller: Poller = Poller(),  # noqa: B008 (frozen)
-    ) -> None:
-        self._client = client
-        self._described = wanted
-        self._wanted = wanted  # with pinned images
-        self._notify = notify
-        self._options = options
+    client: EngineClient
+    described: StackSpec
+    notify: Callable[[AnyEvent], None]
+    options: DeployOptions
+    poller: Poller
+
+    def __post_init__(self) -> None:
+        options = self.options
+        self._wanted = self.described  # with pinned images
         self._waiting = None if options.waiting.is_detached else options.waiting
-        self._poller = poller
         self._prunes = options.plan.prune if options.plan is not None else options.stack.prune
         self._managers_prune = options.stack.atomic and self._prunes  # once the rest has succeeded
 
@@ -142,7 +139,7 @@ class Deployment:
         """
         found = self._compare_and_judge()
         for message in found.observed.unchangeable:
-            self._notify(WarningEvent(message=message))
+            self.notify(WarningEvent(message=message))
         if self._is_unchanged(found) and not self._logins():
             self._wait_for_unchanged(found, "")
             if found.removals or self._superseded(found.observed):
@@ -151,7 +148,7 @@ class Deployment:
             return
         with self._lock() as lease:
             if lease.was_waited_for:
-                self._options.images.refresh()  # the other client may have pushed newer images
+                self.options.images.refresh()  # the other client may have pushed newer images
             if lease.is_kept:
                 found = self._compare()  # another client may have deployed before it was granted
             if self._is_unchanged(found):
@@ -162,7 +159,7 @@ class Deployment:
                 self._remove_surplus(lease, found)
 
     def _compare_and_judge(self) -> Comparison:
-        judge = self._options.judge or (lambda: None)
+        judge = self.options.judge or (lambda: None)
         try:
             found = self._compare()
         except StackError:
@@ -170,14 +167,14 @@ class Deployment:
             raise
         if not self._is_unchanged(found):
             judge()
-            self._options.foresee([*found.steps, *found.removals])
+            self.options.foresee([*found.steps, *found.removals])
         return found
 
     def _compare(self) -> Comparison:
-        observed = read_stack(self._client, self._described)
-        self._wanted = self._options.images.pinned(self._described, observed)
-        if self._options.plan is not None:
-            check_plan(self._options.plan, self._wanted, observed)
+        observed = read_stack(self.client, self.described)
+        self._wanted = self.options.images.pinned(self.described, observed)
+        if self.options.plan is not None:
+            check_plan(self.options.plan, self._wanted, observed)
         return self._compare_with(observed)
 
     def _compare_with(self, observed: ObservedStack) -> Comparison:
@@ -195,13 +192,13 @@ class Deployment:
         return is_same and not (is_surplus and self._managers_prune) and not found.observed.unfilled
 
     def _lock(self) -> StackLease:
-        options = self._options.stack
+        options = self.options.stack
         lease = StackLease.acquire(
-            self._client, self._wanted.name, author(), wait_s=options.wait_s, poller=self._poller
+            self.client, self._wanted.name, author(), wait_s=options.wait_s, poller=self.poller
         )
         if options.atomic and not lease.is_kept:
             raise UsageError("--atomic: the server keeps no revisions of stacks; stackd does")
-        self._poller = lease.poller
+        self.poller = lease.poller
         return lease
 
     def _wait_for_unchanged(self, found: Comparison, lease_token: str) -> None:
@@ -209,29 +206,27 @@ class Deployment:
 
         Notifies of each service, and sends logins, which may be newer than the ones in use.
         """
-        applied = apply(
-            self._client, found.steps, found.observed, self._notify, logins=self._logins()
-        )
+        applied = self._apply_each(found, exact=False)
         for warning in found.observed.other_volumes:
-            self._notify(WarningEvent(message=warning))
+            self.notify(WarningEvent(message=warning))
         if "rollback_completed" in map(update_state, found.observed.services.values()):
             self._accept_rollback(lease_token)  # the files ask for what it has left
         if self._waiting is None:
             return
-        revision = pending_rollout(self._client, self._wanted.name)
+        revision = pending_rollout(self.client, self._wanted.name)
         self._wait(applied, self._ended(), revision=revision, is_new=False)
 
     def _accept_rollback(self, lease_token: str) -> None:
         """Record what a rollback has left, so that `stack wait` does not report it again."""
         name = self._wanted.name
         with contextlib.suppress(StackError):  # no revisions, or another deployment
-            if self._client.stack(name).get("HasDrifted"):
+            if self.client.stack(name).get("HasDrifted"):
                 about = {"Author": author(), "Message": AS_ROLLED_BACK}
-                self._client.deploy_stack(name, {"Lease": lease_token, **about})
+                self.client.deploy_stack(name, {"Lease": lease_token, **about})
 
     def _deploy(self, lease: StackLease, found: Comparison) -> Comparison:
         """Send the changes and wait for them; return the comparison that they were made from."""
-        found = self._compare_with(adopt(self._client, self._wanted, found.observed))
+        found = self._compare_with(adopt(self.client, self._wanted, found.observed))
         if found.observed.unfilled:
             self._fill_volumes(lease, found)
         seen = self._ended() if self._waiting is not None else frozenset()
@@ -247,7 +242,7 @@ class Deployment:
             self._place(found, error)
             self._explain(found.observed, error)
             knows_message = lease.can_hand_over  # earlier leaders would roll back to the failure
-            if isinstance(error, RolledBack) and knows_message and not self._options.stack.atomic:
+            if isinstance(error, RolledBack) and knows_message and not self.options.stack.atomic:
                 self._accept_rollback(lease.token)
             raise
         return found
@@ -256,27 +251,20 @@ class Deployment:
         """Copy large paths into their new volumes, once nothing refuses the deployment."""
         from stack.deploy.first_fills import check_fills, send_fill  # few deployments need it
 
-        client, wanted, prune = self._client, self._described, self._prunes
+        client, wanted, prune = self.client, self.described, self._prunes
         steps = [*found.steps, *found.removals]
         if refusals := try_steps(client, wanted, steps, prune=prune).refusals:
             raise StackError("\n".join(refusals))
         for one in check_fills(client, wanted, found.observed.unfilled, steps, prune=prune):
-            send_fill(client, one, lease.token, self._notify, self._poller)
+            send_fill(client, one, lease.token, self.notify, self.poller)
 
     def _apply(self, lease: StackLease, found: Comparison) -> tuple[Applied, Comparison]:
         """Send the changes, in one step if the server can."""
-        is_exact = self._options.plan is not None
+        is_exact = self.options.plan is not None
         if not lease.is_kept:
             writers = self._replaced_writers(lease, found)
-            stop_services(self._client, writers, self._options.waiting.timeout_s, self._poller)
-            applied = apply(
-                self._client,
-                found.steps,
-                found.observed,
-                self._notify,
-                logins=self._logins(),
-                exact=is_exact,
-            )
+            self._removal(self.options.waiting.timeout_s).stop_services(writers)
+            applied = self._apply_each(found, exact=is_exact)
         else:
             try:
                 applied = self._apply_at_once(lease, found)
@@ -286,8 +274,12 @@ class Deployment:
                 found = self._compare()  # the files override the change of another client
                 applied = self._apply_at_once(lease, found)
         for warning in (*found.observed.other_volumes, *applied.warnings):
-            self._notify(WarningEvent(message=warning))
+            self.notify(WarningEvent(message=warning))
         return applied, found
+
+    def _apply_each(self, found: Comparison, *, exact: bool) -> Applied:
+        steps, logins = found.steps, self._logins()
+        return apply(self.client, steps, found.observed, self.notify, logins=logins, exact=exact)
 
     def _apply_at_once(self, lease: StackLease, found: Comparison) -> Applied:
         ends_lease = self._waiting is None and (not found.removals or self._managers_prune)
@@ -297,22 +289,17 @@ class Deployment:
         first = services_to_remove_first(found.steps, found.removals) - outgoing
         first |= {one.object_id for one in self._replaced_writers(lease, found)}
         later = [one for one in found.removals if one.object_id not in first]
-        applied = apply_at_once(
-            self._client,
-            self._wanted.name,
-            found.steps,
-            self._notify,
-            logins=self._logins(),
-            about={
-                "Lease": lease.token,
-                "Author": author(),
-                "EndLease": ends_lease,
-                "Atomic": self._watch_request(later),
-                "Remove": sorted(first),
-                **named_services(self._wanted, prune=self._prunes),
-                **({"Outgoing": sorted(outgoing)} if outgoing else {}),
-            },
-        )
+        about = {
+            "Lease": lease.token,
+            "Author": author(),
+            "EndLease": ends_lease,
+            "Atomic": self._watch_request(later),
+            "Remove": sorted(first),
+            **named_services(self._wanted, prune=self._prunes),
+            **({"Outgoing": sorted(outgoing)} if outgoing else {}),
+        }
+        name, logins = self._wanted.name, self._logins()
+        applied = apply_at_once(self.client, name, found.steps, self.notify, logins, about)
         if ends_lease:
             lease.is_held = False  # the server has released it with the deployment
         return applied
@@ -326,13 +313,13 @@ class Deployment:
             then = f"so {step.name} is removed first"
             if not self._prunes:
                 then = f"which can destroy a database: --prune removes {step.name}"
-            self._notify(WarningEvent(message=f"{text}, {then}"))
+            self.notify(WarningEvent(message=f"{text}, {then}"))
         return [step for step, _ in writers if self._prunes]
 
     def _watch_request(self, removals: Sequence[Step]) -> Json | None:
         """Return what the managers need to watch the deployment, None if they do not."""
-        waiting = self._options.waiting
-        if not self._options.stack.atomic:
+        waiting = self.options.waiting
+        if not self.options.stack.atomic:
             return None
         watch: Json = {
             "Timeout": int(waiting.timeout_s * 1e9),
@@ -345,10 +332,10 @@ class Deployment:
         return watch
 
     def _ended(self) -> frozenset[str]:
-        return list_ended(self._client, self._wanted.name)
+        return list_ended(self.client, self._wanted.name)
 
     def _logins(self) -> dict[str, str]:
-        return self._options.images.logins(self._described.services)
+        return self.options.images.logins(self.described.services)
 
     def _wait(
         self, applied: Applied, seen: Collection[str], *, revision: int, is_new: bool
@@ -358,23 +345,18 @@ class Deployment:
         if waiting is None:
             return
         if revision:
-            follow_rollout(self._client, name, revision, seen, self._notify, self._poller)
+            follow_rollout(self.client, name, revision, seen, self.notify, self.poller)
             return
+        if not is_new:
+            waiting = msgspec.structs.replace(waiting, stable_s=0.0)
         try:
             converge(
-                self._client,
-                name,
-                applied.service_ids,
-                seen,
-                timeout_s=waiting.timeout_s,
-                stable_s=waiting.stable_s if is_new else 0.0,
-                notify=self._notify,
-                poller=self._poller,
+                self.client, name, applied.service_ids, seen, waiting, self.notify, self.poller
             )
         except NotConverged as error:
-            for event in failure_events(self._client, error.failed):
-                self._notify(event)
-            add_way_back(error, self._client, name, applied.changed_ids)
+            for event in failure_events(self.client, error.failed):
+                self.notify(event)
+            add_way_back(error, self.client, name, applied.changed_ids)
             raise
 
     def _remove_surplus(self, lease: StackLease, found: Comparison) -> None:
@@ -385,23 +367,19 @@ class Deployment:
             removals = [*found.removals, *self._superseded(found.observed)]
         if not removals:
             return
-        remove_objects(
-            self._client,
-            self._wanted.name,
-            removals,
-            timeout_s=self._waiting.timeout_s if self._waiting else _PRUNE_TIMEOUT_S,
-            notify=self._notify,
-            poller=self._poller,
-            at_once=lease.can_remove,
-        )
+        timeout_s = self._waiting.timeout_s if self._waiting else _PRUNE_TIMEOUT_S
+        self._removal(timeout_s).remove(removals, at_once=lease.can_remove)
         if lease.is_kept:
             request = {"Lease": lease.token, "Author": author(), "Message": PRUNED}
-            self._client.deploy_stack(self._wanted.name, request)
+            self.client.deploy_stack(self._wanted.name, request)
+
+    def _removal(self, timeout_s: float) -> Removal:
+        return Removal(self.client, self._wanted.name, timeout_s, self.notify, self.poller)
 
     def _superseded(self, observed: ObservedStack) -> list[Step]:
         if self._waiting is None:  # services may still use the former versions
             return []
-        return superseded_files(self._client, self._wanted, observed)
+        return superseded_files(self.client, self._wanted, observed)
 
     def _place(self, found: Comparison, error: StackError) -> None:
         """Replace the first refusal of the managers by all of them, at their lines."""
@@ -409,7 +387,7 @@ class Deployment:
             return
         with contextlib.suppress(StackError):
             steps = [*found.steps, *found.removals]
-            verdict = try_steps(self._client, self._described, steps, prune=self._prunes)
+            verdict = try_steps(self.client, self.described, steps, prune=self._prunes)
             if refusals := verdict.refusals:
                 text = "\n".join(refusals)
                 if error.status == _FORBIDDEN and str(error) not in text:
@@ -424,5 +402,5 @@ class Deployment:
             return
         label = {"label": stack_label(name)}
         with contextlib.suppress(StackError):
-            if self._client.services(label) or self._client.networks(label):
+            if self.client.services(label) or self.client.networks(label):
                 error.add_note(f"left as deployed; `stack rm {name}` removes it")

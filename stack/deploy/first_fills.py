@@ -29,8 +29,7 @@ from stack.engine.payloads import Json
 from stack.engine_api.project_files import shown_path
 from stack.engine_api.wording import format_size
 from stack.errors import ComposeError, EngineError, StackError
-from stack.translate.first_fill import FirstFill
-from stack.translate.stack_spec import StackSpec
+from stack.translate.stack_spec import FirstFill, StackSpec
 
 MOST_BYTES: Final = 20 * 10**9
 MOST_FILES: Final = 500_000

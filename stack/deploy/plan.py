@@ -20,10 +20,9 @@ from stack.engine_api.extensions import dependencies_of, routes_of
 from stack.engine_api.host_paths import may_hold_data, normal_path
 from stack.engine_api.project_files import archived_paths
 from stack.engine_api.well_known import EXTENSION_LABEL, MAY_COMPLETE_LABEL, NAMESPACE_LABEL
-from stack.translate.first_fill import FirstFill
 from stack.translate.json_members import plain
 from stack.translate.object_names import full_image, pinned_image
-from stack.translate.stack_spec import StackSpec
+from stack.translate.stack_spec import FirstFill, StackSpec
 
 
 class ObservedStack(msgspec.Struct, frozen=True):

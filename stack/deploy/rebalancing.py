@@ -6,11 +6,11 @@ from collections.abc import Callable, Sequence
 
 from stack.deploy.poller import Poller
 from stack.deploy.progress import has_ended
-from stack.engine.client import EngineClient
+from stack.engine.client import EngineClient, repeated_if_changed
 from stack.engine.payloads import Json, Node, node_name
 from stack.engine_api.well_known import REBALANCE_LABEL
 from stack.engine_api.wording import counted
-from stack.errors import NotConverged, OutOfSequence, StackError
+from stack.errors import NotConverged, StackError
 
 
 def wait_until_empty(
@@ -52,16 +52,27 @@ def wait_until_empty(
     Poller().wait_until(look, lambda: NotConverged(why()), timeout_s)
 
 
+@repeated_if_changed
 def request_rebalancing(client: EngineClient, request: str) -> str:
     """Request that tasks be rebalanced; an empty request cancels the last one.
 
     Returns:
         The request in progress: an earlier one that has not ended, or the new one.
     """
-    try:
-        return _ask(client, request)
-    except OutOfSequence:  # someone else changed the cluster in between: once more
-        return _ask(client, request)
+    cluster = client.cluster()
+    spec: Json = cluster["Spec"]
+    labels = dict(spec.get("Labels") or {})
+    present = labels.get(REBALANCE_LABEL, "")
+    progress = cluster.get("StackyardRebalancing") or {}
+    is_under_way = progress.get("Request") == present and progress.get("State") == "moving"
+    if request and present and is_under_way:
+        return str(present)
+    if request:
+        labels[REBALANCE_LABEL] = request
+    elif labels.pop(REBALANCE_LABEL, None) is None:
+        raise StackError("no rebalancing was asked for")
+    client.update_cluster(cluster["Version"]["Index"], {**spec, "Labels": labels})
+    return request
 
 
 def wait_until_balanced(
@@ -93,20 +104,3 @@ def wait_until_balanced(
         return f"not done after {timeout_s:g} s, and still going on: {last}"
 
     Poller().wait_until(look, lambda: NotConverged(why()), timeout_s)
-
-
-def _ask(client: EngineClient, request: str) -> str:
-    cluster = client.cluster()
-    spec: Json = cluster["Spec"]
-    labels = dict(spec.get("Labels") or {})
-    present = labels.get(REBALANCE_LABEL, "")
-    progress = cluster.get("StackyardRebalancing") or {}
-    is_under_way = progress.get("Request") == present and progress.get("State") == "moving"
-    if request and present and is_under_way:
-        return str(present)
-    if request:
-        labels[REBALANCE_LABEL] = request
-    elif labels.pop(REBALANCE_LABEL, None) is None:
-        raise StackError("no rebalancing was asked for")
-    client.update_cluster(cluster["Version"]["Index"], {**spec, "Labels": labels})
-    return request

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
+from typing import NamedTuple
 
 from stack.deploy.events import ObjectEvent, line_of
 from stack.deploy.plan import Step
@@ -32,7 +33,7 @@ def remove_stack(
     poller: Poller = Poller(),  # noqa: B008 (frozen)
     at_once: bool = False,
 ) -> bool:
-    """Remove a stack as `remove_objects` does, and report each object.
+    """Remove a stack as `Removal` does, and report each object.
 
     Returns when nothing of it is left: whether there was anything to remove.
     """
@@ -41,99 +42,126 @@ def remove_stack(
     steps += _files(client, "secret", label) + _files(client, "config", label)
     networks = client.networks(label)
     steps += [Step("remove", "network", one["Name"], {}, {"ID": one["Id"]}) for one in networks]
-    remove_objects(
-        client,
-        stack,
-        sorted(steps, key=lambda step: step.name),
-        timeout_s=timeout_s,
-        notify=lambda event: report(line_of(event)),
-        poller=poller,
-        at_once=at_once,
-        is_whole=True,
-    )
+    removal = Removal(client, stack, timeout_s, lambda e: report(line_of(e)), poller, is_whole=True)
+    removal.remove(sorted(steps, key=lambda step: step.name), at_once=at_once)
     return bool(steps)
 
 
-def remove_objects(
-    client: EngineClient,
-    stack: str,
-    removals: Iterable[Step],
-    *,
-    timeout_s: float,
-    notify: Callable[[ObjectEvent], None],
-    poller: Poller = Poller(),  # noqa: B008 (frozen)
-    at_once: bool = False,
-    is_whole: bool = False,
-) -> None:
-    """Remove services, secrets, configs, and networks once the services' tasks have ended.
+class Removal(NamedTuple):
+    """Removes objects of a stack.
 
     A secret or config that is used outside of the stack stays, unless the stack `is_whole`: then
     that is an error, and its tasks are waited for even if it has no networks.  `timeout_s` is for
     the tasks to end, and again for each service that others depend on and each network to be free.
-    With `at_once` the server takes many objects in a request.
 
     Raises:
         TimedOut: tasks were still there when the time was over.
         EngineError: the API refused a removal.
     """
-    removals = sorted(removals, key=lambda step: _ORDER.index(step.kind))
-    services = {step.object_id for step in removals if step.kind == "service"}
-    networks = [step for step in removals if step.kind == "network"]
-    labels = (step.current["Spec"].get("Labels") for step in removals if step.kind == "service")
-    needed = {name for one in labels for name in dependencies_of(one or {})}
-    tasks: list[str] = []
-    if is_whole or (services and networks):
-        known = client.tasks({"label": stack_label(stack)})
-        tasks = [task["ID"] for task in known if is_whole or task["ServiceID"] in services]
 
-    def remove_each(steps: Sequence[Step]) -> None:
-        for step in steps:
-            notify(step.event)
-            if step.kind == "network":
-                _remove_network(client, step.object_id, timeout_s, poller)
-            else:
-                _remove(client, step, is_whole=is_whole)
+    client: EngineClient
+    stack: str
+    timeout_s: float
+    notify: Callable[[ObjectEvent], None]
+    poller: Poller
+    is_whole: bool = False
 
-    def remove_together(steps: Sequence[Step]) -> None:
+    def remove(self, removals: Iterable[Step], *, at_once: bool) -> None:
+        """Remove services, secrets, configs, and networks once the services' tasks have ended.
+
+        With `at_once` the server takes many objects in a request.
+        """
+        removals = sorted(removals, key=lambda step: _ORDER.index(step.kind))
+        services = {step.object_id for step in removals if step.kind == "service"}
+        networks = [step for step in removals if step.kind == "network"]
+        labels = (step.current["Spec"].get("Labels") for step in removals if step.kind == "service")
+        needed = {name for one in labels for name in dependencies_of(one or {})}
+        tasks: list[str] = []
+        if self.is_whole or (services and networks):
+            known = self.client.tasks({"label": stack_label(self.stack)})
+            tasks = [task["ID"] for task in known if self.is_whole or task["ServiceID"] in services]
+        remove = self._remove_together if at_once else self._remove_each
+        remove([step for step in removals if step.kind != "network"])
+        self._wait_for_tasks(tasks, self.timeout_s * (1 + len(needed)))
+        remove(networks)
+
+    def stop_services(self, removals: Iterable[Step]) -> None:
+        """Remove services one by one, without an event, and wait until their tasks have ended."""
+        for step in removals:
+            tasks = [task["ID"] for task in self.client.tasks({"service": step.object_id})]
+            self._try_to_remove(step)
+            self._wait_for_tasks(tasks, self.timeout_s)
+
+    def _remove_together(self, steps: Sequence[Step]) -> None:
         """Halve what is refused: it is too large, or has an object that needs its own request."""
         if not steps:
             return
         try:
-            client.remove_from_stack(stack, _ids_by_kind(steps), prune=not is_whole)
+            self.client.remove_from_stack(self.stack, _ids_by_kind(steps), prune=not self.is_whole)
         except (EngineUnreachable, Unavailable, NotFound):
             # Some may be gone, which only these requests accept; or the manager that is asked is
             # older than its leader.
-            remove_each(steps)
+            self._remove_each(steps)
         except EngineError:
             if len(steps) == 1:
-                remove_each(steps)
+                self._remove_each(steps)
             else:
                 first = sum(step.kind == "service" for step in steps)  # these stay together
                 half = first if 0 < first < len(steps) else len(steps) // 2
-                remove_together(steps[:half])
-                remove_together(steps[half:])
+                self._remove_together(steps[:half])
+                self._remove_together(steps[half:])
         else:
             for step in steps:
-                notify(step.event)
+                self.notify(step.event)
 
-    remove = remove_together if at_once else remove_each
-    remove([step for step in removals if step.kind != "network"])
-    _wait_for_tasks(client, tasks, timeout_s * (1 + len(needed)), poller)
-    remove(networks)
+    def _remove_each(self, steps: Sequence[Step]) -> None:
+        for step in steps:
+            self.notify(step.event)
+            if step.kind == "network":
+                self._remove_when_free(step)
+            elif (in_use := self._try_to_remove(step)) and self.is_whole:
+                raise in_use
 
+    def _remove_when_free(self, step: Step) -> None:
+        refusals: list[EngineError] = []
 
-def stop_services(
-    client: EngineClient, removals: Iterable[Step], timeout_s: float, poller: Poller
-) -> None:
-    """Remove services one by one, and wait until their tasks have ended.
+        def look() -> bool:
+            if in_use := self._try_to_remove(step):
+                refusals.append(in_use)
+            return not in_use
 
-    Raises:
-        TimedOut: tasks were still there when the time was over.
-    """
-    for step in removals:
-        tasks = [task["ID"] for task in client.tasks({"service": step.object_id})]
-        _remove(client, step, is_whole=False)
-        _wait_for_tasks(client, tasks, timeout_s, poller)
+        self.poller.wait_until(look, lambda: refusals[-1], self.timeout_s)
+
+    def _try_to_remove(self, step: Step) -> EngineError | None:
+        """Remove an object if it still exists; return the refusal if it is in use."""
+        try:
+            with suppress(NotFound):
+                if step.kind == "service":
+                    self.client.remove_service(step.object_id)
+                elif step.kind == "network":
+                    self.client.remove_network(step.object_id)
+                else:
+                    self.client.remove_file(step.kind, step.object_id)
+        except EngineError as error:
+            if step.kind == "service" or "in use" not in str(error):
+                raise
+            return error
+        return None
+
+    def _wait_for_tasks(self, tasks: list[str], timeout_s: float) -> None:
+        parts = [tasks[at : at + _IDS_A_REQUEST] for at in range(0, len(tasks), _IDS_A_REQUEST)]
+
+        def look() -> bool:
+            """Ask only until one task is found."""
+            while parts and not self.client.tasks({"id": parts[-1]}):
+                parts.pop()
+            return not parts
+
+        def late() -> TimedOut:
+            left = sum(len(self.client.tasks({"id": part})) for part in parts)
+            return TimedOut(f"{left} tasks are still there after {timeout_s:g} s")
+
+        self.poller.wait_until(look, late, timeout_s)
 
 
 def _ids_by_kind(steps: Iterable[Step]) -> Json:
@@ -152,51 +180,3 @@ def _files(client: EngineClient, kind: FileKind, filters: dict[str, str]) -> lis
             return []
         raise
     return [Step("remove", kind, item["Spec"]["Name"], {}, item) for item in found]
-
-
-def _remove(client: EngineClient, step: Step, *, is_whole: bool) -> None:
-    with suppress(NotFound):
-        if step.kind not in {"secret", "config"}:
-            return client.remove_service(step.object_id)
-        try:
-            client.remove_file(step.kind, step.object_id)
-        except EngineError as error:
-            if is_whole or "in use" not in str(error):
-                raise
-
-
-def _wait_for_tasks(
-    client: EngineClient, tasks: list[str], timeout_s: float, poller: Poller
-) -> None:
-    parts = [tasks[at : at + _IDS_A_REQUEST] for at in range(0, len(tasks), _IDS_A_REQUEST)]
-
-    def look() -> bool:
-        """Ask only until one task is found."""
-        while parts and not client.tasks({"id": parts[-1]}):
-            parts.pop()
-        return not parts
-
-    def late() -> TimedOut:
-        left = sum(len(client.tasks({"id": part})) for part in parts)
-        return TimedOut(f"{left} tasks are still there after {timeout_s:g} s")
-
-    poller.wait_until(look, late, timeout_s)
-
-
-def _remove_network(
-    client: EngineClient, network_id: str, timeout_s: float, poller: Poller
-) -> None:
-    refusals: list[EngineError] = []
-
-    def look() -> bool:
-        try:
-            with suppress(NotFound):
-                client.remove_network(network_id)
-        except EngineError as error:
-            if "in use" not in str(error):
-                raise
-            refusals.append(error)
-            return False
-        return True
-
-    poller.wait_until(look, lambda: refusals[-1], timeout_s)

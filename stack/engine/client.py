@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import base64
 import json
-from collections.abc import Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 from urllib.parse import quote
 
 from stack.engine.connection import Connection
@@ -22,13 +22,17 @@ from stack.engine_api.well_known import (
     REGISTRY_AUTH_HEADER,
     RESTORE_HEADER,
 )
-from stack.errors import EngineError, NotFound
+from stack.errors import EngineError, NotFound, OutOfSequence
 
 if TYPE_CHECKING:
     from stack.engine.log_lines import LogLine
 
 Filters = Mapping[str, str | Sequence[str]]
 """Maps filter names to a value, or to several of which one must match."""
+
+
+P = ParamSpec("P")
+T = TypeVar("T")
 
 
 class EngineClient(Connection):
@@ -478,6 +482,18 @@ class EngineClient(Connection):
 
     def _list(self, path: str, filters: Filters | None = None, **query: object) -> list[Any]:
         return self.request("GET", path, {"filters": _filters(filters), **query}) or []
+
+
+def repeated_if_changed(update: Callable[P, T]) -> Callable[P, T]:
+    """Let a function that reads and updates an object run once more if that changed in between."""
+
+    def run(*arguments: P.args, **options: P.kwargs) -> T:
+        try:
+            return update(*arguments, **options)
+        except OutOfSequence:
+            return update(*arguments, **options)
+
+    return run
 
 
 def _filters(filters: Filters | None) -> dict[str, dict[str, bool]] | None:

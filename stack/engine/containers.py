@@ -24,7 +24,6 @@ class PathStat:
     """What a path in a container is."""
 
     def __init__(self, content: Json) -> None:
-        self.name = str(content["name"])
         self.is_directory = bool(content["mode"] & _MODE_DIRECTORY)
         self.link_target = str(content["linkTarget"]) if content["mode"] & _MODE_LINK else ""
 
@@ -41,12 +40,11 @@ class Containers:
         Raises:
             NotFound: it does not exist, or no manager reaches it.
         """
-        return self._connection.request("GET", f"/containers/{quote(container, safe='')}/json")
+        return self._connection.request("GET", _path(container, "json"))
 
     def create_command(self, container: str, request: Json) -> str:
         """Create a command in a container; returns its ID."""
-        path = f"/containers/{quote(container, safe='')}/exec"
-        return self._connection.request("POST", path, body=request)["Id"]
+        return self._connection.request("POST", _path(container, "exec"), body=request)["Id"]
 
     def start_command(self, exec_id: str, *, tty: bool) -> tuple[RawStream, bytes]:
         """Start a command; returns its input and output, and what has arrived already."""
@@ -65,7 +63,7 @@ class Containers:
 
     def attach(self, container: str, query: Mapping[str, object]) -> tuple[RawStream, bytes]:
         """Attach to a container; returns its input and output, and what has arrived already."""
-        path = f"/containers/{quote(container, safe='')}/attach"
+        path = _path(container, "attach")
         response, stream = self._connection.begin("POST", path, query, upgrade="tcp")
         return stream, response.early_data()
 
@@ -75,9 +73,7 @@ class Containers:
 
     def kill(self, container: str, signal: str) -> None:
         """Send a signal to a container."""
-        self._connection.request(
-            "POST", f"/containers/{quote(container, safe='')}/kill", {"signal": signal}
-        )
+        self._connection.request("POST", _path(container, "kill"), {"signal": signal})
 
     def stat(self, container: str, path: str) -> PathStat:
         """Return what a path in a container is.
@@ -85,7 +81,7 @@ class Containers:
         Raises:
             NotFound: it does not exist.
         """
-        place = f"/containers/{quote(container, safe='')}/archive"
+        place = _path(container, "archive")
         try:
             response, stream = self._connection.begin("HEAD", place, {"path": path})
         except EngineError:
@@ -100,14 +96,13 @@ class Containers:
 
     def archive(self, container: str, path: str) -> Iterator[bytes]:
         """Iterate over a tar archive of a file or directory."""
-        place = f"/containers/{quote(container, safe='')}/archive"
-        return self._connection.stream(place, {"path": path})
+        return self._connection.stream(_path(container, "archive"), {"path": path})
 
     def extract(
         self, container: str, path: str, archive: Iterable[bytes], *, keep_owner: bool
     ) -> None:
         """Extract a tar archive into a directory of a container."""
-        place = f"/containers/{quote(container, safe='')}/archive"
+        place = _path(container, "archive")
         query = {
             "path": path,
             "noOverwriteDirNonDir": "true",
@@ -116,3 +111,7 @@ class Containers:
         response, stream = self._connection.begin("PUT", place, query, chunks=archive)
         response.read()
         stream.close()
+
+
+def _path(container: str, action: str) -> str:
+    return f"/containers/{quote(container, safe='')}/{action}"

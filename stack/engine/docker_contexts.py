@@ -83,9 +83,7 @@ def read_context(name: str, environment: Mapping[str, str]) -> StoredEndpoint:
         raise UsageError(f"context {name!r} is invalid: {path}: {reason_of(error)}") from None
     certificates = f"{directory}/tls/{identity}/docker"
     has_material = os.path.isdir(certificates)  # noqa: PTH112 - never raises
-    return StoredEndpoint(
-        host, certificates if has_material else "", skips_verification=skips_verification
-    )
+    return StoredEndpoint(host, certificates if has_material else "", skips_verification)
 
 
 def context_names(environment: Mapping[str, str]) -> list[str]:

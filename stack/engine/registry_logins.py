@@ -62,9 +62,7 @@ class RegistryLogins:
     ) -> None:
         """Create a reader of $DOCKER_CONFIG/config.json, by default in ``~/.docker``.
 
-        Args:
-            environment: the environment variables.
-            warn: called once if DOCKER_AUTH_CONFIG is ignored.
+        `warn` is called once if DOCKER_AUTH_CONFIG is ignored.
         """
         self._path = f"{config_directory(environment)}/config.json"
         self._environment = environment

@@ -13,6 +13,8 @@ from collections.abc import Collection
 from itertools import islice, takewhile
 from typing import Final
 
+import msgspec
+
 from stack.compose.variables import is_utf8
 from stack.engine_api.host_paths import is_within
 from stack.engine_api.project_files import Entry
@@ -67,28 +69,22 @@ class _TooMuch(Exception):
     pass
 
 
-class _Walk:
-    def __init__(
-        self,
-        top: str,
-        real: str,
-        project: str,
-        without: Collection[str],
-        limits: Limits,
-        *,
-        has_private: bool,
-    ) -> None:
-        self._top, self._real, self._project, self._without = top, real, project, without
-        self._limits, self._has_private = limits, has_private
-        self._bytes_left = limits.size_bytes
-        self._entries: list[Entry] = []
-        self._left_out: list[str] = []
-        self._is_database = False
+class _Walk(msgspec.Struct):
+    top: str
+    real: str
+    project: str
+    without: Collection[str]
+    limits: Limits
+    has_private: bool
+    _read_bytes: int = 0
+    _entries: list[Entry] = []
+    _left_out: list[str] = []
+    _is_database: bool = False
 
     def content(self) -> Content:
         problem, is_large = "", False
         try:
-            self._add("", self._real, ())
+            self._add("", self.real, ())
         except _TooMuch:
             is_large = True
         except OSError as error:
@@ -99,14 +95,14 @@ class _Walk:
             entries=() if problem or is_large else tuple(self._entries),
             is_large=is_large,
             is_database=self._is_database,
-            is_source_tree=os.path.lexists(os.path.join(self._real, ".git")),
+            is_source_tree=os.path.lexists(os.path.join(self.real, ".git")),
             problem=problem,
             left_out=tuple(self._left_out),
         )
 
     def _add(self, path: str, place: str, parents: tuple[str, ...]) -> None:
         """Add what is at `place` as `path`; `parents` are the directories that led to it."""
-        if len(self._entries) >= self._limits.entries or len(parents) > _DEEPEST:
+        if len(self._entries) >= self.limits.entries or len(parents) > _DEEPEST:
             raise _TooMuch
         found = os.lstat(place)
         if stat.S_ISLNK(found.st_mode):
@@ -114,46 +110,46 @@ class _Walk:
         elif stat.S_ISREG(found.st_mode):
             self._add_file(path, place, found)
         elif stat.S_ISDIR(found.st_mode):
-            self._entries.append(Entry(self._top, path, "directory"))
+            self._entries.append(Entry(self.top, path, "directory"))
             with os.scandir(place) as listing:
-                names = sorted(one.name for one in islice(listing, self._limits.entries + 1))
+                names = sorted(one.name for one in islice(listing, self.limits.entries + 1))
             self._is_database |= not _OF_DATABASES.isdisjoint(names)
             for name in names:
-                if name != ".git" and (below := os.path.join(path, name)) not in self._without:
+                if name != ".git" and (below := os.path.join(path, name)) not in self.without:
                     self._add(below, os.path.join(place, name), (*parents, place))
         else:
             self._leave_out(path, "is a socket, device or pipe")
 
     def _add_file(self, path: str, place: str, found: os.stat_result) -> None:
-        if 0 < self._limits.file_bytes < found.st_size:
+        if 0 < self.limits.file_bytes < found.st_size:
             return
-        self._bytes_left -= found.st_size
-        if self._bytes_left < 0:
+        self._read_bytes += found.st_size
+        if self._read_bytes > self.limits.size_bytes:
             raise _TooMuch
         with open(place, "rb") as file:
             content = file.read(found.st_size)
-        is_private = self._has_private and not found.st_mode & _OTHERS_READ
+        is_private = self.has_private and not found.st_mode & _OTHERS_READ
         is_executable = bool(found.st_mode & stat.S_IXUSR)
-        self._entries.append(Entry(self._top, path, "file", content, is_executable, is_private))
+        self._entries.append(Entry(self.top, path, "file", content, is_executable, is_private))
 
     def _add_link(self, path: str, place: str, parents: tuple[str, ...]) -> None:
         real, written = os.path.realpath(place), os.readlink(place)
-        here = os.path.dirname(os.path.join(self._real, path))
+        here = os.path.dirname(os.path.join(self.real, path))
         named = os.path.normpath(os.path.join(os.path.dirname(path), written))
-        if is_within(real, self._real):
+        if is_within(real, self.real):
             stays = not named.startswith(("/", "../")) and here == os.path.dirname(place)
             target = written if stays else os.path.relpath(real, here)
-            self._entries.append(Entry(self._top, path, "link", os.fsencode(target)))
-        elif not is_within(real, self._project):
+            self._entries.append(Entry(self.top, path, "link", os.fsencode(target)))
+        elif not is_within(real, self.project):
             self._leave_out(path, f"is a link to {written}, which is outside the project")
         elif not os.path.exists(real):
             self._leave_out(path, f"is a link to {written}, which does not exist")
         elif any(is_within(one, real) for one in parents):
             self._leave_out(path, f"is a link to {written}, which contains it")
-        elif ".git" in os.path.relpath(real, self._project).split("/"):
+        elif ".git" in os.path.relpath(real, self.project).split("/"):
             self._leave_out(path, "is a link into .git")
         else:
             self._add(path, real, parents)
 
     def _leave_out(self, path: str, why: str) -> None:
-        self._left_out.append(f"{os.path.join(self._top, path)} {why}")
+        self._left_out.append(f"{os.path.join(self.top, path)} {why}")

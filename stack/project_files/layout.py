@@ -19,8 +19,8 @@ from stack.project_files.content import Content, Disk
 from stack.project_files.facts import Facts
 from stack.project_files.names import relative_path, volume_key
 from stack.project_files.uses import Use, uses_in
-from stack.translate.first_fill import FirstFill
 from stack.translate.object_names import scoped
+from stack.translate.stack_spec import FirstFill
 
 IF_ON_HOSTS: Final = "if the nodes have it, add x-stack: {host_path: true} to the mount"
 FOR_A_VOLUME: Final = "add x-stack: {host_path: false} for a volume that is filled from here"

@@ -11,8 +11,8 @@ from stack.project_files.content import SMALL_FILES, WRITABLE, Content
 from stack.project_files.layout import InVolume, Layout, some
 from stack.project_files.names import PARTIAL, archive_key
 from stack.project_files.uses import Use, fits_one_node, has_replicas
-from stack.translate.first_fill import FirstFill
 from stack.translate.object_names import full_name, scoped
+from stack.translate.stack_spec import FirstFill
 
 
 def with_keys(layout: Layout, local: str, held: InVolume) -> InVolume:

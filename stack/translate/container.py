@@ -4,16 +4,11 @@ from __future__ import annotations
 
 from stack.compose.types import Compose, Service
 from stack.engine.payloads import Json
-from stack.translate.capabilities import effective
 from stack.translate.json_members import filled
 from stack.translate.mounts import mount_payloads
 from stack.translate.object_names import full_image, labelled
-from stack.translate.secrets_configs import (
-    config_references,
-    credential_config,
-    secret_references,
-)
-from stack.translate.security import privileges
+from stack.translate.secrets_configs import config_references, credential_config, secret_references
+from stack.translate.security import effective, privileges
 
 
 def container_spec(compose: Compose, service: Service) -> Json:

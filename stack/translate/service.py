@@ -1,19 +1,35 @@
-"""Translates a service to the API's ``ServiceSpec``."""
+"""Translates a service to the API's ``ServiceSpec``.
+
+Settings that have no member there go into the label that `stack.engine_api.extensions` describes.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Final, cast
 
-from stack.compose.types import Compose, Deploy, Placement, Service
+from msgspec.structs import replace
+
+from stack.compose.types import Compose, Deploy, Placement, PreStart, Service
 from stack.engine.payloads import Json
+from stack.engine_api.extensions import (
+    ContainerExtensions,
+    Extensions,
+    PreStartStep,
+    PullPolicy,
+    label_text,
+)
 from stack.engine_api.host_paths import same_paths_labels
-from stack.engine_api.well_known import IMAGE_LABEL
+from stack.engine_api.well_known import EXTENSION_LABEL, IMAGE_LABEL
 from stack.translate.container import container_spec
-from stack.translate.endpoint import endpoint_spec
-from stack.translate.extensions import extension_label
+from stack.translate.endpoint import endpoint_spec, port_settings
 from stack.translate.json_members import filled, plain
-from stack.translate.networks import attachments
+from stack.translate.mounts import has_shared_volumes, is_shared_memory_mounted
+from stack.translate.networks import attachments, network_settings
 from stack.translate.object_names import labelled, scoped
+from stack.translate.security import privileges
+
+_PULL_POLICIES: Final = ("always", "missing", "never")
 
 
 def service_spec(compose: Compose, service: Service, linked_as: Sequence[str] = ()) -> Json:
@@ -29,7 +45,7 @@ def service_spec(compose: Compose, service: Service, linked_as: Sequence[str] = 
         "Labels": {
             **labelled(compose.name, deploy.labels),
             IMAGE_LABEL: service.image,
-            **extension_label(compose, service),
+            **_extension_label(compose, service),
             **same_paths_labels(same),
         },
         "TaskTemplate": _task_template(compose, service, linked_as),
@@ -82,3 +98,60 @@ def _platform(text: str) -> Json:
     """``linux/arm64/v8``; nodes do not report variants, so that part is left out."""
     system, _, rest = text.partition("/")
     return filled({"Architecture": rest.partition("/")[0], "OS": system})
+
+
+def _extension_label(compose: Compose, service: Service) -> dict[str, str]:
+    """Return the label, or nothing for a service without such settings."""
+    policy = service.pull_policy if service.pull_policy in _PULL_POLICIES else ""
+    document = Extensions(
+        container=_container_extensions(service),
+        depends_on={scoped(compose.name, name): how for name, how in service.depends_on.items()},
+        http=service.http,
+        networks=network_settings(compose, service),
+        ports=port_settings(service),
+        post_start=service.post_start,
+        pre_start=tuple(_step(compose, service, step) for step in service.pre_start),
+        pre_stop=service.pre_stop,
+        pull_policy=cast("PullPolicy", policy),
+        schedule=service.schedule,
+        shared_volumes=has_shared_volumes(compose, service),
+    )
+    text = label_text(document)
+    return {EXTENSION_LABEL: text} if text else {}
+
+
+_OF_THE_SERVICE: Final = ("Configs", "Env", "Healthcheck", "Secrets")
+
+
+def _step(compose: Compose, service: Service, step: PreStart) -> PreStartStep:
+    """Return a step as the difference to the container of its service."""
+    container = step.container
+    own, other = container_spec(compose, container), container_spec(compose, service)
+    template = {
+        "ContainerSpec": {
+            name: own.get(name)
+            for name in sorted(own.keys() | other.keys())
+            if name not in _OF_THE_SERVICE and own.get(name) != other.get(name)
+        },
+        "LogDriver": plain(container.logging or {}) if container.logging != service.logging else {},
+    }
+    if limits := plain(container.deploy.limits or {}):
+        template["Resources"] = {"Limits": plain(service.deploy.limits or {}) | limits}
+    return PreStartStep(
+        per_replica=step.per_replica,
+        environment={
+            name: value
+            for name, value in container.environment.items()
+            if service.environment.get(name) != value
+        },
+        template=plain(filled(template)),
+        container=_container_extensions(container),
+    )
+
+
+def _container_extensions(service: Service) -> ContainerExtensions:
+    """Return the container's settings without those that the Engine API can express."""
+    container = service.container
+    _, other_options = privileges(service.name, container.security_opt)
+    shm_size = 0 if is_shared_memory_mounted(service) else container.shm_size
+    return replace(container, security_opt=other_options, shm_size=shm_size)

@@ -17,8 +17,8 @@ import msgspec
 from stack.engine.payloads import Json
 from stack.errors import UsageError
 from stack.translate import option_values as v
-from stack.translate.capabilities import updated
 from stack.translate.json_members import member_at, set_member
+from stack.translate.security import updated
 
 _CONTAINER = "TaskTemplate.ContainerSpec"
 _ADDED = f"{_CONTAINER}.CapabilityAdd"

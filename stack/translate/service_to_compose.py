@@ -14,10 +14,6 @@ from stack.translate.mounts import RECURSIVE
 from stack.translate.object_names import full_image
 
 
-def _same(value: Any) -> Any:
-    return value
-
-
 def _nonzero(value: Any) -> Any:
     return value or None
 
@@ -67,79 +63,79 @@ def _cpus(billionths: int) -> str:
     return f"{billionths / 1e9:.9f}".rstrip("0").rstrip(".") if billionths else ""
 
 
-_Rows = tuple[tuple[str, str, Callable[[Any], Any]], ...]
+_Rows = tuple[tuple[str, str] | tuple[str, str, Callable[[Any], Any]], ...]
 
 _CONTAINER: _Rows = (
-    ("Command", "entrypoint", _same),
-    ("Args", "command", _same),
+    ("Command", "entrypoint"),
+    ("Args", "command"),
     ("Env", "environment", _variables),
     ("Labels", "labels", _labels),
-    ("Hostname", "hostname", _same),
-    ("Dir", "working_dir", _same),
-    ("User", "user", _same),
-    ("StopSignal", "stop_signal", _same),
+    ("Hostname", "hostname"),
+    ("Dir", "working_dir"),
+    ("User", "user"),
+    ("StopSignal", "stop_signal"),
     ("TTY", "tty", _nonzero),
     ("OpenStdin", "stdin_open", _nonzero),
     ("ReadOnly", "read_only", _nonzero),
-    ("Groups", "group_add", _same),
-    ("CapabilityAdd", "cap_add", _same),
-    ("CapabilityDrop", "cap_drop", _same),
-    ("Sysctls", "sysctls", _same),
+    ("Groups", "group_add"),
+    ("CapabilityAdd", "cap_add"),
+    ("CapabilityDrop", "cap_drop"),
+    ("Sysctls", "sysctls"),
     ("OomScoreAdj", "oom_score_adj", _nonzero),
     ("Hosts", "extra_hosts", _hosts),
     ("Ulimits", "ulimits", _ulimits),
-    ("DNSConfig.Nameservers", "dns", _same),
-    ("DNSConfig.Search", "dns_search", _same),
-    ("DNSConfig.Options", "dns_opt", _same),
-    ("Init", "init", _same),
+    ("DNSConfig.Nameservers", "dns"),
+    ("DNSConfig.Search", "dns_search"),
+    ("DNSConfig.Options", "dns_opt"),
+    ("Init", "init"),
     ("StopGracePeriod", "stop_grace_period", duration_text),
-    ("Healthcheck.Test", "healthcheck.test", _same),
-    ("Healthcheck.Retries", "healthcheck.retries", _same),
+    ("Healthcheck.Test", "healthcheck.test"),
+    ("Healthcheck.Retries", "healthcheck.retries"),
     ("Healthcheck.Interval", "healthcheck.interval", _pause),
     ("Healthcheck.Timeout", "healthcheck.timeout", _pause),
     ("Healthcheck.StartPeriod", "healthcheck.start_period", _pause),
     ("Healthcheck.StartInterval", "healthcheck.start_interval", _pause),
     ("Privileges.NoNewPrivileges", "security_opt", _security),
 )
-"""Members of ``ContainerSpec``, the keys that say the same in a file, and how."""
+"""Members of ``ContainerSpec``, the keys that say the same in a file, and how if not as it is."""
 
-_LOGGING: _Rows = (("Name", "driver", _same), ("Options", "options", _same))
+_LOGGING: _Rows = (("Name", "driver"), ("Options", "options"))
 
 _UPDATE: _Rows = (
-    ("Parallelism", "parallelism", _same),
+    ("Parallelism", "parallelism"),
     ("Delay", "delay", _pause),
     ("Monitor", "monitor", _pause),
-    ("FailureAction", "failure_action", _same),
-    ("Order", "order", _same),
+    ("FailureAction", "failure_action"),
+    ("Order", "order"),
     ("MaxFailureRatio", "max_failure_ratio", _nonzero),
 )
 _RESTART: _Rows = (
-    ("Condition", "condition", _same),
+    ("Condition", "condition"),
     ("MaxAttempts", "max_attempts", _nonzero),
     ("Delay", "delay", duration_text),
     ("Window", "window", duration_text),
 )
 _PLACEMENT: _Rows = (
-    ("Constraints", "constraints", _same),
+    ("Constraints", "constraints"),
     ("Preferences", "preferences", _spread),
-    ("MaxReplicas", "max_replicas_per_node", _same),
+    ("MaxReplicas", "max_replicas_per_node"),
 )
 _RESOURCES: _Rows = (
     ("NanoCPUs", "cpus", _cpus),
     ("MemoryBytes", "memory", lambda size: str(size or "")),
-    ("Pids", "pids", _same),
+    ("Pids", "pids"),
     ("GenericResources", "generic_resources", _generic),
 )
 _MOUNT: _Rows = (
-    ("Type", "type", _same),
-    ("Source", "source", _same),
-    ("Target", "target", _same),
+    ("Type", "type"),
+    ("Source", "source"),
+    ("Target", "target"),
     ("ReadOnly", "read_only", _nonzero),
-    ("Consistency", "consistency", _same),
-    ("BindOptions.Propagation", "bind.propagation", _same),
+    ("Consistency", "consistency"),
+    ("BindOptions.Propagation", "bind.propagation"),
     ("BindOptions", "bind.recursive", _recursive),
     ("VolumeOptions.NoCopy", "volume.nocopy", _nonzero),
-    ("VolumeOptions.Subpath", "volume.subpath", _same),
+    ("VolumeOptions.Subpath", "volume.subpath"),
     ("TmpfsOptions.SizeBytes", "tmpfs.size", _nonzero),
     ("TmpfsOptions.Mode", "tmpfs.mode", _nonzero),
 )
@@ -195,9 +191,9 @@ def _deploy(spec: Json, template: Json) -> Json:
 def _entry(members: Json | None, rows: _Rows) -> Json:
     """What a file says of the members that rows name; empty ones are left out."""
     entry: Json = {}
-    for member, key, convert in rows:
+    for member, key, *convert in rows:
         value = member_at(members or {}, member)
-        value = None if value is None else convert(value)
+        value = convert[0](value) if convert and value is not None else value
         if value not in (None, "", [], {}):
             set_member(entry, key, value)
     return entry
@@ -211,7 +207,7 @@ def _image(spec: Json, running: str) -> str:
 
 
 def _notes(spec: Json, container: Json) -> Iterator[str]:
-    known = {*_ELSEWHERE, *(member.partition(".")[0] for member, _, _ in _CONTAINER)}
+    known = {*_ELSEWHERE, *(member.partition(".")[0] for member, *_ in _CONTAINER)}
     for name in sorted(set(container) - known):
         if container[name]:
             yield f"ContainerSpec.{name} is not in the file"

@@ -10,7 +10,6 @@ import msgspec
 from stack.compose.tree import Mapping as Tree
 from stack.compose.types import Compose, DeclaredObject, FormerReading
 from stack.engine.payloads import Json
-from stack.translate.first_fill import FirstFill
 from stack.translate.networks import link_aliases, network_request
 from stack.translate.object_names import full_name, is_predefined, scoped
 from stack.translate.preparation import prepared
@@ -18,6 +17,16 @@ from stack.translate.secrets_configs import object_request
 from stack.translate.service import service_spec
 
 Declared = TypeVar("Declared", bound=DeclaredObject)
+
+
+class FirstFill(msgspec.Struct, frozen=True, kw_only=True):
+    """A path too large for an archive, which `stack.deploy.first_fills` sends to a volume once."""
+
+    volume: str
+    path: str  # relative to the project's directory
+    source: str  # absolute, on this machine
+    place: str  # of a mount in the compose files, for errors
+    without: tuple[str, ...] = ()  # paths below it, relative to it, with data of their own
 
 
 class StackSpec(msgspec.Struct, frozen=True):

@@ -32,18 +32,12 @@ class Imported(msgspec.Struct, frozen=True):
 
 
 def to_compose(
-    stack: str,
-    specs: Iterable[Json],
-    networks: Iterable[Network],
-    configs: Mapping[str, Named],
+    stack: str, specs: Iterable[Json], networks: Iterable[Network], configs: Mapping[str, Named]
 ) -> Imported:
     """Write a stack as a compose file.
 
-    Args:
-        stack: its name, or "" for services that belong to none.
-        specs: of its services, as the API shows them.
-        networks: all of the cluster.
-        configs: those of the cluster by name, with their data.
+    `stack` is "" for services that belong to none. `networks` and `configs` are all of the cluster,
+    the latter by name and with their data.
     """
     writer = _Writer(stack, {network["Id"]: network for network in networks}, configs)
     services = {

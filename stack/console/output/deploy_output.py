@@ -24,7 +24,6 @@ from stack.deploy.events import (
     FailureEvent,
     FillEvent,
     ObjectEvent,
-    Phase,
     Result,
     ScaleEvent,
     ServiceEvent,
@@ -177,15 +176,10 @@ class LiveView(Output):
         return terminal.paint(text[: len(progress)], _COLORS[event.phase]) + text[len(progress) :]
 
 
-_COLORS: dict[Phase, str] = {
-    "waiting": YELLOW,
-    "starting": YELLOW,
-    "updating": YELLOW,
-    "running": GREEN,
-    "completed": GREEN,
-    "rolling back": RED,
-    "stopped": RED,
-    "failed": RED,
+_COLORS = {
+    **dict.fromkeys(("waiting", "starting", "updating"), YELLOW),
+    **dict.fromkeys(("running", "completed"), GREEN),
+    **dict.fromkeys(("rolling back", "stopped", "failed"), RED),
 }
 
 

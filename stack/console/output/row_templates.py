@@ -43,10 +43,7 @@ def check_template(form: str) -> None:
 def filled_in(form: str, rows: Sequence[Row], columns: Columns) -> str:
     """Return the template filled in for each row, one after another.
 
-    Args:
-        form: the template; after ``table `` there are headings, and columns are aligned.
-        rows: members by name.
-        columns: headings of members.
+    After ``table `` there are the headings of `columns`, and columns are aligned.
 
     Raises:
         UsageError: the template is invalid, or names what rows do not have.

@@ -49,13 +49,7 @@ class Listing:
         self._is_whole = no_trunc
 
     def show(self, rows: Sequence[Row], columns: Columns, identity: str = "ID") -> None:
-        """Print rows.
-
-        Args:
-            rows: members by name; a row may hold more than the columns show.
-            columns: what a table shows.
-            identity: the member that names a row.
-        """
+        """Print rows, which may hold more than a table's columns; `identity` names a row."""
         if self.form not in WORDS:
             from stack.console.output.row_templates import filled_in
 
@@ -134,10 +128,7 @@ def show_objects(
 ) -> None:
     """Print objects as the API gives them, or by a template.
 
-    Args:
-        found: the objects.
-        form: "json" or a template.
-        may_lack: members that an object need not have; a template may name them all the same.
+    A template may name the members that an object `may_lack`.
     """
     if form == "json":
         say(json.dumps(found, indent=2))

@@ -40,13 +40,7 @@ _COLORS = {
 def terminal_table(
     rows: Sequence[Sequence[str]], headings: Sequence[str], columns: int | None
 ) -> str:
-    """Return a table.
-
-    Args:
-        rows: the cells.
-        headings: one for each column.
-        columns: the width of the terminal, to which long cells are shortened; None keeps them.
-    """
+    """Return a table whose cells are shortened to fit the terminal's `columns`, if given."""
     widths, gap, shown_headings = _widths(headings, rows), _GAP, headings
     if columns is not None and sum(widths) + gap * (len(widths) - 1) > columns:
         kept = [at for at in range(len(headings)) if not rows or any(row[at] for row in rows)]

@@ -105,12 +105,7 @@ class Execution:
             self.dot = before
 
     def member(self, value: Value, names: Iterable[str], token: Token) -> Value:
-        """Return a member of a member of a value.
-
-        Args:
-            value: where to start.
-            names: outermost first.
-            token: where the template names it.
+        """Return a member of a member of a value, by the `names` in `token`, outermost first.
 
         Raises:
             UnknownMember: there is none.

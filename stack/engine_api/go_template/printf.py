@@ -73,21 +73,13 @@ def _pieces(form: str, values: Sequence[Value]) -> Iterator[str]:
         elif not 0 <= used < len(values):
             yield f"%!{verb}({'BADINDEX' if found['index'] else 'MISSING'})"
         else:
-            yield _printed(values[used], _form(found))
+            precision = None if found["precision"] is None else int(found["precision"] or 0)
+            width = int(found["width"] or 0)
+            yield _printed(values[used], _Form(verb, found["flags"], width, precision))
             used += 1
     yield form[end:]
     if used < len(values) and not is_reordered:
         yield f"%!(EXTRA {', '.join(map(_typed, values[used:]))})"
-
-
-def _form(found: re.Match[str]) -> _Form:
-    precision = found["precision"]
-    return _Form(
-        found["verb"],
-        found["flags"],
-        int(found["width"] or 0),
-        None if precision is None else int(precision or 0),
-    )
 
 
 def _typed(value: Value) -> str:

@@ -68,25 +68,16 @@ def from_bytes(data: bytes) -> str:
     return data.decode(errors=_ESCAPED)
 
 
+_KINDS: Final = {bool: "bool", int: "int", float: "float64", str: "string", Record: "struct"}
+
+
 def kind(value: Value) -> str:
     """Return Go's name of a value's type."""
-    match value:
-        case None:
-            return "nil"
-        case bool():
-            return "bool"
-        case int():
-            return "int"
-        case float():
-            return "float64"
-        case str():
-            return "string"
-        case Record():
-            return "struct"
-        case Mapping():
-            return f"map[string]{_kind_of_items(value.values())}"
-        case _:
-            return f"[]{_kind_of_items(value)}"
+    if isinstance(value, Mapping):
+        return f"map[string]{_kind_of_items(value.values())}"
+    if isinstance(value, Sequence) and not isinstance(value, str):
+        return f"[]{_kind_of_items(value)}"
+    return next((name for one, name in _KINDS.items() if isinstance(value, one)), "nil")
 
 
 def _kind_of_items(items: Iterable[Any]) -> str:

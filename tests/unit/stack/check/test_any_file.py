@@ -10,10 +10,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from stack.check.check import check
-from stack.check.report import json_report, text_report
+from stack.check.report import json_report, sarif_report, text_report
 from stack.check.rule import Finding
 from stack.check.rules import RULES
-from stack.check.sarif import sarif_report
 from stack.compose.keys import ROOT
 from stack.compose.source import Source, SourceFile
 from tests.support.random_cases import cases

@@ -7,9 +7,8 @@ import jsonschema
 import pytest
 
 from stack.check.check import check
-from stack.check.report import json_report, summary, text_report
+from stack.check.report import json_report, sarif_report, summary, text_report
 from stack.check.rules import RULES
-from stack.check.sarif import sarif_report
 from stack.cli.main import run
 from stack.compose.source import Source, SourceFile
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from stack.engine.log_order import _RUN_BYTES
+from stack.engine.log_lines import _RUN_BYTES
 from tests.unit.stack.cli.command_line import DEPLOY, Cli
 
 
@@ -59,7 +59,7 @@ def test_the_lines_of_a_stack_are_in_the_order_of_time(cli: Cli, monkeypatch, ru
         words = "com.docker.swarm.node.id=n,com.docker.swarm.task.id="
         return b"".join(_frame(1, f"{at}Z {words}{task} {text}") for at, task, text in lines)
 
-    monkeypatch.setattr("stack.engine.log_order._RUN_BYTES", run_bytes)
+    monkeypatch.setattr("stack.engine.log_lines._RUN_BYTES", run_bytes)
     cli(*DEPLOY)
     one, other = cli.engine.services
     cli.engine.logs = {

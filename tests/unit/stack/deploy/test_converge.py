@@ -9,6 +9,7 @@ import pytest
 from stack.deploy.apply import apply
 from stack.deploy.converge import converge, list_ended
 from stack.deploy.events import ObjectEvent, ServiceEvent, line_of
+from stack.deploy.options import WaitOptions
 from stack.deploy.plan import make_plan
 from stack.deploy.poller import Poller
 from stack.deploy.stack_reader import read_stack
@@ -57,10 +58,8 @@ class Stage:
     ) -> None:
         poller = Poller(now=lambda: self.time.now, sleep=self.time.sleep)
         self.lines.clear()
-        converge(
-            self.client, "st", self.ids, seen, timeout_s=timeout_s, stable_s=stable_s,
-            notify=self.record, poller=poller,
-        )  # fmt: skip
+        waiting = WaitOptions(timeout_s, stable_s)
+        converge(self.client, "st", self.ids, seen, waiting, self.record, poller)
 
     def states(self, *states: dict) -> None:
         for task, state in zip(self.engine.tasks, states, strict=True):

@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from stack.translate.capabilities import effective
+from stack.translate.security import effective
 
 
 @pytest.mark.parametrize(
