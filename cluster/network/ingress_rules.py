@@ -20,7 +20,7 @@ from collections.abc import Iterable, Mapping
 import msgspec
 from msgspec.structs import replace
 
-from cluster.model.network_view import IngressView, NodeView
+from cluster.model.network_view import NEIGHBOURS, IngressView, NodeView
 from cluster.network.balancer_rules import (
     Chain,
     Chains,
@@ -30,6 +30,7 @@ from cluster.network.balancer_rules import (
     serving_addresses,
 )
 from cluster.network.device_names import (
+    TABLE,
     TUNNEL,
     UPLINK_HOST,
     UPLINK_HOST_ADDRESS,
@@ -175,7 +176,6 @@ def plan_rules(ingress: IngressView, view: NodeView, ports: Mapping[str, PortRul
 
 def render_ingress(wanted: IngressRules, turn: str) -> str:
     """Return the commands that replace the table of the ingress namespace in one transaction."""
-    zones = ", ".join(f"{tunnel_mac(i)} : {i}" for i in wanted.peers)
     from_host, from_node = f'iifname "{UPLINK_INSIDE}"', f'iifname "{TUNNEL}"'
     from_task = f'iifname != {{ "{TUNNEL}", "{UPLINK_INSIDE}" }}'
     to_task = f'oifname != "{UPLINK_INSIDE}"'
@@ -189,8 +189,6 @@ def render_ingress(wanted: IngressRules, turn: str) -> str:
         "  map behind { type ipv4_addr . inet_service : verdict; }",
         "  chain zones {",
         "    type filter hook prerouting priority raw;",
-        f"    {from_host} ct original zone set {OWN_ZONE}",
-        f"    {from_node} ct original zone set ether saddr map {{ {zones} }}" if zones else "",
         "  }",
         "  chain marks {",
         "    type filter hook prerouting priority mangle;",
@@ -224,7 +222,7 @@ def render_ingress(wanted: IngressRules, turn: str) -> str:
         f'    ip saddr {UPLINK_INSIDE_ADDRESS} oifname != "lo" snat to {wanted.own_address}',
         "  }",
     )
-    lines = [element("add", "entries", f"{tunnel_mac(i)} : {i}") for i in wanted.peers]
+    lines = _change_peers((), wanted.peers)
     lines += change_chains({}, _chains(wanted), turn)
     return table + "".join(f"{line}\n" for line in lines)
 
@@ -281,9 +279,11 @@ def render_uplink() -> str:
 
 def render_ingress_change(have: IngressRules, wanted: IngressRules, turn: str) -> str:
     """Return the commands that change one state into another, "" if they are equal."""
-    if (have.own_address, have.peers) != (wanted.own_address, wanted.peers):
+    if have.own_address != wanted.own_address:
         return render_ingress(wanted, turn)
     lines = change_chains(_chains(have), _chains(wanted), turn)
+    if have.peers != wanted.peers:
+        lines += _change_peers(have.peers, wanted.peers)
     for verb, one, other in (("delete", have, wanted), ("add", wanted, have)):
         lines += [element(verb, "https_entry", a) for a in one.entry if a not in other.entry]
     return "".join(f"{line}\n" for line in lines)
@@ -351,9 +351,14 @@ def render_tunnel_filter(view: NodeView) -> str:
     `forward`. A container can also forge a node's address. Then the reverse path does not lead to
     the device from which the packet came, and it is dropped as well.
 
+    <<<<<<< ours
     The table also closes two ways that engines before release 28 leave to a neighbour who routes
     through this host: to the tasks on the engine's bridge, and to ports on a loopback address.
+    =======
+    The view of a large cluster lacks some nodes, so there the port is closed for all destinations.
+    >>>>>>> theirs
     """
+    is_partial = len(view.nodes) > 2 * NEIGHBOURS
     addresses = sorted(n.address for n in view.nodes if n.index != view.own_index)
     v4 = _elements(a for a in addresses if ":" not in a)
     v6 = _elements(a for a in addresses if ":" in a)
@@ -374,6 +379,8 @@ def render_tunnel_filter(view: NodeView) -> str:
         "    type filter hook forward priority -1;",
         f"    {port} ip daddr @nodes ip saddr != @nodes {drop}",
         f"    {port} ip6 daddr @nodes6 ip6 saddr != @nodes6 {drop}",
+        f"    {port} ct direction original ip saddr != @nodes {drop}" if is_partial else "",
+        f"    {port} ct direction original ip6 saddr != @nodes6 {drop}" if is_partial else "",
         "  }",
         "  chain unpublished {",
         "    type filter hook forward priority 1;",  # after `port_guard_rules`, which reject
@@ -391,6 +398,18 @@ def render_tunnel_filter(view: NodeView) -> str:
 def chain_name(key: str) -> str:
     """Return the name of a port's chain and counter."""
     return f"p_{key}"
+
+
+def _change_peers(have: tuple[int, ...], wanted: tuple[int, ...]) -> list[str]:
+    zones = ", ".join(f"{tunnel_mac(i)} : {i}" for i in wanted)
+    rule = f'add rule ip {TABLE} zones iifname "{{}}" ct original zone set {{}}'.format
+    return [
+        f"flush chain ip {TABLE} zones",
+        rule(UPLINK_INSIDE, OWN_ZONE),
+        rule(TUNNEL, f"ether saddr map {{ {zones} }}") if zones else "",
+        *(element("delete", "entries", tunnel_mac(i)) for i in {*have} - {*wanted}),
+        *(element("add", "entries", f"{tunnel_mac(i)} : {i}") for i in {*wanted} - {*have}),
+    ]
 
 
 def _chains(rules: IngressRules) -> Chains:

@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from cluster.model.ids import ServiceId
-from cluster.model.network_view import PublishedPort
+from cluster.model.network_view import NEIGHBOURS, PublishedPort
 from cluster.network.device_names import TABLE
 from tests.integration.network.test_forwarding import plain_container
 from tests.support.data_plane import PORT, DataPlane, Net, eventually
@@ -190,6 +190,23 @@ def test_containers_cannot_send_to_tunnels(plane: DataPlane) -> None:
         assert sent == [1, 1, 1]
     assert refused(plane, "cli.1", "", 2) == 1
     assert plane.ask("cli.1", "tcp", "10.50.1.12") == ["web.2 10.50.1.21"]  # tunnels go on
+
+
+def test_in_a_large_cluster_containers_cannot_send_to_unknown_tunnels(plane: DataPlane) -> None:
+    view, entry = plane.view(1), plane.lab.host(1).address
+    others = (msgspec.structs.replace(view.nodes[1], index=100 + n) for n in range(2 * NEIGHBOURS))
+    without_h3 = msgspec.structs.replace(view, nodes=(*view.nodes[:2], *others))
+    with plain_container(plane, 1), plane.holding("client", entry, 8080) as held:
+        counted = plane.lab.netd(1, "GET", "/counters")["ports"]
+        try:
+            assert not plane.lab.netd(1, "PUT", "/view", msgspec.to_builtins(without_h3))[
+                "problems"
+            ]
+            assert refused(plane, "plain", "", 3) == 1
+        finally:
+            plane.send(1)
+        assert held.say("x") == "x"
+        assert plane.lab.netd(1, "GET", "/counters")["ports"] == counted
 
 
 def test_containers_on_a_node_without_networks_cannot_send_to_tunnels(plane: DataPlane) -> None:

@@ -25,8 +25,6 @@ table ip stackyard {
   map behind { type ipv4_addr . inet_service : verdict; }
   chain zones {
     type filter hook prerouting priority raw;
-    iifname "up0" ct original zone set 65535
-    iifname "vx0" ct original zone set ether saddr map { 02:4e:00:00:00:02 : 2 }
   }
   chain marks {
     type filter hook prerouting priority mangle;
@@ -57,6 +55,9 @@ table ip stackyard {
     ip saddr 169.254.90.2 oifname != "lo" snat to 10.255.0.1
   }
 }
+flush chain ip stackyard zones
+add rule ip stackyard zones iifname "up0" ct original zone set 65535
+add rule ip stackyard zones iifname "vx0" ct original zone set ether saddr map { 02:4e:00:00:00:02 : 2 }
 add element ip stackyard entries { 02:4e:00:00:00:02 : 2 }
 add counter ip stackyard p_tcp_8080
 add chain ip stackyard p_tcp_8080
@@ -135,9 +136,10 @@ def test_an_unpublished_port_is_removed_with_its_chain() -> None:
     )
 
 
-def test_a_new_node_replaces_the_whole_table() -> None:
+def test_a_new_node_leaves_the_chains_of_ports_alone() -> None:
     wanted = msgspec.structs.replace(rules(), peers=(2, 3))
-    assert render_ingress_change(rules(), wanted, "") == render_ingress(wanted, "")
+    lines = render_ingress_change(rules(), wanted, "").splitlines()
+    assert {line.split()[4] for line in lines} == {"zones", "entries"}
 
 
 def test_ports_that_cannot_be_published_are_reported() -> None:
