@@ -39,7 +39,8 @@ class AddressAllocator:
     def __init__(self, state: ClusterState, cursors: AddressCursors) -> None:
         self._state = state
         self._cursors = cursors
-        self._held: dict[str, set[int]] = {}
+        self._held: dict[str, set[int]] = {}  # `_is_held` looks up tasks and nodes
+        self._released: set[tuple[str, int]] = set()
         self._requested: dict[str, set[int]] = {}
         self._users6: dict[str, dict[str, str]] = {}
 
@@ -57,8 +58,11 @@ class AddressAllocator:
         start = last + 1 - first if first <= last < first + size else 0
         for step in range(min(size, MAX_TRIES)):
             number = first + (start + step) % size
-            if number not in held and number not in requested:
-                held.add(number)
+            if number in held or number in requested:
+                continue
+            is_free = not self._is_held(network, number)
+            held.add(number)  # in either case, so that a full network is looked up only once
+            if is_free:
                 self._cursors[network.id] = number
                 return str(ipaddress.IPv4Address(number))
         raise NoFreeAddress(
@@ -84,13 +88,12 @@ class AddressAllocator:
                 f"address {address} for {owner}: want an IPv4 address of network "
                 f"{network.spec.name}, {network.allocation.subnet}"
             )
-        held = self._held_of(network)
-        if number in held:
+        if self._is_held(network, number):
             raise FailedPrecondition(
                 f"address {address} of network {network.spec.name} is taken: {owner} cannot have "
                 "it; remove the task or service that has it, or request another address"
             )
-        held.add(number)
+        self._held_of(network).add(number)
         return address
 
     def reserve_ipv6(self, network: Network, address: str, service_id: str, owner: str) -> None:
@@ -107,11 +110,13 @@ class AddressAllocator:
     def release(self, network: Network, address: str) -> None:
         """Release an address for a task that replaces its owner."""
         self._held_of(network).discard(_number(address))
+        self._released.add((network.id, _number(address)))
 
     def counts(self, network: Network) -> tuple[int, int]:
         """Return how many addresses are in use, and how many `allocate` can still give."""
         assert network.allocation is not None
         taken = self._held_of(network) | self._requested_in(network)
+        taken.update(_number(one.partition("/")[0]) for one in _indexed(self._state, network))
         ip_range = ipaddress.IPv4Network(network.allocation.ip_range)
         first, size = int(ip_range.network_address), ip_range.num_addresses
         return len(taken), size - sum(first <= number < first + size for number in taken)
@@ -125,6 +130,13 @@ class AddressAllocator:
             known = self._requested[network.id] = {_number(a) for a in named if a}
             known.update(map(_number, blocked_ipv4(self._state, network)))
         return known
+
+    def _is_held(self, network: Network, number: int) -> bool:
+        state, address = self._state, str(ipaddress.IPv4Address(number))
+        users = state.tasks.count("network", f"{network.id} {address}")
+        users += state.nodes.count("address", address) if network.spec.ingress else 0
+        is_stored = users > 0 and (network.id, number) not in self._released
+        return is_stored or number in self._held_of(network)
 
     def _held_of(self, network: Network) -> set[int]:
         held = self._held.get(network.id)
@@ -149,18 +161,19 @@ def _held(state: ClusterState, network: Network) -> Iterator[int]:
         for address in (config.auxiliary_addresses or {}).values():
             if ":" not in address:
                 yield _number(address)
-    for address in _given(state, network):
-        yield _number(address.partition("/")[0])
+    ips = (
+        i for one in state.services.find("address", network.id) for i in one.endpoint.virtual_ips
+    )
+    yield from (_number(i.address.partition("/")[0]) for i in ips if i.network_id == network.id)
+    for attachment in state.attachments.find("network", network.id):
+        yield _number(attachment.address.partition("/")[0])
 
 
-def _given(state: ClusterState, network: Network) -> Iterator[str]:
-    for service in state.services.find("address", network.id):
-        yield from (i.address for i in service.endpoint.virtual_ips if i.network_id == network.id)
+def _indexed(state: ClusterState, network: Network) -> Iterator[str]:
     for task in state.tasks.find("network", network.id):
         yield from (a.address for a in task.networks if a.network_id == network.id)
         if task.stay is not None:
             yield from (i.address for i in task.stay.virtual_ips if i.network_id == network.id)
-    yield from (a.address for a in state.attachments.find("network", network.id))
     if network.spec.ingress:
         yield from (node.ingress_address for node in state.nodes if node.ingress_address)
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterable
-from itertools import count
+from itertools import count, filterfalse
 
 from msgspec.structs import replace
 
@@ -78,7 +78,11 @@ class Allocator:
         match change.item:
             case Network() as network:
                 keys = [] if is_gone or network.allocation else [_NETWORK + network.id]
-                return [*keys, *_waiting_tasks(state), *_incomplete_nodes(state)]
+                return [
+                    *keys,
+                    *_waiting_tasks(state),
+                    *([NODES] if _incomplete_nodes(state) else []),
+                ]
             case Node() as node:
                 return (
                     (NODES,) if not is_gone and _is_incomplete(node, ingress_network(state)) else ()
@@ -125,13 +129,10 @@ class Allocator:
     def _reconcile_nodes(self, state: ClusterState) -> Plan:
         addresses = AddressAllocator(state, self._cursors)
         ingress = ingress_network(state)
-        taken = {node.network_index for node in state.nodes}
-        free = (index for index in count(1) if index not in taken)
+        free = map(int, filterfalse(state.nodes.index("index").__contains__, map(str, count(1))))
         full: NoFreeAddress | None = None
         updated = []
-        for node in state.nodes:
-            if not _is_incomplete(node, ingress):
-                continue
+        for node in _incomplete_nodes(state):
             changed = node if node.network_index else replace(node, network_index=next(free))
             if ingress is None:
                 changed = replace(changed, ingress_address="")
@@ -304,9 +305,11 @@ def _is_incomplete(node: Node, ingress: Network | None) -> bool:
     return not node.ingress_address and ingress.allocation is not None
 
 
-def _incomplete_nodes(state: ClusterState) -> Iterable[str]:
-    ingress = ingress_network(state)
-    return (NODES,) if any(_is_incomplete(node, ingress) for node in state.nodes) else ()
+def _incomplete_nodes(state: ClusterState) -> list[Node]:
+    ingress, nodes = ingress_network(state), state.nodes
+    lacking = sorted({*nodes.ids("index", "0"), *nodes.ids("address", "")})
+    found = filter(None, map(nodes.get, lacking)) if ingress else nodes
+    return [node for node in found if _is_incomplete(node, ingress)]
 
 
 def _waiting_tasks(state: ClusterState) -> Iterable[str]:

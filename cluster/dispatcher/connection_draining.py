@@ -24,7 +24,7 @@ HasApplied = Callable[[NodeId, int, Iterable[NetworkId]], bool]
 class _Drain(ObjectStruct, frozen=True, kw_only=True, gc=False):
     revision: int
     tasks: tuple[Task, ...]
-    nodes: frozenset[NodeId]
+    nodes: list[NodeId]  # those that may not have applied the revision yet
     networks: tuple[NetworkId, ...]
 
 
@@ -62,11 +62,12 @@ class ConnectionDraining:
         done: list[Task] = []
         waiting = []
         for drain in self._draining:
-            ending = [task for task in drain.tasks if task.id in self._known]
-            if not ending:
+            if not any(task.id in self._known for task in drain.tasks):
                 continue  # otherwise a node that cannot set up a network would keep it forever
-            if all(has_applied(node, drain.revision, drain.networks) for node in drain.nodes):
-                done.extend(ending)
+            while drain.nodes and has_applied(drain.nodes[-1], drain.revision, drain.networks):
+                drain.nodes.pop()
+            if not drain.nodes:
+                done.extend(task for task in drain.tasks if task.id in self._known)
             else:
                 waiting.append(drain)
         self._draining = waiting
@@ -85,7 +86,7 @@ class ConnectionDraining:
                 key = tuple(attachment.network_id for attachment in task.networks)
                 began.setdefault(key, []).append(task)
         for networks, ending in began.items():
-            nodes = frozenset(self._nodes_of(state, networks))
+            nodes = list(self._nodes_of(state, networks))
             self._draining.append(
                 _Drain(revision=state.revision, tasks=tuple(ending), nodes=nodes, networks=networks)
             )

@@ -78,11 +78,6 @@ class AffectedNodes(ObjectStruct, frozen=True, kw_only=True, gc=False):
     is_all: bool = False
     later: frozenset[NodeId] = frozenset()
 
-    @property
-    def is_peers(self) -> bool:
-        """Whether any node has a changed peer."""
-        return bool(self.later)
-
 
 class NetworkViews:
     """The views of all nodes for `state`, the last one."""

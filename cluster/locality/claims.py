@@ -149,10 +149,7 @@ def _with_paths(state: ClusterState, needs: _Needs) -> Cluster | None:
         if (
             path.kind == "path"
             and not is_on_network(state, task.node_id, path)
-            and all(
-                (one.service, one.path) != (task.service_name, path.name)
-                for one in homes_of_path(state, path)
-            )
+            and all(one.path != path.name for one in homes_of_path(state, path, task.service_name))
         ):
             node, last = state.node(task.node_id), last_run_with(state, path, task)
             new[task.service_name, path] = PathHome(

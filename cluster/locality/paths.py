@@ -20,7 +20,7 @@ from shlex import quote
 
 from cluster.locality.place import Place, condition_of
 from cluster.locality.places import suits
-from cluster.locality.storage import PathIndex, Storage, mounted_by, storage_map
+from cluster.locality.storage import PathIndex, Storage, StorageMap, mounted_by, storage_map
 from cluster.model.cluster import Cluster
 from cluster.model.ids import NodeId
 from cluster.model.service import Service
@@ -38,9 +38,9 @@ def path_homes(state: ClusterState) -> Sequence[PathHome]:
     return state.cluster.path_homes if state.cluster is not None else ()
 
 
-def homes_of_path(state: ClusterState, path: Storage) -> list[PathHome]:
-    """Return the records of a path, and of the directories above and below it."""
-    return _recorded(state.clusters).find(path)
+def homes_of_path(state: ClusterState, path: Storage, service: str = "") -> list[PathHome]:
+    """Return the records of a path and the directories above and below it; all, or a service's."""
+    return _recorded(state.clusters).find(path._replace(stack=f"{path.stack} {service}"))
 
 
 def path_of(home: PathHome) -> Storage:
@@ -71,13 +71,17 @@ def place_of_path(state: ClusterState, path: Storage, task: Task, now: Timestamp
 
 def nodes_of_path(state: ClusterState, path: Storage, task: Task) -> dict[NodeId, str]:
     """Return the nodes that have the data of a path for a task, with their names."""
-    service, homes = state.service(task.service_id), homes_of_path(state, path)
+    service = state.service(task.service_id)
     if service is None or not binds(state, path, service):
         return {}
-    own = [one for one in homes if one.service == task.service_name]
-    homes = own or [h for h in homes if not _is_of_another(state, h.service, h.node_id, service)]
-    found = {one.node_id: one.node_name for one in homes}
-    if not own and not (homes and service.follows_storage):
+    own = homes_of_path(state, path, task.service_name)
+    found: dict[NodeId, str] = {}
+    for home in own or homes_of_path(state, path):
+        if home.node_id not in found and (
+            own or not _is_of_another(state, home.service, home.node_id, service)
+        ):
+            found[home.node_id] = home.node_name
+    if not own and not (found and service.follows_storage):
         last = last_run_with(state, path, task)
         ran = [last] if last is not None else _last_runs_of_others(state, path, service)
         found = {one.node_id: str(one.node_id) for one in ran} or found
@@ -134,9 +138,16 @@ def is_on_network(state: ClusterState, node_id: NodeId, path: Storage) -> bool:
 
 
 def _last_runs_of_others(state: ClusterState, path: Storage, service: Service) -> list[Task]:
-    others = (one for one in storage_map(state).group_of(path).services if one.id != service.id)
-    last = (task for one in others if (task := _last(state.tasks_of_service(one.id), path)))
+    last = (
+        t for t in _last_runs(storage_map(state), state.tasks, path) if t.service_id != service.id
+    )
     return [t for t in last if not _is_of_another(state, t.service_name, t.node_id, service)]
+
+
+@functools.lru_cache(maxsize=8)
+def _last_runs(storages: StorageMap, tasks: Table[Task], path: Storage) -> list[Task]:
+    services = storages.group_of(path).services
+    return [task for one in services if (task := _last(tasks.find("service", one.id), path))]
 
 
 def _is_of_another(state: ClusterState, name: str, node_id: NodeId, service: Service) -> bool:
@@ -154,4 +165,5 @@ def _last(tasks: Iterable[Task], path: Storage) -> Task | None:
 
 @functools.lru_cache(maxsize=2)
 def _recorded(clusters: Table[Cluster]) -> PathIndex[PathHome]:
-    return PathIndex((path_of(home), home) for one in clusters for home in one.path_homes)
+    homes = ((h, name) for one in clusters for h in one.path_homes for name in {"", h.service})
+    return PathIndex((Storage("path", h.path, f"{h.stack} {name}"), h) for h, name in homes)

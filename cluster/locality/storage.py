@@ -296,10 +296,8 @@ _map_of = functools.lru_cache(maxsize=2)(StorageMap)
 
 @functools.lru_cache(maxsize=2)
 def _elsewhere(nodes: Table[Node]) -> Elsewhere:
-    return Elsewhere(
-        frozenset(one.name for node in nodes for one in node.volumes or () if not one.has_own_data),
-        frozenset(node.description.network_mounts for node in nodes if node.description),
-    )
+    mounts = (tuple(filter(None, key.split("\0"))) for key in nodes.index("mounts"))
+    return Elsewhere(frozenset(nodes.index("remote")), frozenset(mounts))
 
 
 @functools.lru_cache(maxsize=2)

@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Any
 
 from msgspec.structs import replace
@@ -49,10 +49,10 @@ class LoadCache:
         self._loads: dict[NodeId, NodeLoad] = {}
         self._eligible: dict[NodeRequirements, list[NodeId]] = {}
 
-    def loads(self, state: ClusterState) -> dict[NodeId, NodeLoad]:
-        """Return the loads of all nodes, until the next call."""
-        if state.nodes is not self._nodes:
-            self._adopt(state)
+    def loads(self, state: ClusterState, only: Collection[NodeId] = ()) -> dict[NodeId, NodeLoad]:
+        """Return the loads of all nodes or `only` of some, until the next call."""
+        if only or state.nodes is not self._nodes:
+            self._adopt(filter(None, map(state.node, only)) if only else state.nodes)
         index, tasks, loads = state.tasks.index("load"), state.tasks, self._loads
         for node_id, known in self._known.items():
             carried, wanted = index.get(known.carried_key), index.get(known.wanted_key)
@@ -79,32 +79,34 @@ class LoadCache:
             self._eligible[wanted] = [n.id for n in self._loads.values() if pipeline.is_eligible(n)]
         return [self._loads[node_id] for node_id in self._eligible[wanted]]
 
-    def _adopt(self, state: ClusterState) -> None:
+    def _adopt(self, nodes: Iterable[Node]) -> None:
         """Keep what is known of unchanged nodes."""
         before, self._known = self._known, {}
-        for node in state.nodes:
+        for node in nodes:
             known = before.get(node.id)
             self._known[node.id] = known if known and known.node is node else _KnownLoad(node)
         self._loads = {n: known.load for n, known in self._known.items() if known.load}
         self._eligible.clear()
-        self._nodes = state.nodes
+        self._nodes = nodes
 
 
 class NodeSet:
     """The loads of all nodes, and the running tasks that pending ones will replace."""
 
     def __init__(
-        self, state: ClusterState, pending: Iterable[Task], cache: LoadCache | None = None
+        self, state: ClusterState, pending: Collection[Task], cache: LoadCache | None = None
     ) -> None:
         """Count what runs on every node; `pending` are the wanted tasks without a node."""
-        self._cache = cache or LoadCache()
+        # tasks of global services come with their nodes, so no others matter to them
+        only = {t.node_id for t in pending} if all(t.node_id for t in pending) else set()
+        self._cache = cache if cache and not only else LoadCache()
         self._state = state
-        self.nodes = self._cache.loads(state)
+        self.nodes = self._cache.loads(state, only)
         self._placed: defaultdict[ServiceId, set[NodeId]] = defaultdict(set)
         waiting = Counter(map(slot_id_of, pending))
         self._contested = {slot for slot, number in waiting.items() if number > 1}
         self._placed_replaced: defaultdict[SlotId, list[Task]] = defaultdict(list)
-        prepared = map(slot_id_of, state.tasks.find("load", PREPARED))
+        prepared = map(slot_id_of, () if only else state.tasks.find("load", PREPARED))
         for slot in {*waiting, *prepared}:
             for task in self._running_in(slot):
                 load = self.nodes.get(task.node_id)

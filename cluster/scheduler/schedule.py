@@ -36,6 +36,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import cached_property
 from itertools import chain
 
 from msgspec.structs import replace
@@ -152,7 +153,6 @@ class _Pass:
         self._state = state
         self._now = now
         self._nodes = NodeSet(state, pending, cache)
-        self._failures = RecentFailures(state, now)
         self._refused: list[tuple[list[Task], Pipeline, Iterable[NodeLoad]]] = []
         self._trees: dict[tuple[NodeRequirements, tuple[str, ...]], Tree] = {}
         self._assigned = TaskStatus(
@@ -181,6 +181,10 @@ class _Pass:
         claims = filter(None, [with_claims(self._state, placed, self._places)])
         wake_at = min(self._ages, default=None)
         return Plan(update=(*self._updated, *self._stopped.values(), *claims), wake_at=wake_at)
+
+    @cached_property
+    def _failures(self) -> RecentFailures:
+        return RecentFailures(self._state, self._now)
 
     def _must_wait(self, task: Task) -> bool:
         """Whether a volume of a task is being transferred; then the task says so."""

@@ -116,9 +116,7 @@ def with_own_key(description: NodeDescription, node: Node, state: ClusterState) 
     With another node's key it would take that node's place in WireGuard, and cut it off.
     """
     new = _keys(description.wireguard or WireGuardInfo()) - _keys(node.wireguard)
-    if not new or (
-        all(map(key_bytes, new)) and not any(new & _keys(other.wireguard) for other in state.nodes)
-    ):
+    if all(key_bytes(key) and not state.nodes.count("key", key) for key in new):
         return description
     return replace(description, wireguard=None)
 

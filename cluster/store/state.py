@@ -66,10 +66,12 @@ def _task_keys_by_load(task: Task) -> tuple[str, ...]:
 
 
 def _task_keys_by_network(task: Task) -> tuple[str, ...]:
-    """Return the networks in which a task has an address, which it has until it ends."""
+    """Return a task's networks, and ``NETWORK ADDRESS`` for what it holds there until it ends."""
     if not task.networks or task.status.state.is_terminal:
         return ()
-    return tuple(attachment.network_id for attachment in task.networks)
+    held = task.networks + (task.stay.virtual_ips if task.stay else ())
+    addresses = (f"{one.network_id} {one.address.partition('/')[0]}" for one in held)
+    return _distinct((*(one.network_id for one in task.networks), *addresses))
 
 
 def _service_keys_by_host_port(service: Service) -> tuple[str, ...]:
@@ -128,6 +130,15 @@ class ClusterState(ObjectStruct, frozen=True, kw_only=True, gc=False, eq=False):
         {
             "copy": lambda node: _distinct(one.volume for one in node.backups),
             "name": lambda node: _distinct((node.hostname, node.spec.name)),
+            "index": lambda node: (str(node.network_index),),
+            "address": lambda node: (node.ingress_address,),
+            "key": lambda node: _distinct(
+                (node.wireguard.public_key, node.wireguard.next_public_key)
+            ),
+            "remote": lambda node: _distinct(
+                v.name for v in node.volumes or () if not v.has_own_data
+            ),
+            "mounts": lambda n: ("\0".join(n.description.network_mounts),) if n.description else (),
             "manager": lambda node: () if node.manager_status is None else ("",),
         }
     )

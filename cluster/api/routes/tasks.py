@@ -116,6 +116,10 @@ class _TaskFilter:
             found = [t for s in sorted(self._services) for t in state.tasks_of_service(s)]
         elif self._nodes:
             found = [t for n in sorted(self._nodes) for t in state.tasks_of_node(n)]
+        elif self._filters.get("label"):
+            services = filter(self._may_have_labels, state.tasks.index("service"))
+            found = [task for one in services for task in state.tasks.each("service", one)]
+            found.sort(key=lambda task: task.id)
         else:
             found = list(state.tasks)
         return [task for task in found if self._fits(task)]
@@ -138,6 +142,10 @@ class _TaskFilter:
             and filters.one_is("desired-state", attachment_desired_state(place).spelled)
             and not self._up_to_date
         ]
+
+    def _may_have_labels(self, service_id: str) -> bool:
+        service = self._state.services.get(service_id)  # tasks keep the labels of a removed one
+        return service is None or self._filters.labels_fit("label", service.spec.labels)
 
     def _fits(self, task: Task) -> bool:
         filters = self._filters

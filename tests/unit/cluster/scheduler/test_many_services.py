@@ -11,9 +11,10 @@ from cluster.model.container import Mount
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.scheduler.schedule import PENDING_TASKS, Scheduler
+from cluster.store.change import Updated
 from stack.engine_api.well_known import SCRATCH
 from tests.support.builders import counting_ids, make_cluster, make_state, make_task, seconds
-from tests.support.growth import grows_too_fast, seconds_of
+from tests.support.growth import grows_too_fast, lines_of, seconds_of
 from tests.support.storage_cases import bind, host, mounting, shared, volume
 
 
@@ -73,3 +74,22 @@ def test_replicas_that_wait_for_a_removed_service_take_linear_time() -> None:
         )
 
     assert not grows_too_fast(placing, 100, noticeable_s=0)
+
+
+@pytest.mark.parametrize("is_recorded", [False, True])
+def test_placing_services_on_one_path_takes_linear_work(is_recorded: bool) -> None:
+    def placing(count: int) -> int:
+        made = (mounting(f"s{number}", bind("/srv/data")) for number in range(count))
+        services = [replace(one, follows_storage=True) for one in made]
+        tasks = [make_task(one.id, one, state=TaskState.PENDING) for one in services]
+        state = make_state(make_cluster(), host("a"), host("b"), *services, *tasks)
+
+        def plan():
+            return Scheduler().reconcile(state, PENDING_TASKS, seconds(0), counting_ids())
+
+        if is_recorded:
+            state = state.apply([Updated(plan().update[-1])])
+            assert len(state.cluster.path_homes) == count
+        return lines_of(plan)
+
+    assert placing(160) < 4.2 * placing(40)

@@ -16,6 +16,7 @@ from cluster.model.manager_lag import ManagerLag
 from cluster.model.node import EngineDescription, IssuedCertificate, ManagerStatus, Node
 from cluster.model.units import SECOND_NS, Timestamp
 from tests.support.builders import make_network, make_node, make_state
+from tests.support.growth import lines_of
 from tests.support.identities import cluster_object
 
 NOW = Timestamp(1_000_000 * SECOND_NS)
@@ -278,3 +279,18 @@ def test_a_manager_that_is_down_is_not_taken_for_a_closed_port() -> None:
     manager = replace(node("c", 3, state="down"), manager_status=status)
     a, b = (response(reach(peer), managers={status.addr: "timed out"}) for peer in (2, 1))
     assert found(a, b, manager) == [("error", "nodes", "c")]
+
+
+def test_the_doctor_tries_every_pair_of_a_small_cluster_and_grows_evenly_beyond() -> None:
+    def examine(count: int) -> int:
+        nodes = [node(f"n{index}", index) for index in range(1, count + 1)]
+        lost = [make_node(f"lost{index}", state="down") for index in range(count)]
+        state = make_state(cluster_object(), *nodes, *lost)
+        orders, responses = orders_for(state, "o1"), {}
+        for one in nodes:
+            closed = (reach(peer.index, small=False, large=False) for peer in orders[one.id].peers)
+            responses[one.id] = response(*closed)
+        return sum(one.check == "data port" for one in findings(state, responses, NOW))
+
+    assert examine(33) == 33 * 32 // 2
+    assert lines_of(lambda: examine(120)) < 3.1 * lines_of(lambda: examine(40))
