@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import random
 import shutil
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -193,3 +194,41 @@ def test_backups_go_only_where_every_service_of_the_volume_may_run(
     ]
     cluster.remove_services()
     cluster.stack("backup", "rm", "--yes", "kept_rows")
+
+
+def test_hanging_commands_delay_no_other_stack_and_end_with_a_deployment(
+    cluster: Cluster, soak: BackupSoak
+) -> None:
+    def deploy_with(stack: str, dump: str = "date", restore: str = "cat") -> None:
+        keys = {"backups": 1, "dump": dump.split(), "restore": restore.split()}
+        db = {**lean(), "volumes": ["rows:/rows"]}
+        db["healthcheck"] = {"test": ["CMD", "true"], "interval": "2s"}
+        file = cluster.compose_file(
+            {"services": {"db": db}, "volumes": {"rows": {"x-stack": keys}}}
+        )
+        cluster.stack("deploy", "-c", file, "--stable", "0", "--resolve-image", "never", stack)
+
+    def begin(action: str) -> Callable[[], str]:
+        job = cluster.api("POST", f"/stackyard/volumes/slow_rows/{action}")["ID"]
+        return lambda: str(cluster.api("GET", f"/stackyard/volume-jobs/{job}"))
+
+    deploy_with("slow", restore="sleep 99999")
+    deploy_with("kept")
+    wait_for("the volumes to be reported", lambda: len(cluster.rows("volume", "ls")) == 2)
+    cluster.stack("backup", "run", "slow_rows")
+    hanging, waiting = begin("prove"), begin("prove")
+    deploy_with("slow", dump="sleep 99999", restore="sleep 99999")
+    dumping = begin("backup")
+    cluster.stack("backup", "run", "kept_rows")
+    cluster.stack("backup", "verify", "kept_rows")
+    assert "waits for slow_rows, as stack slow is limited to 1 restore test" in waiting()
+
+    deploy_with("slow", dump="sleep 88888")
+    wait_for("both to end", lambda: all("have changed" in job() for job in (hanging, dumping)))
+    begin("backup")
+    wait_for("the next test", lambda: "verified" in waiting())
+    doctor = partial(cluster.stack, "cluster", "doctor", "--json", code=None)
+    wait_for("the advice", lambda: "the dump of slow_rows still runs" in doctor().stdout)
+    wait_for("the test containers to go", lambda: len(cluster.containers()) == 2)
+    cluster.remove_services()
+    cluster.stack("backup", "rm", "--yes", "slow_rows", "kept_rows")

@@ -15,7 +15,7 @@ from cluster.features.backups.rules.retention import has_shrunk, room_warnings, 
 from cluster.locality.homes import homes_of, left_volumes
 from cluster.locality.restored import doubt_about
 from cluster.locality.storage import Storage, storage_map
-from cluster.model.diagnosis import Finding, Severity, finding
+from cluster.model.diagnosis import Finding, finding
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.units import Timestamp
@@ -29,10 +29,9 @@ def backup_findings(
     state: ClusterState, now: Timestamp, delay_of: Callable[..., str]
 ) -> Iterator[Finding]:
     """Yield what is wrong with the backups of all volumes; see `Turns.backup_delay`."""
-    relayed: dict[NodeId, str] = {}
+    relayed: dict[NodeId, Node] = {}
     lacked_room = room_warnings(state, now)
     for one in healths(state):
-        where = one.home.node_id, one.home.node_name
         if trouble := one.trouble(now):
             text = f"volume {one.name} {trouble}"
             for newest in one.sets[:1]:
@@ -47,28 +46,32 @@ def backup_findings(
             if source and (found := len(targets(state, one.group, source))) < one.group.backups:
                 remedy = one.home.backup_error or lack_of_nodes(state, one.group, found)
             is_bad = not is_safe and bool(one.sets or one.home.backup_error)
-            yield _finding("error" if is_bad else "warning", *where, text, remedy)
+            yield finding("error" if is_bad else "warning", "volumes", one.home, text, remedy)
         for warning in (shrink_warning(state, one.group, one.name), lacked_room.get(one.name)):
             if warning:
-                yield _finding("warning", *where, f"volume {one.name} {warning[0]}", warning[1])
+                text = f"volume {one.name} {warning[0]}"
+                yield finding("warning", "volumes", one.home, text, warning[1])
         needed = storage_map(state).group_of(Storage("volume", one.name)).volumes
         if one.name == one.group.names[0] and (rest := sorted({*needed} - {*one.group.names})):
             text = f"volume {one.name} gets backups, but not {rest[0]}, which is needed with it"
             if any(member.policy.failover_after_s for member in one.group.members.values()):
                 text += "; there is no automatic failover without it"
-            yield _finding("warning", *where, text, "give that backups or scratch in x-stack")
-        relayed |= {s.node.id: s.node.shown_name for s in one.sets if s.backups[0].is_relayed}
-    for where in relayed.items():
+            remedy = "give that backups or scratch in x-stack"
+            yield finding("warning", "volumes", one.home, text, remedy)
+        relayed |= {s.node.id: s.node for s in one.sets if s.backups[0].is_relayed}
+    for node in relayed.values():
         text = "backups of volumes reach this node through the leader"
-        yield _finding("warning", *where, text, f"open TCP port {LINK_PORT} between all nodes")
+        remedy = f"open TCP port {LINK_PORT} between all nodes"
+        yield finding("warning", "volumes", node, text, remedy)
     for there in offsite_statuses(state, now):
         if there.trouble and (there.reason != PAUSED or not there.name):
             what = f"volume {there.name}" if there.name else "the cluster"
             is_bad = now - there.saved.at > there.max_age_ns and there.reason != PAUSED
-            late = delay_of(there.name, is_offsite=True) or "wait for it, or raise every"
-            reason = late if there.reason == LATE else there.reason
+            delay = delay_of(there.name, is_offsite=True)
+            reason = "; ".join(filter(None, (there.reason, delay)))
+            reason = (delay or "wait for it, or raise every") if there.reason == LATE else reason
             text, remedy = f"{what} {there.trouble}", reason or "wait until it has arrived"
-            yield _finding("error" if is_bad else "warning", NodeId(""), "", text, remedy)
+            yield finding("error" if is_bad else "warning", "volumes", None, text, remedy)
     yield from _stale_findings(state, now)
 
 
@@ -99,13 +102,7 @@ def _stale_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
                 f"a backup of volume {name} is kept, but not renewed, as {why};"
                 f" it is {age_of(backup.taken_at, now).text} old"
             )
-            yield _finding("warning", node.id, node.shown_name, text, remedy)
-
-
-def _finding(severity: Severity, node_id: NodeId, node: str, text: str, remedy: str) -> Finding:
-    return Finding(
-        severity=severity, check="volumes", node_id=node_id, node=node, text=text, remedy=remedy
-    )
+            yield finding("warning", "volumes", node, text, remedy)
 
 
 def volume_findings(state: ClusterState) -> Iterator[Finding]:

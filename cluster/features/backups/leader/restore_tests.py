@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Iterator
+from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
@@ -54,24 +55,15 @@ _PART_BYTES: Final = 64 * 1024
 _NO_CHECK: Final = "it has no health check: it ran without failing, but may not have read its data"
 
 
+@dataclass(eq=False, repr=False)
 class RestoreTests:
     """Carries out the restore tests while this manager leads."""
 
-    def __init__(
-        self,
-        store: ClusterStore,
-        requests: NodeRequests,
-        runs: BackupRuns,
-        clock: Clock,
-        new_id: NewId,
-    ) -> None:
-        """Work on the nodes in `store` through `requests`."""
-        self._store = store
-        self._requests = requests
-        self._clock = clock
-        self._new_id = new_id
-        self._turns = runs.turns
-        self._under_test = runs.under_test
+    _store: ClusterStore
+    _requests: NodeRequests
+    _runs: BackupRuns
+    _clock: Clock
+    _new_id: NewId
 
     async def run(self) -> None:
         """Run the restore tests that are due, until cancelled."""
@@ -79,7 +71,7 @@ class RestoreTests:
 
         async def test(name: str) -> None:
             try:
-                async with self._turns.nightly_tests.turn(self._newest(name)[0].names):
+                async with self._runs.turns.nightly_tests.turn(self._newest(name)[0].names):
                     await self.verify(name, silent)
             except ClusterError as error:
                 log.warning("backups are not verified", volume=name, error=error.text)
@@ -100,7 +92,7 @@ class RestoreTests:
             FailedPrecondition: the restore test has failed, or there is no backup.
             Unavailable: a node went away, and nothing is known.
         """
-        async with self._turns.tests.turn(self._newest(name)[0].names, report):
+        async with self._runs.turns.tests.turn(self._newest(name)[0].names, report):
             began = self._newest(name)
             try:
                 test = await self._test(*began, report)
@@ -123,16 +115,16 @@ class RestoreTests:
         return group, [one for one in sets if one.taken_at >= recent]
 
     async def _test(self, group: Group, sets: list[BackupSet], report: Report) -> RestoreTest:
-        self._under_test.extend(sets)
+        self._runs.under_test.extend(sets)
         try:
-            async with self._turns.reads.turn(group.names, report):
+            async with self._runs.turns.reads.turn(group.names, report):
                 damage = await self._verify(sets, report)
             test = damage or await self._start(group, sets, report)
             test = replace(test, taken_at=test.taken_at or sets[0].taken_at)
             await self._store.update(partial(note_restore_test, backups=sets[0].backups, test=test))
         finally:
             for one in sets:
-                self._under_test.remove(one)
+                self._runs.under_test.remove(one)
         return test
 
     async def _verify(self, sets: list[BackupSet], report: Report) -> RestoreTest | None:

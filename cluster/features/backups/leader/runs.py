@@ -14,6 +14,7 @@ import contextlib
 from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import dataclass
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -32,6 +33,7 @@ from cluster.features.backups.rules.groups import (
     group_of,
     left_backups,
 )
+from cluster.features.backups.rules.health import with_data
 from cluster.features.volumes.leader.pipes import NODE_TIMEOUT_S, TRANSFER_TIMEOUT_S, pipe
 from cluster.features.volumes.leader.transfers import Report
 from cluster.features.volumes.rules import common_source
@@ -75,18 +77,17 @@ async def watch_command(store: ClusterStore, name: str, command: tuple[str, ...]
             raise Unavailable(f"the commands of volume {name} have changed meanwhile", RUN_AGAIN)
 
 
+@dataclass(eq=False, repr=False)
 class BackupRuns:
     """Carries out backup runs while this manager leads."""
 
-    def __init__(
-        self, store: ClusterStore, requests: NodeRequests, clock: Clock, new_id: NewId
-    ) -> None:
-        """Work on the nodes in `store` through `requests`."""
-        self._store = store
-        self._requests = requests
-        self._clock = clock
-        self._new_id = new_id
-        self.turns = Turns(store)
+    _store: ClusterStore
+    _requests: NodeRequests
+    _clock: Clock
+    _new_id: NewId
+
+    def __post_init__(self) -> None:
+        self.turns = Turns(self._store)
         self._locks = defaultdict[str, asyncio.Lock](asyncio.Lock)  # by volume
         self._last: dict[tuple[str, ...], plans.LastRun] = {}  # by group
         self._mirrored: dict[str, NodeId] = {}  # where volumes have a lasting mirror
@@ -221,7 +222,10 @@ class BackupRuns:
 
     async def _run_due(self, group: Group) -> None:
         async with self.suspended(group.names, silent), self.turns.runs.turn(group.names):
-            await self._run_and_record(group, silent)
+            state = self._store.view()  # a deployment may have changed the group while it waited
+            present = group_of(state, group.names[0])
+            if present and present.backups and with_data(state, present).names == group.names:
+                await self._run_and_record(with_data(state, present), silent)
 
     async def _until_reported(self, group: Group) -> None:
         last = self._last.get(group.names)

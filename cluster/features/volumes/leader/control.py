@@ -129,16 +129,12 @@ class VolumeControl:
         names = companions(self._store.view(), name)
         purpose = f"move to {target.id if target is not None else ''}"
         work = partial(self.transfers.move, name, target, is_mirrored=is_mirrored)
-        return self._start(names, purpose, work)
-
-    def start(self, names: tuple[str, ...], work: Work) -> str:
-        """Begin other work that replaces the data of volumes, and return the ID of its job."""
-        return self._start(names, "", work)
+        return self.start(names, work, purpose)
 
     def load(self, name: str, node: Node) -> str:
         """Begin to load a volume, and return the ID of the job, which waits for data."""
         data: BoundedStream[bytes] = BoundedStream(MAX_CHUNKS)
-        return self._start((name,), "", partial(self.transfers.load, name, node, data), data)
+        return self.start((name,), partial(self.transfers.load, name, node, data), data=data)
 
     async def first_fill(self, fill: FirstFill, *, is_trial: bool) -> tuple[str, Node] | None:
         """Begin to make a volume of a client's archive; return the job and the node.
@@ -171,7 +167,7 @@ class VolumeControl:
                     await self.remove(name, one)
             data: BoundedStream[bytes] = BoundedStream(MAX_CHUNKS)
             work = partial(self.transfers.load_new, name, labels, node, data)
-            return self._start((name,), f"fill {name}", work, data), node
+            return self.start((name,), work, f"fill {name}", data), node
         raise FailedPrecondition(f"no node suits volume {name} ({'; '.join(refusals[:5])})")
 
     async def write(self, job_id: str, offset: int, data: bytes, *, is_end: bool) -> None:
@@ -191,18 +187,14 @@ class VolumeControl:
         """Return how far a job is; one that ended with an earlier leader is `NotFound`."""
         return self._find(job_id).state
 
-    def _find(self, job_id: str) -> _Job:
-        if job_id not in self._jobs:
-            raise NotFound("the leader has changed since, and the transfer has ended: run it again")
-        return self._jobs[job_id]
-
-    def _start(
+    def start(
         self,
         names: tuple[str, ...],
-        purpose: str,
         work: Work,
+        purpose: str = "",
         data: BoundedStream[bytes] | None = None,
     ) -> str:
+        """Begin work that replaces the data of volumes, and return the ID of its job."""
         group = self.leading()
         for other in self._jobs.values():  # two transfers would write to the same files
             if not other.state.is_done and (both := set(names).intersection(other.volumes)):
@@ -214,6 +206,11 @@ class VolumeControl:
         job = self._add(_Job(self._new_id(), names, purpose, data))
         job.task = group.create_task(_carry_out(job, work), name="volume job")
         return job.id
+
+    def _find(self, job_id: str) -> _Job:
+        if job_id not in self._jobs:
+            raise NotFound("the leader has changed since, and the transfer has ended: run it again")
+        return self._jobs[job_id]
 
     def _add(self, job: _Job) -> _Job:
         if job.id in self._jobs:

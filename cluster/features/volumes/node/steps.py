@@ -90,7 +90,7 @@ class VolumeSteps:
         self._creating = asyncio.Lock()
         self._is_recovered = asyncio.Event()
         # of threads, which finish what was begun for a lost leader, before others touch the files
-        self._changing = Lock()
+        self._changing: dict[str, Lock] = {}  # by volume
         self.handle(
             plain(steps.GetSizes, lambda step: self._sizes(step.volume)),
             plain(steps.Measure, self._measure),
@@ -378,7 +378,7 @@ class VolumeSteps:
     def _make_staged(self, root: Path, step: steps.Create | steps.Clean) -> None:
         """Make an empty directory beside a volume, in place of what was left there."""
         staged = _beside(root, _STAGED, step)
-        with self._changing:
+        with self._changing.setdefault(step.volume, Lock()):
             _remove_left(root, _STAGED)
             if step.is_move:
                 _empty(root, staged)
@@ -387,7 +387,7 @@ class VolumeSteps:
     def _replace_data(self, root: Path, step: steps.Place) -> None:
         """Let what was received take the place of the volume's data."""
         staged = _beside(root, _STAGED, step)
-        with self._changing:
+        with self._changing.setdefault(step.volume, Lock()):
             if not staged.exists():
                 raise NotFound(f"nothing was received for volume {step.volume}")
             if not step.is_move:
@@ -403,7 +403,7 @@ class VolumeSteps:
             write_out(root)  # before anybody relies on it
 
     def _remove_staged(self, root: Path, step: steps.Create) -> None:
-        with self._changing:
+        with self._changing.setdefault(step.volume, Lock()):
             remove_tree(staged := _beside(root, _STAGED, step))
             remove_tree(staged_dump(staged))
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import threading
 from collections.abc import AsyncIterator, Callable, Coroutine
 from pathlib import Path
 from typing import Any
@@ -23,9 +24,12 @@ from cluster.features.backups.leader.turns import Queue, Turns
 from cluster.features.backups.rules import offsite, plans
 from cluster.features.backups.rules.groups import owner_of
 from cluster.features.backups.rules.restore_tests import restore_test_findings
+from cluster.features.volumes.node import steps as node_steps
 from cluster.features.volumes.node.handlers import plain, streaming
+from cluster.features.volumes.steps import Clean
 from cluster.locality.homes import homes_of
 from cluster.model.container import ContainerSpec, Mount, VolumeOptions
+from cluster.model.node_step import NodeStep
 from cluster.model.offsite import Destination, Offsite
 from cluster.model.restore_test import RestoreTestResult
 from cluster.model.token import READ_ONLY, DeployToken
@@ -182,8 +186,12 @@ async def test_hanging_dumps_of_a_token_stop_no_other_backup(lab: Lab, start: St
     start(lab.runs.run_now(PREVIEWS[8], lab.said.append))
     await until(lambda: lab.said[-1] == advice(lab, PREVIEWS[8]))
 
-    deploy(lab.store, PREVIEWS[0], backups=1, dump=("another",), restore=("cat",))
-    await until(lambda: lab.runs.turns.runs.has_turn(PREVIEWS[4]))
+    begun: list[NodeStep] = []
+    lab.a.before = begun.append
+    deploy(lab.store, PREVIEWS[0], PREVIEWS[4], backups=1, dump=("another",), restore=("cat",))
+    await until(lambda: lab.a.actions.count("dump") > 8)
+    dump = next(one for one in begun if isinstance(one, steps.Dump))
+    assert (dump.volume, dump.command) == (PREVIEWS[4], ("another",))
 
 
 @needs_root
@@ -237,6 +245,8 @@ async def test_hanging_dumps_of_a_token_stop_no_other_off_site_backup(
     wait = "pr-2_data waits for pr-0_data, pr-1_data, as deploy token ci is limited to 2 off-site"
     assert any(one.startswith(wait) for one in lab.said)
     assert advice(lab, PREVIEWS[2]).startswith(wait)
+    await saver._note(setting, PREVIEWS[:1], error="it has failed")
+    assert advice(lab, PREVIEWS[0]).startswith("it has failed; the dump of pr-0_data still runs")
 
 
 @needs_root
@@ -285,3 +295,21 @@ async def test_the_failovers_of_a_token_leave_room_for_another(lab: Lab, start: 
         control._fail_over(name)
     await asyncio.sleep(0)
     assert [call.args[0] for call in recover.call_args_list] == [*PREVIEWS[:6], SHOP]
+
+
+async def test_a_node_that_removes_a_huge_tree_still_stages_other_volumes(
+    lab: Lab, start: Start, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    has_begun, may_end = threading.Event(), threading.Event()
+    monkeypatch.setattr(node_steps, "remove_tree", lambda _: has_begun.set() or may_end.wait())
+    lab.a.data(PREVIEWS[0]).with_name(".stackyard-received-old").mkdir()
+
+    async def stage(name: str) -> None:
+        await lab.a.steps.carry_out(Clean(volume=name, transfer_id="new"), Mock(), Mock())
+
+    try:
+        start(stage(PREVIEWS[0]))
+        await until(has_begun.is_set)
+        await asyncio.wait_for(stage(SHOP), 30)
+    finally:
+        may_end.set()
