@@ -69,7 +69,6 @@ class Worker:
         self._runners: dict[TaskId, TaskRunner] = {}
         self._leaving: dict[TaskId, TaskRunner] = {}
         self._sweep_due = asyncio.Event()
-        self._is_idle = asyncio.Event()
         self._is_dropping = False  # then assignments are ignored
         self._group: TaskGroup | None = None
         saved = self._local_state.load()
@@ -161,14 +160,14 @@ class Worker:
         self.managers = ()
         self._files.forget()
         self._changed()
-        self._update_idle()
-        had_tasks = bool(self._leaving)
+        leaving = tuple(self._leaving.values())
         try:
             async with asyncio.timeout(timeout_s):
-                await self._is_idle.wait()
+                for runner in leaving:
+                    await runner.ended.wait()
         except TimeoutError:
             log.warning("killing containers that have not stopped", seconds=timeout_s)
-        if had_tasks:
+        if leaving:
             await self._sweep_all()
         try:
             await self._networks.leave()
@@ -217,7 +216,6 @@ class Worker:
         if self._leaving.get(task_id) is runner:
             del self._leaving[task_id]
             self._changed()
-        self._update_idle()
 
     def _dismiss(self, task_id: TaskId) -> None:
         runner = self._runners.pop(task_id)
@@ -250,12 +248,6 @@ class Worker:
                 if task_id not in self.tasks and not self._is_dropping
             ),
         )
-
-    def _update_idle(self) -> None:
-        if self._runners or self._leaving:
-            self._is_idle.clear()
-        else:
-            self._is_idle.set()
 
     async def _sweep_when_due(self) -> None:
         """Remove containers of tasks that were removed while this process did not run."""

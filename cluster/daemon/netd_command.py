@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import gc
 from functools import partial
 from pathlib import Path
 
@@ -18,11 +17,10 @@ from cluster.daemon.command_line import (
     version_option,
 )
 from cluster.daemon.config import DEFAULT_ENGINE, DEFAULT_NETWORK_SOCKET
-from cluster.daemon.ending import Ending
-from cluster.daemon.old_python import fix_timeouts
-from cluster.daemon.process_settings import raise_file_limit, return_free_memory, share_heap
-from cluster.log import configure_logging
-from cluster.task_group import TaskGroup
+from cluster.daemon.process_settings import (
+    prepare_process,
+    run_process,
+)
 
 DEFAULT_STATE_DIR = Path("/var/lib/stackyard/netd")
 DEFAULT_PLUGIN_SOCKET = Path("/run/docker/plugins/stackyard.sock")
@@ -71,19 +69,8 @@ def netd(
     """
     if not engine.startswith("unix:///"):
         raise click.BadParameter(f"{engine!r} is not unix:///PATH", param_hint="--engine")
-    configure_logging(log_level)
-    raise_file_limit()
-    share_heap()
-    fix_timeouts()
+    prepare_process(log_level)
     from cluster.network.netd_process import NetworkProcess  # --help does not need it
-
-    gc.freeze()  # or each full collection would visit all modules
-
-    async def run() -> None:
-        async with TaskGroup() as group:
-            trimming = group.create_task(return_free_memory(TRIM_INTERVAL_S))
-            await process.run(Ending().stop)
-            trimming.cancel()
 
     with errors_printed("stack-netd"):
         process = NetworkProcess(
@@ -92,4 +79,4 @@ def netd(
             plugin_socket=plugin_socket.absolute(),
             engine_socket=Path(engine.removeprefix("unix://")),
         )
-        asyncio.run(run())
+        asyncio.run(run_process(process.run, TRIM_INTERVAL_S))

@@ -1,12 +1,19 @@
-"""Saves a daemon's memory with one heap that shrinks again, and allows it enough open files."""
+"""Sets up and runs a daemon's process, with one heap that shrinks again and enough open files."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 import ctypes
+import gc
 import resource
+from collections.abc import Awaitable, Callable
 from typing import Final
+
+from cluster.daemon.ending import Ending
+from cluster.daemon.old_python import fix_timeouts
+from cluster.log import configure_logging
+from cluster.task_group import TaskGroup
 
 _ARENA_MAX: Final = -8
 """``M_ARENA_MAX`` of ``malloc.h``."""
@@ -27,12 +34,13 @@ def raise_file_limit() -> None:
         resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
 
 
-def share_heap() -> None:
-    """Have all threads allocate from one heap, before any has started.
-
-    glibc gives each thread one of its own, and what one of them frees is of no use to the others.
-    Python lets its threads take turns, so that they hardly wait for each other.
-    """
+def prepare_process(log_level: str) -> None:
+    """Make the settings that both daemons have, before any thread has started."""
+    configure_logging(log_level)
+    raise_file_limit()
+    fix_timeouts()
+    # glibc gives each thread its own heap, and what one of them frees is of no use to the others.
+    # Python lets its threads take turns, so that they hardly wait for each other on a single one.
     with contextlib.suppress(AttributeError, OSError):  # other C libraries have one anyway
         ctypes.CDLL(None).mallopt(_ARENA_MAX, 1)
 
@@ -46,7 +54,16 @@ def return_large_blocks() -> None:
         ctypes.CDLL(None).mallopt(_MMAP_THRESHOLD, _LARGE_BYTES)
 
 
-async def return_free_memory(interval_s: float) -> None:
+async def run_process(run: Callable[[asyncio.Event], Awaitable[None]], trim_s: float) -> None:
+    """Run a daemon whose modules are loaded; `run` gets the event that tells it to stop."""
+    gc.freeze()  # or each full collection would visit all modules
+    async with TaskGroup() as group:
+        trimming = group.create_task(_return_free_memory(trim_s))
+        await run(Ending().stop)
+        trimming.cancel()
+
+
+async def _return_free_memory(interval_s: float) -> None:
     """Give the system back what is free between other things on the heap, until cancelled.
 
     The C library does that only at the heap's end, so a process would stay as large as it ever was.

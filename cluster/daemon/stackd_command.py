@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import gc
 import os
 import sys
 from typing import Any
@@ -12,19 +11,9 @@ import click
 from click.core import ParameterSource
 
 from cluster.daemon.command_line import errors_printed, version_option
-from cluster.daemon.config import DaemonConfig
-from cluster.daemon.ending import Ending
 from cluster.daemon.install.commands import install, uninstall
-from cluster.daemon.old_python import fix_timeouts
 from cluster.daemon.options import daemon_config, daemon_options
-from cluster.daemon.process_settings import (
-    raise_file_limit,
-    return_free_memory,
-    return_large_blocks,
-    share_heap,
-)
-from cluster.log import configure_logging
-from cluster.task_group import TaskGroup
+from cluster.daemon.process_settings import prepare_process, return_large_blocks, run_process
 
 TRIM_INTERVAL_S = 5.0
 SWITCH_INTERVAL_S = 0.0005
@@ -53,14 +42,15 @@ def stackd(ctx: click.Context, /, *, log_level: str, **options: Any) -> None:
         _refuse_options(ctx, ctx.invoked_subcommand)
         return
     config = daemon_config(options)
-    configure_logging(log_level)
-    raise_file_limit()
-    share_heap()
+    prepare_process(log_level)
     return_large_blocks()
-    fix_timeouts()
     sys.setswitchinterval(SWITCH_INTERVAL_S)
+    os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
     with errors_printed("stackd"):
-        asyncio.run(_run(config))
+        from cluster.daemon.feature_list import FEATURES
+        from cluster.daemon.process import NodeProcess  # --help does not need it
+
+        asyncio.run(run_process(NodeProcess(config, FEATURES).run, TRIM_INTERVAL_S))
 
 
 def _refuse_options(ctx: click.Context, command: str) -> None:
@@ -69,18 +59,6 @@ def _refuse_options(ctx: click.Context, command: str) -> None:
         name = option.name or ""
         if ctx.get_parameter_source(name) is ParameterSource.COMMANDLINE:
             raise click.UsageError(f"{option.opts[0]}: write options behind '{command}'", ctx)
-
-
-async def _run(config: DaemonConfig) -> None:
-    os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
-    from cluster.daemon.feature_list import FEATURES
-    from cluster.daemon.process import NodeProcess  # --help does not need it
-
-    gc.freeze()  # or each full collection would visit all modules
-    async with TaskGroup() as group:
-        trimming = group.create_task(return_free_memory(TRIM_INTERVAL_S))
-        await NodeProcess(config, FEATURES).run(Ending().stop)
-        trimming.cancel()
 
 
 stackd.add_command(install)

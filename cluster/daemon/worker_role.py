@@ -37,10 +37,9 @@ from cluster.engine.engine import Engine
 from cluster.engine.network_process import NetworkProcessClient
 from cluster.errors import Unavailable
 from cluster.executor.container_access import ContainerAccess
-from cluster.executor.disks import measure, nearly_full
+from cluster.executor.disks import measure, nearly_full, read_network_mounts
 from cluster.executor.engine_networks import EngineNetworks
 from cluster.executor.executor import DockerExecutor, follow_settings
-from cluster.executor.network_mounts import read_network_mounts
 from cluster.executor.node_volumes import NodeVolumes
 from cluster.features.interface import Feature, NodeContext
 from cluster.log import log

@@ -1,4 +1,4 @@
-"""Measures the disks of this node, and finds those that are down to their reserve.
+"""Measures the disks of this node, finds those that are down to their reserve, and its shares.
 
 `cluster.model.room` says how large the reserve is. A node reports disks without it as nearly full,
 and `images` pulls only while it is left.
@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -21,6 +22,28 @@ RELIEF: Final = 1.25
 WATCH_INTERVAL_S: Final = 0.05
 _HOSTS_CONTAINERD: Final = "/run/containerd/containerd.sock"
 _CONTAINERD_ROOT: Final = "/var/lib/containerd"
+
+MOUNTS_FILE: Final = Path("/proc/self/mounts")
+MOST_MOUNTS: Final = 100
+
+_NETWORK_TYPES: Final = frozenset(
+    {
+        "nfs",
+        "nfs4",
+        "cifs",
+        "smb3",
+        "ceph",
+        "glusterfs",
+        "lustre",
+        "beegfs",
+        "gpfs",
+        "gfs2",
+        "ocfs2",
+    }
+    | {f"fuse.{one}" for one in ("glusterfs", "ceph-fuse", "juicefs", "mfs", "seaweedfs")}
+    | {f"fuse.{one}" for one in ("sshfs", "s3fs", "rclone", "gcsfuse")}
+)
+_OF_ENGINE: Final = re.compile(r"/volumes/[^/]+/_data$")
 
 
 class Disk(NamedTuple):
@@ -86,3 +109,24 @@ async def wait_full(before: Sequence[Disk], *, slack_bytes: int) -> Disk:
         for disk in nearly_full(await asyncio.to_thread(measure, known)):
             if known[disk.directory].free_bytes - disk.free_bytes > slack_bytes:
                 return known[disk.directory]
+
+
+def network_mounts(table: str) -> tuple[str, ...]:
+    """Return the directories on network file systems, from the text of `MOUNTS_FILE`.
+
+    A bind mount from there has the same data on every node with the share, so it pins no task.
+
+    The root does not count, as each host without a disk has one of its own. Nor do the engine's
+    volumes, which come and go with containers.
+    """
+    types = {}  # a later mount hides an earlier one
+    for fields in (line.split(" ") for line in table.splitlines()):
+        directory = re.sub(r"\\([0-7]{3})", lambda found: chr(int(found[1], 8)), fields[1])
+        types[directory] = fields[2]
+    found = (one for one, kind in types.items() if kind in _NETWORK_TYPES and one != "/")
+    return tuple(sorted(one for one in found if not _OF_ENGINE.search(one)))[:MOST_MOUNTS]
+
+
+def read_network_mounts() -> tuple[str, ...]:
+    """Return those of this host."""
+    return network_mounts(MOUNTS_FILE.read_bytes().decode(errors="replace"))

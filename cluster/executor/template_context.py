@@ -5,7 +5,7 @@ from __future__ import annotations
 from cluster.model.hooks import owner_of
 from cluster.model.node import NodeDescription
 from cluster.model.task import Task
-from cluster.model.task_templates import TaskData, fill
+from cluster.model.task_templates import fill, task_data
 
 
 class TemplateContext:
@@ -25,7 +25,7 @@ class TemplateContext:
             ".Node.Platform.OS": node.platform.os,
             ".Node.Platform.Architecture": node.platform.architecture,
         }
-        self.data = TaskData(values, task.service_labels)
+        self.data = task_data(values, task.service_labels)
 
     def fill(self, text: str, place: str) -> str:
         """Expand every template in `text`, as `cluster.model.task_templates.fill` does."""

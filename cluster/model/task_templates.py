@@ -51,29 +51,22 @@ _KNOWN: Final = ", ".join((*NAMES, '.Service.Labels.NAME, index .Service.Labels 
 _SHORT: Final = 40
 
 
-class TaskData:
-    """The data of a task for its templates."""
+def task_data(values: Mapping[str, str], labels: Labels) -> Record:
+    """Return the data of a task's templates: each of `NAMES`, and the labels of the service.
 
-    def __init__(self, values: Mapping[str, str], labels: Labels) -> None:
-        """Store the value of each of `NAMES`, and the labels of the service.
+    Missing labels are empty.
+    """
 
-        Missing labels are empty.
-        """
+    def record(place: str, *names: str, **others: Record | Labels) -> Record:
+        return Record({**{name: values[f"{place}.{name}"] for name in names}, **others})
 
-        def record(place: str, *names: str, **others: Record | Labels) -> Record:
-            return Record({**{name: values[f"{place}.{name}"] for name in names}, **others})
-
-        platform = record(".Node.Platform", "Architecture", "OS")
-        self.root = Record(
-            {
-                "Service": record(".Service", "ID", "Name", Labels=labels),
-                "Node": record(".Node", "ID", "Hostname", Platform=platform),
-                "Task": record(".Task", "ID", "Name", "Slot"),
-            }
-        )
+    service = record(".Service", "ID", "Name", Labels=labels)
+    platform = record(".Node.Platform", "Architecture", "OS")
+    node = record(".Node", "ID", "Hostname", Platform=platform)
+    return Record({"Service": service, "Node": node, "Task": record(".Task", "ID", "Name", "Slot")})
 
 
-_SAMPLE: Final = TaskData(dict.fromkeys(NAMES, ""), {"": ""})
+_SAMPLE: Final = task_data(dict.fromkeys(NAMES, ""), {"": ""})
 
 
 def check(text: str, place: str) -> None:
@@ -82,7 +75,7 @@ def check(text: str, place: str) -> None:
         _execute(text, place, {}, _checking(text))
 
 
-def fill(text: str, place: str, data: TaskData) -> str:
+def fill(text: str, place: str, data: Record) -> str:
     """Expand a template.
 
     Args:
@@ -109,7 +102,7 @@ def check_file(content: bytes, place: str, *, is_secret: bool) -> None:
 def fill_file(
     content: bytes,
     place: str,
-    data: TaskData,
+    data: Record,
     functions: Mapping[str, Function],
     *,
     is_secret: bool,
@@ -156,11 +149,11 @@ def _execute(
 
 
 def _checking(text: str) -> Execution:
-    return Execution(_SAMPLE.root, missing="", tried=text)
+    return Execution(_SAMPLE, missing="", tried=text)
 
 
-def _filling(data: TaskData) -> Execution:
-    return Execution(data.root, missing="", is_limited=True)
+def _filling(data: Record) -> Execution:
+    return Execution(data, missing="", is_limited=True)
 
 
 def _join(separator: Value, *parts: Value) -> str:

@@ -14,7 +14,7 @@ from cluster.model.node import Node, NodeDescription
 from cluster.model.service import Service, ServiceSpec, TaskSpec
 from cluster.model.spec_struct import Labels
 from cluster.model.task import Task
-from cluster.model.task_templates import NAMES, TaskData, fill
+from cluster.model.task_templates import NAMES, fill, task_data
 from cluster.model.volume import LOCAL_DRIVERS, is_own
 from stack.engine_api.well_known import SCRATCH, SHARED, VOLUME_LABEL
 
@@ -194,6 +194,6 @@ def _role(mount: Mount) -> str:
 
 def _filled(source: str, values: Mapping[str, str], labels: Labels) -> str:
     try:
-        return fill(source, "volume", TaskData(values, labels))
+        return fill(source, "volume", task_data(values, labels))
     except InvalidArgument:
         return ""  # the executor reports it

@@ -95,18 +95,15 @@ class ImportedRoot(SpecStruct, frozen=True, kw_only=True, gc=False):
 
     signing_ca_cert: str = msgspec.field(default="", name="SigningCACert")
     signing_ca_key: str = msgspec.field(default="", name="SigningCAKey")
+    external_cas: tuple[Mapping[str, Any], ...] = msgspec.field(default=(), name="ExternalCAs")
 
     def __repr__(self) -> str:
         """Leave the key out."""
         return "ImportedRoot(...)"
 
 
-class _CaBody(ImportedRoot, frozen=True, kw_only=True, gc=False):
-    external_cas: tuple[Mapping[str, Any], ...] = msgspec.field(default=(), name="ExternalCAs")
-
-
 class _UpdateBody(SpecStruct, frozen=True, kw_only=True, gc=False):
-    ca_config: _CaBody = msgspec.field(default_factory=_CaBody, name="CAConfig")
+    ca_config: ImportedRoot = msgspec.field(default_factory=ImportedRoot, name="CAConfig")
 
 
 def decode_init(body: bytes, version: ApiVersion) -> InitRequest:
@@ -228,7 +225,7 @@ def decode_imported_root(body: bytes) -> ImportedRoot | None:
         raise InvalidArgument("CAConfig.SigningCAKey: it is required beside SigningCACert")
     if not given.signing_ca_cert:
         raise InvalidArgument("CAConfig.SigningCACert: it is required beside SigningCAKey")
-    return ImportedRoot(signing_ca_cert=given.signing_ca_cert, signing_ca_key=given.signing_ca_key)
+    return given
 
 
 def with_defaults(spec: ClusterSpec) -> ClusterSpec:

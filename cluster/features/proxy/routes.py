@@ -10,7 +10,7 @@ from cluster.api.context import RequestContext
 from cluster.api.error_response import json_response
 from cluster.api.request import ApiRequest
 from cluster.api.routing import Routes
-from cluster.ca.site_certificate import read_site_certificate
+from cluster.ca.identity import read_site_certificate
 from cluster.store.proxy import (
     claimed_routes,
     files_in,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from cluster.executor.network_mounts import network_mounts, read_network_mounts
+from cluster.executor.disks import network_mounts, read_network_mounts
 
 TABLE = r"""nas:/roots/h1 / nfs4 rw 0 0
 /dev/vdb /srv ext4 rw 0 0
