@@ -59,7 +59,7 @@ def validate_service_spec(
         Unimplemented: a setting that is not supported.
     """
     refuse(one for one in service_problems(spec, former) if must_start or one.kind != "fails")
-    spec = _with_defaults(spec)
+    spec = with_defaults(spec)
     template = spec.task_template
     assert template.container_spec is not None
     _check_secrets_and_configs(state, template.container_spec)
@@ -92,7 +92,7 @@ def check_references(state: ClusterState, spec: ServiceSpec) -> None:
 # Defaults
 
 
-def _with_defaults(spec: ServiceSpec) -> ServiceSpec:
+def with_defaults(spec: ServiceSpec) -> ServiceSpec:
     """Fill in the defaults that the API shows.
 
     They are stored, so that a client that sends back what it has read changes nothing, and clients
@@ -119,13 +119,13 @@ def _with_defaults(spec: ServiceSpec) -> ServiceSpec:
         spec,
         mode=mode,
         task_template=template,
-        endpoint_spec=spec.endpoint_spec and with_endpoint_defaults(spec.endpoint_spec),
+        endpoint_spec=spec.endpoint_spec and _with_endpoint_defaults(spec.endpoint_spec),
         update_config=spec.update_config and _with_update_defaults(spec.update_config),
         rollback_config=spec.rollback_config and _with_update_defaults(spec.rollback_config),
     )
 
 
-def with_endpoint_defaults(endpoint: EndpointSpec) -> EndpointSpec:
+def _with_endpoint_defaults(endpoint: EndpointSpec) -> EndpointSpec:
     """Fill in the endpoint mode, and the protocol and publish mode of each port."""
     ports = (
         replace(port, protocol=port.protocol or "tcp", publish_mode=port.publish_mode or "ingress")

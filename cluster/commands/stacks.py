@@ -29,7 +29,7 @@ from cluster.commands.secrets_configs import create_file
 from cluster.commands.service_validation import (
     check_fixed_addresses,
     check_references,
-    with_endpoint_defaults,
+    with_defaults,
 )
 from cluster.commands.service_warnings import service_warnings
 from cluster.commands.services import (
@@ -184,15 +184,8 @@ def deploy_stack(
         giving_way, writers = (*giving_way, *(one.old for one in first.values())), []
         gone.update(first)
     outgoing, message = {one.spec.name for one in later if one.id not in gone}, wanted.message
-    is_change = bool(
-        wanted.services
-        or wanted.networks
-        or wanted.secrets
-        or wanted.configs
-        or surplus.services
-        or surplus.networks
-        or giving_way
-    )
+    adds = wanted.services or wanted.networks or wanted.secrets or wanted.configs
+    is_change = bool(adds or surplus != _Surplus() or giving_way)
     if is_change and has_services(tx.state, name):
         # other clients may have changed the stack: a rollback returns to its present state
         former = record_revision(tx, name, new_id, message="as it was found", author="")
@@ -304,13 +297,10 @@ def _services_to_remove(
 
 def _released_ports(state: ClusterState, wanted: Deployment) -> Released:
     """Return the services that release ports to others of the deployment."""
-    changes = []
-    for service in wanted.services:
-        endpoint = service.spec.endpoint_spec
-        spec = replace(service.spec, endpoint_spec=endpoint and with_endpoint_defaults(endpoint))
-        if service.service_id:
-            changes.append((find_service(state, service.service_id), spec))
-    return Released(changes)
+    updates = (one for one in wanted.services if one.service_id)
+    return Released(
+        (find_service(state, one.service_id), with_defaults(one.spec)) for one in updates
+    )
 
 
 def _has_subnet(network: NetworkSpec) -> bool:

@@ -88,33 +88,19 @@ def _needed_permissions(spec: ServiceSpec) -> _Needed:
     template = spec.task_template
     if template.runtime not in {"", "container"}:
         yield "privileged", f"the runtime {template.runtime}", "TaskTemplate.Runtime"
+    place = "TaskTemplate.Networks"
     for attachment in template.networks:
         if attachment.target in PREDEFINED_NETWORKS and attachment.target != "none":
-            yield (
-                "host-namespaces",
-                f"the nodes' own network {attachment.target}",
-                "TaskTemplate.Networks",
-            )
+            yield "host-namespaces", f"the nodes' own network {attachment.target}", place
     ports = spec.endpoint_spec.ports if spec.endpoint_spec else ()
     if not template.networks and all(port.publish_mode == "host" for port in ports):
-        yield (
-            "host-namespaces",
-            "no network of its stack, and so the nodes' own network bridge",
-            "TaskTemplate.Networks",
-        )
-    if template.log_driver is not None and template.log_driver.name not in _LOCAL_LOGS:
-        yield (
-            "log-drivers",
-            f"the log driver {template.log_driver.name}",
-            "TaskTemplate.LogDriver.Name",
-        )
-    for number, port in enumerate(ports):
-        if port.published_port in _SYSTEM_PORTS:
-            yield (
-                "ports",
-                f"the published port {port.published_port}",
-                f"EndpointSpec.Ports[{number}]",
-            )
+        setting = "no network of its stack, and so the nodes' own network bridge"
+        yield "host-namespaces", setting, place
+    if (driver := template.log_driver) is not None and driver.name not in _LOCAL_LOGS:
+        yield "log-drivers", f"the log driver {driver.name}", "TaskTemplate.LogDriver.Name"
+    for number, published in enumerate(port.published_port for port in ports):
+        if published in _SYSTEM_PORTS:
+            yield "ports", f"the published port {published}", f"EndpointSpec.Ports[{number}]"
     if template.container_spec is not None:
         yield from _container_permissions(stack_of(spec.labels), template.container_spec)
     if template.extensions is not None:

@@ -11,6 +11,7 @@ setting that the cluster does not support is rejected, not dropped.
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import Final
 
@@ -309,14 +310,12 @@ def _of_extensions(extensions: Extensions, name: str, endpoint: EndpointSpec) ->
         yield Problem(f"{PLACE}.container.{place}", problem, "limit")
     published = {numbers_of(port): port for port in endpoint.ports}
     has_ingress = any(port.publish_mode != "host" for port in endpoint.ports)
+    described = Counter(map(numbers_of, extensions.ports))
     for number, settings in enumerate(extensions.ports):
         port = published.get(numbers_of(settings))
         place = f"{PLACE}.ports[{number}]"
         yield from _of_port_settings(place, settings, port, has_ingress=has_ingress)
-        if (
-            settings.allow
-            and sum(numbers_of(o) == numbers_of(settings) for o in extensions.ports) > 1
-        ):
+        if settings.allow and described[numbers_of(settings)] > 1:
             yield Problem(place, "another member describes the same port: make one of both")
     for network, membership in extensions.networks.items():
         yield from _of_network_settings(f"{PLACE}.networks.{network}", membership)

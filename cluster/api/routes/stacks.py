@@ -34,6 +34,7 @@ from cluster.commands.stack_trial import Outcome, Refusal, try_deployment
 from cluster.commands.stacks import (
     Deployed,
     Deployment,
+    Watch,
     deploy_stack,
     find_revision,
     known_revisions,
@@ -201,10 +202,8 @@ def _check_named(api: RequestContext, wanted: Deployment) -> None:
     for service in wanted.services:
         if service.service_id:
             find_service(api.state, service.service_id)
-    services: tuple[str, ...] = ()
-    networks: tuple[str, ...] = ()
-    if wanted.atomic is not None:
-        services, networks = wanted.atomic.prune_services, wanted.atomic.prune_networks
+    atomic = wanted.atomic or Watch()
+    services, networks = atomic.prune_services, atomic.prune_networks
     for place, texts in (
         ("Remove", wanted.giving_way),
         ("Outgoing", wanted.outgoing),
