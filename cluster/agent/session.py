@@ -385,12 +385,14 @@ class Session:
         self._reported_outage = ""
         self._timeouts.clear()
         log.info("session opened", session=first.session_id)
-        # Large messages have a connection of their own, so that they do not delay heartbeats.
+        # Large messages have a connection of their own, so that they do not delay calls.
+        # It opens with its first use.
         async with self.connect(self._addr_now) as bulk_link, TaskGroup() as group:
+            stream_link = link if first.is_crowded else bulk_link
             group.create_task(self._follow(messages))
             group.create_task(self._beat(link, first))
-            group.create_task(self._follow_assignments(bulk_link, first.session_id))
-            group.create_task(self._send_logs(bulk_link))
+            group.create_task(self._follow_assignments(stream_link, first.session_id))
+            group.create_task(self._send_logs(stream_link, bulk_link))
             group.create_task(self._report(link, first.session_id))
             group.create_task(self._watch_description(description, note))
             group.create_task(self._acknowledge_views(link, first.session_id))
@@ -474,8 +476,8 @@ class Session:
                 continue
             raise SessionEnded
 
-    async def _send_logs(self, link: NodeChannel) -> NoReturn:
-        publisher = LogPublisher(self.worker.task, self.worker.log, link)
+    async def _send_logs(self, link: NodeChannel, bulk_link: NodeChannel) -> NoReturn:
+        publisher = LogPublisher(self.worker.task, self.worker.log, bulk_link)
         async with TaskGroup() as group:
             async for order in link.stream(methods.LOGS, Empty()):
                 publisher.handle(order, group)

@@ -68,13 +68,14 @@ from cluster.rpc.heartbeat_connection import HeartbeatServer
 from cluster.rpc.join_server import JoinServer
 from cluster.rpc.messages import Empty, ForwardPart, ForwardRequest
 from cluster.rpc.methods import Method
-from cluster.rpc.multiplexer import open_multiplexer
+from cluster.rpc.multiplexer import ConnectionHandler, open_multiplexer
 from cluster.rpc.server import RpcServer
 from cluster.rpc.settings import (
-    CHANNEL_OPTIONS,
     HEARTBEAT_SERVER_NAME,
     JOIN_SERVER_NAME,
+    MANAGER_OPTIONS,
     RAFT_OPTIONS,
+    URGENT_SERVER_NAME,
     Options,
 )
 from cluster.store.change import Deleted
@@ -223,7 +224,7 @@ class ManagerRole:
         found = (node.manager_status for node in self.store.view().nodes.find("manager", ""))
         return [one.addr for one in found if one is not None and one.addr != self._own_addr]
 
-    def connect(self, addr: str, options: Options = CHANNEL_OPTIONS) -> NodeChannel:
+    def connect(self, addr: str, options: Options = MANAGER_OPTIONS) -> NodeChannel:
         """Make a connection to another manager as this node."""
         return NodeChannel(addr, self._credentials, options=options, clock=self._host_clock)
 
@@ -442,7 +443,8 @@ class ManagerRole:
 
     async def _serve(self) -> None:
         host, port = self._listen
-        routes = {
+        routes: dict[str, ConnectionHandler] = {
+            URGENT_SERVER_NAME: partial(self.server.serve_connection, is_urgent=True),
             JOIN_SERVER_NAME: self._join_server.serve_connection,
             HEARTBEAT_SERVER_NAME: self._heartbeat_server.serve_connection,
         }

@@ -9,6 +9,7 @@ Silence counts only while the manager keeps up. `dispatcher` measures for how lo
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from typing import Final
 
@@ -55,6 +56,13 @@ class _Watched(msgspec.Struct, kw_only=True, gc=False):
     spared_s: float = 0.0  # see `SPARE_PERIODS`
     is_extended: bool = False  # its deadline was extended once
 
+    def spare(self, most_s: float, now_s: float, period_s: float) -> None:
+        """Extend the deadline, but not beyond the time to register again."""
+        missing_s = now_s + _return_s(period_s) - self.deadline_s
+        spare_s = max(0.0, min(most_s, missing_s, SPARE_PERIODS * period_s - self.spared_s))
+        self.deadline_s += spare_s
+        self.spared_s += spare_s
+
 
 class Heartbeats:
     """The deadlines of all nodes."""
@@ -63,6 +71,7 @@ class Heartbeats:
         """Start without nodes; `draw` returns a random number in [0, 1)."""
         self._draw = draw
         self._nodes: dict[NodeId, _Watched] = {}
+        self._returned: set[NodeId] = set()  # expected nodes, since the last `take_late`
 
     def __contains__(self, node_id: NodeId) -> bool:
         return node_id in self._nodes
@@ -75,6 +84,8 @@ class Heartbeats:
 
     def open_session(self, node_id: NodeId, session_id: str, now_s: float, period_s: float) -> None:
         """Watch a session, in place of the node's earlier one."""
+        if node_id in self._nodes and not self._nodes[node_id].session_id:
+            self._returned.add(node_id)
         self._nodes[node_id] = _Watched(
             session_id=session_id, heard_s=now_s, deadline_s=now_s + GRACE_FACTOR * period_s
         )
@@ -108,7 +119,13 @@ class Heartbeats:
         """Return the nodes whose deadline has passed, sorted, and stop watching them.
 
         If many have been silent for half of their time, each late one gets the full time once more.
+        While many return, the others may be waiting at another manager, and keep their time too.
         """
+        returned, self._returned = len(self._returned), set()
+        if returned >= MANY_AT_ONCE:
+            for watched in self._nodes.values():
+                if not watched.session_id:
+                    watched.spare(math.inf, now_s, period_s)
         late = sorted(n for n, watched in self._nodes.items() if watched.deadline_s <= now_s)
         half_time_s = now_s + GRACE_FACTOR / 2 * period_s
         silent = sum(watched.deadline_s <= half_time_s for watched in self._nodes.values())
@@ -141,15 +158,12 @@ class Heartbeats:
 
         After more than a period they may have hung up, and get the time to register again.
         """
-        return_by_s = now_s + _return_s(period_s)
         for watched in self._nodes.values():
             watched.deadline_s += min(lost_s, now_s - watched.heard_s)
-            wanted_s = return_by_s - watched.deadline_s
-            if lost_s < period_s:
-                wanted_s = min(wanted_s, lost_s)
-            spare_s = max(0.0, min(wanted_s, SPARE_PERIODS * period_s - watched.spared_s))
-            watched.deadline_s += spare_s
-            watched.spared_s += spare_s
+            if lost_s >= period_s:
+                watched.spare(math.inf, now_s, period_s)
+            elif watched.deadline_s > now_s:  # the delay may have begun before it was noticed
+                watched.spare(lost_s, now_s, period_s)
 
 
 def _return_s(period_s: float) -> float:

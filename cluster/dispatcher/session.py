@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Sequence
+from typing import Final
 
 import msgspec
 
@@ -19,6 +20,9 @@ from cluster.model.units import SECOND_NS
 from cluster.model.usage import UsageOrder
 from cluster.rpc.messages import LineOrder, ManagerAddress, SessionMessage
 from cluster.store.state import ClusterState
+
+CROWDED_NODES: Final = 100
+"""With more nodes, a second connection for each takes too much of the leader's memory."""
 
 Order = DiagnosisOrder | CountersOrder | ImagesOrder | PathsOrder | UsageOrder | LineOrder
 """What a node is told in its session's messages, until it has responded."""
@@ -123,6 +127,7 @@ def session_message(
         lines=tuple(one for one in orders if isinstance(one, LineOrder)),
         heartbeat_key=session.heartbeat_key,
         paths=tuple(one for one in orders if isinstance(one, PathsOrder)),
+        is_crowded=len(state.nodes) > CROWDED_NODES,
     )
 
 

@@ -95,5 +95,5 @@ def _host_name(names: _Reader) -> str:
         kind = names.number(1)
         name = names.vector(2)
         if kind == _HOST_NAME:
-            return name.decode("ascii", "replace").lower()
+            return name.decode("ascii", "replace")
     return ""

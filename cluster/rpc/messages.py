@@ -83,7 +83,7 @@ class SessionMessage(ObjectStruct, frozen=True, kw_only=True, gc=False):
     report what it uses, `paths` to look for paths, `lines` to open lines to managers, once for each
     ID. `generation` is that of the cluster: a node ignores managers of an older generation than it
     knows. `heartbeat_key` is the secret for `cluster.rpc.heartbeat_connection`, "" from earlier
-    releases.
+    releases. With `is_crowded` the node opens no second connection for its assignments.
     """
 
     session_id: str
@@ -100,6 +100,7 @@ class SessionMessage(ObjectStruct, frozen=True, kw_only=True, gc=False):
     lines: tuple[LineOrder, ...] = ()
     heartbeat_key: str = ""
     paths: tuple[PathsOrder, ...] = ()
+    is_crowded: bool = False
 
 
 class ReportRequest(ObjectStruct, Generic[Report], frozen=True, kw_only=True, gc=False):

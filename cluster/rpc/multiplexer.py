@@ -42,9 +42,9 @@ _SEGMENT_BYTES: Final = 1220
 """The most in one packet, in both directions: what every path of IPv6 carries. So nodes stay
 connected, and can be diagnosed, where a path silently drops packets that their links allow."""
 
-_BACKLOG: Final = 1024
-"""A thousand nodes may connect at once, as after an election; those that do not fit into the queue
-would retry after seconds."""
+_BACKLOG: Final = 4096
+"""Thousands of nodes may connect at once, as after an election; those that do not fit into the
+queue would retry after seconds."""
 
 
 @asynccontextmanager
@@ -160,7 +160,7 @@ async def _serve(
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         name = server_name(await _peek_record(connection))
         client.received()
-        handler = routes.get(name, default)
+        handler = routes.get(name) or routes.get(name.lower(), default)
         await handler(connection, client)
     except* (NotTls, TimeoutError, OSError) as group:
         log.debug("connection closed", error=str(group.exceptions[0]))

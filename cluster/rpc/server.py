@@ -62,6 +62,7 @@ from cluster.model.ids import NodeId
 from cluster.model.units import Timestamp
 from cluster.rpc.authorization import check_caller
 from cluster.rpc.call_queue import CallQueue
+from cluster.rpc.connection_gate import ConnectionGate
 from cluster.rpc.connection_limit import UnauthenticatedClient
 from cluster.rpc.error_status import KIND_KEY, LEADER_KEY, LeaderRedirect, code_of, kind_of
 from cluster.rpc.messages import RaftBatch
@@ -88,9 +89,7 @@ HANDSHAKE_FAILED: Final = (
 )
 
 FEW_CONNECTIONS: Final = 32
-QUEUES: Final = 16
-"""The first connections share one queue, and further ones are spread over the others. With a single
-queue, a manager whose event loop has long turns would take only a few calls a second."""
+"""Further connections pass the `connection_gate`, and their calls have a queue of their own."""
 
 _CLOCK_DIGITS: Final = 20
 _ADDRESS_MARK: Final = "-from-"
@@ -126,8 +125,9 @@ class RpcServer:
         self._written = WriteLimit()
         self._configuration = self._new_configuration()
         self._methods: dict[str, grpc.RpcMethodHandler[bytes, bytes]] = {}
-        self._queues: dict[int, CallQueue] = {}
+        self._queues: dict[bool, CallQueue] = {}  # by whether it is the preferred one
         self._connections = 0
+        self._gate = ConnectionGate()
         # by the address that gRPC sees
         self._unauthenticated: dict[str, UnauthenticatedClient] = {}
         self._without_call: set[str] = set()
@@ -181,7 +181,8 @@ class RpcServer:
         self._methods[method.path] = grpc.stream_stream_rpc_method_handler(respond)
 
     async def catch_up(self) -> None:
-        """Return when the calls that have arrived so far have reached their handlers."""
+        """Return when the connections and calls that have arrived so far have had their turn."""
+        await self._gate.catch_up()
         async with TaskGroup() as group:
             for queue in self._queues.values():
                 group.create_task(queue.catch_up(self.credentials))
@@ -213,17 +214,19 @@ class RpcServer:
                 task.cancel()
 
     async def serve_connection(
-        self, connection: socket.socket, client: UnauthenticatedClient
+        self, connection: socket.socket, client: UnauthenticatedClient, *, is_urgent: bool = False
     ) -> None:
         """Serve one connection of the public port until it ends.
 
-        The client has authenticated with the first call that is accepted.
+        The client has authenticated with the first call that is accepted. A connection that
+        `is_urgent`, as those between managers are, does not wait behind those of many nodes.
         """
         address = connection.getpeername()[0].partition("%")[0]
-        number = next(self._numbers)
-        is_among_few = self._connections < FEW_CONNECTIONS
-        queue = await self._queue(0 if is_among_few else 1 + number % (QUEUES - 1))
-        name = f"{queue.name}-{number}{_ADDRESS_MARK}{address}"
+        is_preferred = is_urgent or self._connections < FEW_CONNECTIONS
+        if not is_preferred and not await self._gate.enter(connection):
+            return
+        queue = await self._queue(is_preferred=is_preferred)
+        name = f"{queue.name}-{next(self._numbers)}{_ADDRESS_MARK}{address}"
         seen_as = f"unix-abstract:{name}"
         self._unauthenticated[seen_as] = client
         self._without_call.add(seen_as)
@@ -240,7 +243,7 @@ class RpcServer:
             self._without_call.discard(seen_as)
 
     async def __aenter__(self) -> RpcServer:
-        await self._queue(0)
+        await self._queue(is_preferred=True)
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -248,12 +251,12 @@ class RpcServer:
             while self._queues:
                 group.create_task(self._queues.popitem()[1].stop())
 
-    async def _queue(self, index: int) -> CallQueue:
+    async def _queue(self, *, is_preferred: bool) -> CallQueue:
         """Return a queue, which is started when it is first needed."""
-        if index not in self._queues:  # its socket takes connections from here on
-            self._queues[index] = CallQueue(self._methods, lambda: self._configuration)
-            await asyncio.shield(self._queues[index].server.start())
-        return self._queues[index]
+        if is_preferred not in self._queues:  # its socket takes connections from here on
+            self._queues[is_preferred] = CallQueue(self._methods, lambda: self._configuration)
+            await asyncio.shield(self._queues[is_preferred].server.start())
+        return self._queues[is_preferred]
 
     async def _admit(
         self, method: Method[Request, Response], body: bytes, context: Context

@@ -10,6 +10,9 @@ from typing import Final
 MANAGER_SERVER_NAME: Final = "swarm-manager"
 """The TLS server name of managers, which their certificates contain."""
 
+URGENT_SERVER_NAME: Final = MANAGER_SERVER_NAME.upper()
+"""How managers spell it, to be served before nodes. Certificates match it, as they ignore case."""
+
 JOIN_SERVER_NAME: Final = "join.stackyard"
 """The TLS server name that joining nodes use, which have no certificate yet."""
 
@@ -32,7 +35,7 @@ MAX_MESSAGE_BYTES: Final = 64 * 1024 * 1024
 WINDOW_BYTES: Final = 2 << 20
 """What one stream may have on its way: 20 MB/s over a link with 100 ms there and back."""
 
-MAX_WAITING_CALLS: Final = 4096
+MAX_WAITING_CALLS: Final = 32_768
 LONGEST_WAIT_S: Final = 60
 """The limits of each `cluster.rpc.call_queue`."""
 
@@ -80,8 +83,12 @@ CHANNEL_OPTIONS: Final[Options] = (
     ("grpc.enable_http_proxy", 0),  # nodes connect directly
 )
 
+MANAGER_OPTIONS: Final[Options] = tuple(
+    {**dict(CHANNEL_OPTIONS), "grpc.ssl_target_name_override": URGENT_SERVER_NAME}.items()
+)
+
 RAFT_OPTIONS: Final[Options] = tuple(
-    {**dict(CHANNEL_OPTIONS), "grpc.min_reconnect_backoff_ms": 10_000}.items()
+    {**dict(MANAGER_OPTIONS), "grpc.min_reconnect_backoff_ms": 10_000}.items()
 )
 """For Raft's messages: `cluster.replication.member_link` decides how long a handshake may take."""
 

@@ -15,6 +15,7 @@ def server_context(credentials: NodeCredentials) -> ssl.SSLContext:
     """Return a context with the node's certificate that requires none of the client."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
+    context.num_tickets = 0  # no client resumes a session
     # the ssl module reads keys from files only: this one is in memory
     handle = os.memfd_create("node-key", os.MFD_CLOEXEC)
     try:

@@ -14,7 +14,7 @@ from cluster.agent.session import USUAL_TIMES, Session, SessionTimes
 from cluster.agent.task_dependencies import TaskDependencies
 from cluster.agent.worker import Worker
 from cluster.clock import SystemClock
-from cluster.errors import FailedPrecondition, Unavailable
+from cluster.errors import FailedPrecondition, NotFound, Unavailable
 from cluster.model.ids import NodeId, TaskId
 from cluster.model.logs import LogLine
 from cluster.model.meta import Meta
@@ -72,6 +72,9 @@ class FakeManagers:
         self.accepts_only_calls = False
         self.late_beats = 0  # so many are not answered in time
         self.is_cut_off = False
+        self.is_crowded = False
+        self.report_errors: list[Exception] = []
+        self.used_links: set[FakeLink] = set()
         self.ended = asyncio.Event()
 
     @asynccontextmanager
@@ -91,6 +94,7 @@ class FakeLink:
 
     def _check(self) -> None:
         managers = self._managers
+        managers.used_links.add(self)
         if self._addr in managers.absent:
             raise Unavailable(f"{self._addr} cannot be reached{managers.complaint}")
         if self._addr != managers.leader:
@@ -136,6 +140,8 @@ class FakeLink:
             managers.published.append(request)
             return PublishLogsResponse()
         assert isinstance(request, UpdateTaskStatusRequest)
+        if managers.report_errors:
+            raise managers.report_errors.pop()
         managers.statuses += [
             (request.session_id, u.task_id, u.status.state.spelled) for u in request.updates
         ]
@@ -158,6 +164,7 @@ class FakeLink:
                 heartbeat_period_ns=PERIOD_NS,
                 generation=managers.generations.get(self._addr, 0),
                 heartbeat_key=managers.key,
+                is_crowded=managers.is_crowded,
             )
             await managers.ended.wait()
             return
@@ -542,3 +549,53 @@ async def test_the_timeout_stays_short_while_another_manager_may_lead(tmp_path: 
         tmp_path, "m3:1", "m2:1", silent="m3:1", tells_leader=False
     )
     assert logged == ["no response within 0.1 s"] * 5
+
+
+async def test_the_timeout_grows_for_the_only_manager_under_two_addresses(tmp_path: Path) -> None:
+    times = SessionTimes(first_response_s=0.1, max_pause_s=0.001)
+    bench = Bench(tmp_path, ("alias:1",), times)
+    bench.worker.update_managers((ManagerAddress(node_id=NodeId("m1"), addr="m1:1"),))
+    bench.managers.silent.add("m1:1")
+    bench.managers.absent.add("alias:1")
+    with captured_logs() as logs:
+        async with at_work(tmp_path, bench=bench):
+            await until(lambda: len(bench.managers.connected) >= 4)
+    assert "no response within 0.2 s" in [entry.get("error") for entry in logs]
+
+
+@pytest.mark.parametrize(
+    ("error", "session"),
+    [
+        (DeadlineExceeded("late"), "session1"),
+        (Unavailable("CANCELLED"), "session1"),
+        (LeaderRedirect("not leader", "m1:1"), "session2"),
+        (NotFound("register again"), "session2"),
+    ],
+)
+async def test_a_lost_report_is_repeated_and_only_a_refused_one_ends_the_session(
+    tmp_path: Path, error: Exception, session: str
+) -> None:
+    async with at_work(tmp_path) as bench:
+        managers = bench.managers
+        managers.report_errors.append(error)
+        managers.first = AssignmentsMessage(sequence=0, is_complete=True, tasks=(a_task("a"),))
+        await until(lambda: bool(managers.statuses))
+        assert managers.statuses[0][0] == session
+
+
+async def test_heartbeats_keep_the_session_while_no_call_gets_through(tmp_path: Path) -> None:
+    async with at_work(tmp_path) as bench:
+        managers = bench.managers
+        managers.key, managers.late_beats = "secret", 100
+        await until(lambda: managers.late_beats < 98)
+        assert managers.sessions == ["session1"]
+
+
+@pytest.mark.parametrize(("is_crowded", "connections"), [(False, 2), (True, 1)])
+async def test_a_node_of_a_large_cluster_uses_one_connection(
+    tmp_path: Path, is_crowded: bool, connections: int
+) -> None:
+    async with at_work(tmp_path) as bench:
+        bench.managers.is_crowded = is_crowded
+        await until(lambda: bool(bench.managers.beats))
+        assert len(bench.managers.used_links) == connections

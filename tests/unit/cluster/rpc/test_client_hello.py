@@ -25,7 +25,7 @@ def hello(name: str | None) -> bytes:
 def test_the_name_is_found() -> None:
     record = hello("Join.Stackyard")
     assert record_bytes(record[:5]) == len(record)
-    assert server_name(record) == "join.stackyard"
+    assert server_name(record) == "Join.Stackyard"
 
 
 def test_a_client_hello_may_have_no_server_name() -> None:

@@ -7,7 +7,12 @@ from collections.abc import Callable
 
 import pytest
 
-from cluster.rpc.connection_limit import CLIENT_TIMEOUT_S, SERVER_TIMEOUT_S, ConnectionLimit
+from cluster.rpc.connection_limit import (
+    CLIENT_TIMEOUT_S,
+    SERVER_TIMEOUT_S,
+    ConnectionLimit,
+    UnauthenticatedClient,
+)
 from tests.support.open_file_limit import open_file_limit
 from tests.support.virtual_time import in_virtual_time, jump
 
@@ -111,3 +116,13 @@ async def test_an_ended_connection_is_not_counted() -> None:
         entered.release()
         entered.release()
     assert connections.closed == []
+
+
+@in_virtual_time
+async def test_refused_connections_do_not_each_search_all_clients(monkeypatch) -> None:
+    looks: list[object] = []
+    monkeypatch.setattr(UnauthenticatedClient, "is_slow", property(looks.append))
+    limit = few()
+    for _ in range(1000):
+        limit.admit("a", list)
+    assert len(looks) == 20

@@ -505,7 +505,7 @@ async def test_a_silent_peer_is_detected() -> None:
     async def relay(connection, client):
         near, far = (
             await asyncio.open_connection(sock=connection),
-            await asyncio.open_unix_connection(f"\0{server._queues[0].name}"),
+            await asyncio.open_unix_connection(f"\0{server._queues[True].name}"),
         )
         try:
             async with asyncio.TaskGroup() as group:
