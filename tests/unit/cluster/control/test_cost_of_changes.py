@@ -97,6 +97,7 @@ def cost(state: ClusterState, change, *, without: str = "") -> int:
 
 
 def check(make, change, **options) -> None:
+    cost(make(10), change, **options)  # the first run also builds decoders
     small, large = (cost(make(size), change, **options) for size in (10, 2000))
     assert large < small + 1000  # less than a line for each further task
 
