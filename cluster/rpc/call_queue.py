@@ -31,10 +31,12 @@ class CallQueue(grpc.GenericRpcHandler):
         self,
         methods: Mapping[str, grpc.RpcMethodHandler[bytes, bytes]],
         configuration: Callable[[], grpc.ServerCertificateConfiguration],
+        own: Callable[[], NodeCredentials],
     ) -> None:
-        """Serve `methods` by their paths, with the newest certificates of `configuration`."""
+        """Serve `methods` by their paths; the others return the manager's newest certificates."""
         self._methods = methods
         self._configuration = configuration
+        self._own = own
         self._fetched = configuration()
         self._own_channel: NodeChannel | None = None
         # An abstract socket leaves no file behind, however the process ends. Local processes can
@@ -54,24 +56,22 @@ class CallQueue(grpc.GenericRpcHandler):
         """Return the handler of a call to gRPC."""
         return self._methods.get(handler_call_details.method)
 
-    async def catch_up(self, own: NodeCredentials) -> None:
+    async def catch_up(self) -> None:
         """Wait behind the calls in the queue, with a call that gRPC refuses when its turn comes."""
-        if self._own_channel is None or self._own_channel.credentials is not own:
-            await self._hang_up()
+        former = channel = self._own_channel
+        if channel is None or channel.credentials is not self._own():
             address = f"unix-abstract:{self.name}"
-            self._own_channel = NodeChannel(address, own, options=SESSION_OPTIONS)
-        with suppress(ClusterError):
-            await self._own_channel.call(_NO_METHOD, Empty(), timeout_s=LONGEST_WAIT_S)
+            self._own_channel = channel = NodeChannel(address, self._own(), options=SESSION_OPTIONS)
+            if former is not None:
+                await former.close()
+        with suppress(ClusterError, grpc.aio.UsageError):  # the latter after `stop`
+            await channel.call(_NO_METHOD, Empty(), timeout_s=LONGEST_WAIT_S)
 
     async def stop(self) -> None:
         """End all calls."""
-        await self._hang_up()
+        if self._own_channel is not None:
+            await self._own_channel.close()
         await self.server.stop(_STOP_GRACE_S)
-
-    async def _hang_up(self) -> None:
-        channel, self._own_channel = self._own_channel, None
-        if channel is not None:
-            await channel.close()
 
     def _fetch_configuration(self) -> grpc.ServerCertificateConfiguration | None:
         """Return a configuration that gRPC does not have yet, None if it has the newest.

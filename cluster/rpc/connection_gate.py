@@ -1,4 +1,4 @@
-"""Lets new connections into `cluster.rpc.server` one by one, and the open ones work in between.
+"""Lets new connections into `cluster.rpc.server` no faster than it takes their calls.
 
 Thousands of nodes that were let in at once would all time out, and so would Raft. The newest
 connection goes first: in a long queue, the client of the oldest is about to give up.
@@ -10,10 +10,11 @@ from __future__ import annotations
 import asyncio
 import select
 import socket
+from collections.abc import Awaitable, Callable
 from typing import Final
 
-_TURNS_BETWEEN: Final = 24
-"""Turns of the event loop: about as many as gRPC needs for the first calls of a node."""
+AT_ONCE: Final = 8
+"""Connections that enter in the time that one call waits."""
 
 
 class ConnectionGate:
@@ -21,36 +22,39 @@ class ConnectionGate:
 
     def __init__(self) -> None:
         self._waiting: dict[asyncio.Event, None] = {}
-        self._is_open = True
+        self._entering: set[asyncio.Event] = set()
 
-    async def enter(self, connection: socket.socket) -> bool:
-        """Wait for a connection's turn; return False if its client has hung up meanwhile."""
+    async def enter(
+        self, connection: socket.socket, behind_calls: Callable[[], Awaitable[None]]
+    ) -> bool:
+        """Wait for a turn, then `behind_calls`; return False if the client has hung up."""
         turn = asyncio.Event()
         self._waiting[turn] = None
-        if self._is_open:
-            self._admit_newest()
+        self._admit_newest()
         try:
             await turn.wait()
+            if not _has_hung_up(connection):
+                await behind_calls()
+            return not _has_hung_up(connection)
         finally:
-            self._waiting.pop(turn, None)
             turn.set()
-        hangup = select.poll()
-        hangup.register(connection, select.POLLRDHUP)
-        return not hangup.poll(0)
+            self._waiting.pop(turn, None)
+            self._entering.discard(turn)
+            self._admit_newest()
 
     async def catch_up(self) -> None:
-        """Return when the connections that wait now have entered or ended."""
+        """Return when the connections that wait now have had their turn, or have ended."""
         for turn in tuple(self._waiting):
             await turn.wait()
 
     def _admit_newest(self) -> None:
-        self._is_open = not self._waiting
-        if self._waiting:
-            self._waiting.popitem()[0].set()
-            self._pause(_TURNS_BETWEEN)
+        if self._waiting and len(self._entering) < AT_ONCE:
+            turn, _ = self._waiting.popitem()
+            self._entering.add(turn)
+            turn.set()
 
-    def _pause(self, turns: int) -> None:
-        if turns:
-            asyncio.get_running_loop().call_soon(self._pause, turns - 1)
-        else:
-            self._admit_newest()
+
+def _has_hung_up(connection: socket.socket) -> bool:
+    hangup = select.poll()
+    hangup.register(connection, select.POLLRDHUP)
+    return bool(hangup.poll(0))

@@ -185,7 +185,7 @@ class RpcServer:
         await self._gate.catch_up()
         async with TaskGroup() as group:
             for queue in self._queues.values():
-                group.create_task(queue.catch_up(self.credentials))
+                group.create_task(queue.catch_up())
 
     async def raise_fatal_error(self) -> NoReturn:
         """Wait until a handler has raised `FatalStorageError`, and raise that."""
@@ -223,9 +223,9 @@ class RpcServer:
         """
         address = connection.getpeername()[0].partition("%")[0]
         is_preferred = is_urgent or self._connections < FEW_CONNECTIONS
-        if not is_preferred and not await self._gate.enter(connection):
-            return
         queue = await self._queue(is_preferred=is_preferred)
+        if not is_preferred and not await self._gate.enter(connection, queue.catch_up):
+            return
         name = f"{queue.name}-{next(self._numbers)}{_ADDRESS_MARK}{address}"
         seen_as = f"unix-abstract:{name}"
         self._unauthenticated[seen_as] = client
@@ -254,7 +254,9 @@ class RpcServer:
     async def _queue(self, *, is_preferred: bool) -> CallQueue:
         """Return a queue, which is started when it is first needed."""
         if is_preferred not in self._queues:  # its socket takes connections from here on
-            self._queues[is_preferred] = CallQueue(self._methods, lambda: self._configuration)
+            self._queues[is_preferred] = CallQueue(
+                self._methods, lambda: self._configuration, lambda: self.credentials
+            )
             await asyncio.shield(self._queues[is_preferred].server.start())
         return self._queues[is_preferred]
 

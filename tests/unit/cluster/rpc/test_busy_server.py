@@ -14,7 +14,7 @@ import pytest
 from cluster.clock import SystemClock
 from cluster.rpc import server as server_module
 from cluster.rpc.channel import NodeChannel
-from cluster.rpc.connection_gate import ConnectionGate
+from cluster.rpc.connection_gate import AT_ONCE, ConnectionGate
 from cluster.rpc.messages import BlobChunk, Empty
 from cluster.rpc.methods import Method
 from cluster.rpc.multiplexer import open_multiplexer
@@ -120,19 +120,22 @@ async def test_an_open_stream_keeps_no_message_that_was_sent() -> None:
 
 
 async def test_the_newest_connection_enters_first_unless_its_client_is_gone() -> None:
-    gate, entered = ConnectionGate(), []
+    gate, entered, calls_done = ConnectionGate(), [], asyncio.Event()
+    names = [*range(AT_ONCE), "old", "gone", "cancelled", "new"]
 
-    async def enter(number: int) -> None:
-        if await gate.enter(pairs[number][0]):
-            entered.append(number)
+    async def enter(name: object) -> None:
+        if await gate.enter(pairs[name][0], calls_done.wait):
+            entered.append(name)
 
     with ExitStack() as stack:
-        pairs = [list(map(stack.enter_context, socket.socketpair())) for _ in range(6)]
+        pairs = {name: list(map(stack.enter_context, socket.socketpair())) for name in names}
         async with asyncio.timeout(60), asyncio.TaskGroup() as group:
-            waiting = [group.create_task(enter(number)) for number in range(6)]
+            waiting = {name: group.create_task(enter(name)) for name in names}
+            catching_up = group.create_task(gate.catch_up())
             await asyncio.sleep(0)
-            assert entered == [0]
-            pairs[2][1].close()
-            waiting[4].cancel()
-            await gate.catch_up()
-            assert entered == [0, 5, 3, 1]
+            assert not entered
+            assert not catching_up.done()
+            pairs["gone"][1].close()
+            waiting["cancelled"].cancel()
+            calls_done.set()
+    assert entered == [*range(AT_ONCE), "new", "old"]
