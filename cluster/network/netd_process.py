@@ -288,8 +288,7 @@ class NetworkProcess:
         while True:
             while network.is_partial:
                 with contextlib.suppress(Unavailable):
-                    engine_state = await read_engine_state(self._engine_socket)
-                    await self._call(network.adopt, engine_state)
+                    await self._call(network.adopt, await read_engine_state(self._engine_socket))
                 await asyncio.sleep(RETRY_INTERVAL_S)
             self._must_adopt.clear()
             await self._must_adopt.wait()

@@ -84,7 +84,7 @@ class Plugin:
             return _respond(500, {"Err": f"{DRIVER_NAME}: {error}"})
         return _respond(200, result or {})
 
-    def _create_network(self, call: dict[str, Any]) -> dict[str, Any]:
+    def _create_network(self, call: dict[str, Any]) -> None:
         options = (call.get("Options") or {}).get(GENERIC) or {}
         network_id = options.get(NETWORK_OPTION)
         if not network_id:
@@ -93,7 +93,6 @@ class Plugin:
                 " the cluster; use `docker network create --driver overlay` on the cluster's socket"
             )
         self._networks.add_engine_network(call["NetworkID"], network_id)
-        return {}
 
     def _create_endpoint(self, call: dict[str, Any]) -> dict[str, Any]:
         options, given = call.get("Options") or {}, call.get("Interface") or {}

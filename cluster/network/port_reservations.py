@@ -48,7 +48,7 @@ class PortReservations:
             if binding in self._sockets:
                 continue
             try:
-                into[binding] = (_bind if self._version == 4 else _listen)(*binding)
+                into[binding] = _open(self._version, *binding)
             except OSError as error:
                 if error.errno == errno.EAFNOSUPPORT and not binding[1]:
                     continue  # a kernel without IPv6
@@ -66,9 +66,7 @@ class PortReservations:
 
     def close(self) -> None:
         """Release all ports."""
-        for bound in self._sockets.values():
-            bound.close()
-        self._sockets.clear()
+        self.reserve({})
 
     def _bindings(self, ports: Mapping[str, PortRule]) -> dict[_Binding, str]:
         return {
@@ -78,42 +76,38 @@ class PortReservations:
         }
 
 
-def _bind(protocol: str, address: str, port: int) -> socket.socket:
+def _open(version: int, protocol: str, address: str, port: int) -> socket.socket:
+    family, bind = (socket.AF_INET, _bind) if version == 4 else (socket.AF_INET6, _listen)
     kind = socket.SOCK_STREAM if protocol == "tcp" else socket.SOCK_DGRAM
-    bound = socket.socket(socket.AF_INET, kind)
+    bound = socket.socket(family, kind | socket.SOCK_NONBLOCK)
     try:
-        # the node may not have the address yet
-        bound.setsockopt(socket.IPPROTO_IP, FREEBIND, 1)
-        try:
-            bound.bind((address, port))
-        except OSError as error:
-            if protocol != "tcp" or error.errno != errno.EADDRINUSE:
-                raise
-            # The connections of a listener that has ended hold the port for another minute. Only
-            # a listener refuses this attempt; without the option, the socket refuses later ones.
-            bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            bound.bind((address, port))
-            bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 0)
+        bound.setsockopt(socket.IPPROTO_IP, FREEBIND, 1)  # the node may not have the address yet
+        bind(bound, (address, port))
     except OSError:
         bound.close()
         raise
     return bound
 
 
-def _listen(protocol: str, address: str, port: int) -> socket.socket:
-    kind = socket.SOCK_STREAM if protocol == "tcp" else socket.SOCK_DGRAM
-    bound = socket.socket(socket.AF_INET6, kind | socket.SOCK_NONBLOCK)
+def _bind(bound: socket.socket, place: tuple[str, int]) -> None:
     try:
-        bound.setsockopt(socket.IPPROTO_IP, FREEBIND, 1)
-        bound.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-        if protocol == "tcp":
-            bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        else:  # a response must come from the address that was called
-            bound.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO, 1)
-        bound.bind((address, port))
-        if protocol == "tcp":
-            bound.listen(socket.SOMAXCONN)
-    except OSError:
-        bound.close()
-        raise
-    return bound
+        bound.bind(place)
+    except OSError as error:
+        if bound.type != socket.SOCK_STREAM or error.errno != errno.EADDRINUSE:
+            raise
+        # The connections of a listener that has ended hold the port for another minute. Only
+        # a listener refuses this attempt; without the option, the socket refuses later ones.
+        bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        bound.bind(place)
+        bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 0)
+
+
+def _listen(bound: socket.socket, place: tuple[str, int]) -> None:
+    bound.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+    if bound.type == socket.SOCK_STREAM:
+        bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        bound.bind(place)
+        bound.listen(socket.SOMAXCONN)
+    else:  # a response must come from the address that was called
+        bound.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO, 1)
+        bound.bind(place)

@@ -95,19 +95,15 @@ async def try_peers(network: ProbeNetwork, order: DiagnosisOrder) -> tuple[PeerR
     """Exchange packets with all peers for 5 s; return which sizes reached each of them."""
     loop = asyncio.get_running_loop()
     largest: dict[str, int] = {}
-    transport, _ = await loop.create_datagram_endpoint(lambda: _Echo(largest), sock=network.socket)
     peers = {p.index: probe_address(p.index) for p in order.peers if p.index != order.own_index}
-    try:
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(DURATION_S):
-                while True:
-                    for address in peers.values():
-                        for size in sizes_to_try(network.mtu, largest.get(address, 0)):
-                            request = REQUEST.ljust(size - HEADERS_BYTES, b".")
-                            transport.sendto(request, (address, PORT))
-                    await asyncio.sleep(SEND_INTERVAL_S)
-    finally:
-        transport.close()
+    transport, _ = await loop.create_datagram_endpoint(lambda: _Echo(largest), sock=network.socket)
+    with contextlib.closing(transport), contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(DURATION_S):
+            while True:
+                for address in peers.values():
+                    for size in sizes_to_try(network.mtu, largest.get(address, 0)):
+                        transport.sendto(REQUEST.ljust(size - HEADERS_BYTES, b"."), (address, PORT))
+                await asyncio.sleep(SEND_INTERVAL_S)
     return tuple(
         PeerReach(
             index=index,
@@ -137,6 +133,3 @@ class _Echo(asyncio.DatagramProtocol):
             self._transport.sendto(REPLY + data[1:], addr)
         elif data[:1] == REPLY:
             self._largest[addr[0]] = max(self._largest.get(addr[0], 0), len(data) + HEADERS_BYTES)
-
-    def error_received(self, exc: Exception) -> None:
-        """Ignore errors: a packet that is too large, or a peer without this network."""

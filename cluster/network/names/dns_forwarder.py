@@ -160,8 +160,6 @@ def _is_response_to(query: bytes, response: bytes) -> bool:
 
 async def _over_tcp(server: str, query: bytes) -> bytes:
     reader, writer = await asyncio.open_connection(server, PORT)
-    try:
+    with contextlib.closing(writer):
         writer.write(len(query).to_bytes(2, "big") + query)
         return await reader.readexactly(int.from_bytes(await reader.readexactly(2), "big"))
-    finally:
-        writer.close()
