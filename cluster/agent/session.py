@@ -202,6 +202,7 @@ class Session:
                 self._next_addr = self._after(addr)
             limit_s = self.times.pause_limit_s(error, self._response_timeout_s())
             grown_s = self.times.min_pause_s * float(1 << min(failures - 1, 16))
+            grown_s *= max(1.0, self._period_s)  # the more nodes, the further they spread out
             await asyncio.sleep(min(limit_s, grown_s) * self.rng.uniform(0.5, 1.0))
 
     async def call(

@@ -455,7 +455,7 @@ class ManagerRole:
         ):
             group.create_task(self._peers.run(), name="raft peers")
             group.create_task(self.store.run(), name="raft")
-            group.create_task(run_duties(self.store, self._duties), name="duties")
+            duties = group.create_task(run_duties(self.store, self._duties), name="duties")
             group.create_task(self._become_informed(), name="catching up")
             group.create_task(self._follow_members(), name="members")
             for loop in self.features.loops:
@@ -465,7 +465,10 @@ class ManagerRole:
             group.create_task(self.containers.run(), name="containers")
             group.create_task(self.server.raise_fatal_error(), name="handlers")
             self.listening.set()
-            await asyncio.Event().wait()
+            try:
+                await asyncio.Event().wait()
+            finally:
+                duties.cancel()  # before the port closes, which silences all nodes
 
     async def _follow_members(self) -> None:
         """Update the accepted root certificates; end streams of removed and demoted nodes."""

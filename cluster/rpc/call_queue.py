@@ -64,7 +64,7 @@ class CallQueue(grpc.GenericRpcHandler):
             self._own_channel = channel = NodeChannel(address, self._own(), options=SESSION_OPTIONS)
             if former is not None:
                 await former.close()
-        with suppress(ClusterError, grpc.aio.UsageError):  # the latter after `stop`
+        with suppress(ClusterError):
             await channel.call(_NO_METHOD, Empty(), timeout_s=LONGEST_WAIT_S)
 
     async def stop(self) -> None:

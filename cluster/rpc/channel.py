@@ -53,15 +53,26 @@ class NodeChannel:
         self._clock = clock or SystemClock()
         self.credentials = credentials
         self._heartbeats: HeartbeatConnection | None = None
-        self._channel = grpc.aio.secure_channel(
-            addr,
+        self._options = options
+        self._opened: grpc.aio.Channel | None = None
+        self._is_closed = False
+
+    @property
+    def _channel(self) -> grpc.aio.Channel:
+        """Made for the first call: a node that only tries to `reach` a manager needs none."""
+        if self._is_closed:
+            raise Unavailable(f"the connection to {self.addr} was closed meanwhile")
+        credentials = self.credentials
+        self._opened = self._opened or grpc.aio.secure_channel(
+            self.addr,
             grpc.ssl_channel_credentials(
                 credentials.root_ca_pem.encode(),
                 credentials.key_pem.encode(),
                 credentials.certificate_pem.encode(),
             ),
-            options=options,
+            options=self._options,
         )
+        return self._opened
 
     async def __aenter__(self) -> NodeChannel:
         return self
@@ -73,7 +84,9 @@ class NodeChannel:
         """Close the connection and end every call on it."""
         if self._heartbeats is not None:
             self._heartbeats.close()
-        await self._channel.close()
+        self._is_closed = True
+        if self._opened is not None:
+            await self._opened.close()
 
     async def reach(self) -> None:
         """Return if the address accepts connections, however busy the manager is.

@@ -1,12 +1,14 @@
 """Real `stackd` managers with many simulated nodes, for `scripts/bench/control_plane`.
 
 The nodes are the agents of `tests.support.idle_cluster`. The managers are drained, and have an
-engine without containers.
+engine without containers. Managers and nodes each have half of the machine's cores: the nodes' many
+threads would otherwise leave a manager a few percent of one.
 """
 
 from __future__ import annotations
 
 import contextlib
+import os
 import signal
 import subprocess
 import sys
@@ -22,6 +24,8 @@ from tools.lab.host import ROOT
 
 NODES_A_PROCESS = 250  # gRPC holds several files a channel
 SLICE_S = 0.02
+CORES = sorted(os.sched_getaffinity(0))
+MANAGER_CORES, NODE_CORES = CORES[: len(CORES) // 2] or CORES, CORES[len(CORES) // 2 :]
 
 
 class Stackd:
@@ -49,7 +53,7 @@ class Stackd:
         }
         command = [str(self._checkout / ".venv/bin/python"), "-m", "cluster.daemon.main"]
         command += [f"--{name}={value}" for name, value in options.items()]
-        with (self.directory / "log").open("ab") as log:
+        with (self.directory / "log").open("ab") as log, _on(MANAGER_CORES):
             self._process = process = subprocess.Popen(command, cwd=self._checkout, stderr=log)
         self._stopping.clear()
         self._throttling = threading.Thread(target=self._throttle, args=(process,))
@@ -130,7 +134,8 @@ class LargeCluster:
         for first in range(0, number, NODES_A_PROCESS):
             some = min(NODES_A_PROCESS, number - first)
             words = ("agents", self._directory, self.managers[0].port, some, first)
-            process = self._stack.enter_context(start_idle(checkout, *words))
+            with _on(NODE_CORES):
+                process = self._stack.enter_context(start_idle(checkout, *words))
             self._stack.callback(process.kill)
 
     def logged(self, event: str) -> Iterator[str]:
@@ -142,3 +147,13 @@ class LargeCluster:
 
     def _token(self, role: str) -> str:
         return str(self.managers[0].call("GET", "/swarm")["JoinTokens"][role])
+
+
+@contextlib.contextmanager
+def _on(cores: list[int]) -> Iterator[None]:
+    """Keep the processes that start in the context on some cores."""
+    os.sched_setaffinity(0, cores)
+    try:
+        yield
+    finally:
+        os.sched_setaffinity(0, CORES)
