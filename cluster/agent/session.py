@@ -378,6 +378,8 @@ class Session:
         except TimeoutError as error:
             self._timeouts[self._addr_now] = self._timeouts.get(self._addr_now, 0) + 1
             raise Unavailable(f"no response within {timeout_s:.1f} s") from error
+        except NotConnected as error:  # unlike `reach`, this has cost the manager something
+            raise Unavailable(str(error)) from error
         except StopAsyncIteration as error:
             raise SessionEnded from error
         self._handle_message(first)

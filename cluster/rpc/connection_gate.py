@@ -2,7 +2,7 @@
 
 Thousands of nodes that were let in at once would all time out, and so would Raft. The newest
 connection goes first: in a long queue, the client of the oldest is about to give up.
-`cluster.rpc.connection_limit` limits how many wait, and for how long.
+`cluster.rpc.connection_limit` limits for how long they wait.
 """
 
 from __future__ import annotations
@@ -16,6 +16,9 @@ from typing import Final
 AT_ONCE: Final = 8
 """Connections that enter in the time that one call waits."""
 
+MAX_WAITING: Final = 512
+"""Half of what one address may have, which leaves room for heartbeats and managers."""
+
 
 class ConnectionGate:
     """The connections that wait for their handshake."""
@@ -27,14 +30,19 @@ class ConnectionGate:
     async def enter(
         self, connection: socket.socket, behind_calls: Callable[[], Awaitable[None]]
     ) -> bool:
-        """Wait for a turn, then `behind_calls`; return False if the client has hung up."""
+        """Wait for a turn, then `behind_calls`; return False if the connection is to be closed."""
         turn = asyncio.Event()
         self._waiting[turn] = None
         self._admit_newest()
+        if len(self._waiting) > MAX_WAITING:
+            oldest = next(iter(self._waiting))
+            del self._waiting[oldest]
+            oldest.set()
         try:
             await turn.wait()
-            if not _has_hung_up(connection):
-                await behind_calls()
+            if turn not in self._entering or _has_hung_up(connection):
+                return False
+            await behind_calls()
             return not _has_hung_up(connection)
         finally:
             turn.set()

@@ -93,12 +93,9 @@ RAFT_OPTIONS: Final[Options] = tuple(
 """For Raft's messages: `cluster.replication.member_link` decides how long a handshake may take."""
 
 SESSION_OPTIONS: Final[Options] = (
-    *(
-        option
-        for option in CHANNEL_OPTIONS
-        if option[0] not in {"grpc.keepalive_time_ms", "grpc.min_reconnect_backoff_ms"}
-        and not option[0].endswith("timeout_ms")
-    ),
+    *(option for option in CHANNEL_OPTIONS if not option[0].endswith("_ms")),
+    ("grpc.initial_reconnect_backoff_ms", 5000),  # the session decides when to try again
+    ("grpc.max_reconnect_backoff_ms", 5000),
     # Heartbeats detect a dead manager. If thousands of nodes reconnected whenever a busy manager is
     # slow to answer pings or handshakes, it could not respond to any of them.
     ("grpc.keepalive_time_ms", 30_000),

@@ -119,9 +119,12 @@ async def test_an_open_stream_keeps_no_message_that_was_sent() -> None:
     assert sum(one.size for one in kept if one.traceback[0].filename in senders) < LARGE_BYTES
 
 
-async def test_the_newest_connection_enters_first_unless_its_client_is_gone() -> None:
+async def test_the_newest_connection_enters_first_unless_its_client_is_gone(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("cluster.rpc.connection_gate.MAX_WAITING", 4)
     gate, entered, calls_done = ConnectionGate(), [], asyncio.Event()
-    names = [*range(AT_ONCE), "old", "gone", "cancelled", "new"]
+    names = [*range(AT_ONCE), "too old", "old", "gone", "cancelled", "new"]
 
     async def enter(name: object) -> None:
         if await gate.enter(pairs[name][0], calls_done.wait):
