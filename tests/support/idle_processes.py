@@ -20,7 +20,7 @@ from urllib.parse import quote
 
 from tools.lab.host import ROOT
 
-LIMIT_S = 300.0
+LIMIT_S = 900.0
 LOOK_S = 0.004
 TICKS = os.sysconf("SC_CLK_TCK")
 
