@@ -171,8 +171,7 @@ def next_raft_id(tx: Transaction) -> int:
 
 
 def _check_family(tx: Transaction, address: str) -> None:
-    statuses = [node.status for node in tx.state.nodes]
-    used = {family_of(one.addr) for one in statuses if one.addr and not one.has_left}
+    used = tx.state.nodes.index("family")
     if address and used and family_of(address) not in used:
         raise FailedPrecondition(
             f"this node's address {address[:45]!r} is {family_of(address)}, but {ONE_FAMILY}, and"

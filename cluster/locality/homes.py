@@ -271,7 +271,7 @@ def check_free(state: ClusterState, name: str) -> None:
 
 
 def _managers_without_homes(state: ClusterState) -> list[Node]:
-    managers = (node for node in state.nodes if node.manager_status is not None)
+    managers = state.nodes.find("manager", "")
     return [node for node in managers if node.volumes is None and not node.supports(FEATURE)]
 
 

@@ -133,7 +133,7 @@ def await_reports(tx: Transaction, names: Sequence[str]) -> None:
 
 def unreported_nodes(state: ClusterState) -> list[Node]:
     """Return the nodes that have not reported their volumes since the restore, by name."""
-    return sorted((node for node in state.nodes if node.is_unreported), key=_order)
+    return sorted(state.nodes.find("unreported", ""), key=_order)
 
 
 def way_to_reports(state: ClusterState, missing: Sequence[Node]) -> str:

@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from cluster.model.address_family import family_of
 from cluster.model.attachment import Attachment
 from cluster.model.audit import AuditEntry
 from cluster.model.cluster import Cluster
@@ -140,6 +141,12 @@ class ClusterState(ObjectStruct, frozen=True, kw_only=True, gc=False, eq=False):
             ),
             "mounts": lambda n: ("\0".join(n.description.network_mounts),) if n.description else (),
             "manager": lambda node: () if node.manager_status is None else ("",),
+            "family": lambda node: (
+                (family_of(node.status.addr),)
+                if node.status.addr and not node.status.has_left
+                else ()
+            ),
+            "unreported": lambda node: ("",) if node.is_unreported else (),
         }
     )
     services: Table[Service] = Table(
