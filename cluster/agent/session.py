@@ -52,6 +52,8 @@ Response = TypeVar("Response")
 
 UNREACHED_SHARE = 0.25  # of the longest pause, if no manager was reached
 HEARTBEAT_PERIODS = 2.0  # until a response is late; a manager counts a node as down after four
+SPREAD_PERIODS = 1.5  # over which the nodes of a large cluster spread their first attempts
+TURNED_AWAY_PERIODS = 4.0  # the longest pause after a manager had no room; it waits for six
 MAX_REASONS = 100
 CLOCK_SIGNS = ("certificate is not yet valid", "certificate has expired")  # of OpenSSL
 
@@ -145,6 +147,7 @@ class Session:
         self._leaving = asyncio.Lock()  # held while this node says goodbye
         self._had_opened = True  # whether the last attempt opened a session; True before the first
         self._period_s = 0.0  # of heartbeats; the more nodes a manager has, the longer
+        self._is_crowded = False  # see `SessionMessage`
         self._failures: dict[tuple[str, str], int] = {}  # by address and reason, since a session
         self._outage_s: float | None = None  # since when the engine does not respond
         self._reported_outage = ""  # the reason that the managers know
@@ -181,12 +184,12 @@ class Session:
 
     async def run(self) -> None:
         """Keep a session open until cancelled, or until `goodbye`."""
-        failures = 0
+        failures = redirects = 0
         while not self._is_leaving:
             addr = self._addr_now = self._choose_addr()
             began_s = self.clock.monotonic_s()
             error = await self._run_session(addr)
-            if self.clock.monotonic_s() - began_s >= self.times.stable_after_s:
+            if self._had_opened and self.clock.monotonic_s() - began_s >= self.times.stable_after_s:
                 failures = 0
             failures += 1
             self._log_failure(addr, error)
@@ -194,16 +197,28 @@ class Session:
                 self._error = error
             if isinstance(error, EngineOutage):
                 error = await self._report_outage(addr, error)
+            redirects = redirects + 1 if isinstance(error, LeaderRedirect) else 0
             if isinstance(error, LeaderRedirect) and error.leader_addr:
                 self._next_addr = self._reported_leader = error.leader_addr
-                if failures == 1:  # connect at once, but not if managers redirect in circles
+                if 1 in (failures, redirects):  # at once, but not if managers redirect in circles
                     continue
+            elif isinstance(error, TurnedAway) and addr == self._reported_leader:
+                self._reported_leader = ""  # once more, before another manager is asked again
             elif not isinstance(error, DescriptionChanged):
                 self._next_addr = self._after(addr)
-            limit_s = self.times.pause_limit_s(error, self._response_timeout_s())
-            grown_s = self.times.min_pause_s * float(1 << min(failures - 1, 16))
-            grown_s *= max(1.0, self._period_s)  # the more nodes, the further they spread out
-            await asyncio.sleep(min(limit_s, grown_s) * self.rng.uniform(0.5, 1.0))
+            await asyncio.sleep(self._pause_s(error, failures))
+
+    def _pause_s(self, error: ClusterError, failures: int) -> float:
+        """Return the pause before the next attempt; the more nodes, the further they spread out."""
+        if isinstance(error, TurnedAway):
+            return TURNED_AWAY_PERIODS * self._period_s * self.rng.uniform(0.5, 1.0)
+        if self._is_crowded and self._had_opened and not isinstance(error, DescriptionChanged):
+            return SPREAD_PERIODS * self._period_s * self.rng.random()
+        limit_s = self.times.pause_limit_s(error, self._response_timeout_s())
+        grown_s = self.times.min_pause_s * float(1 << min(failures - 1, 16))
+        if self._is_crowded:
+            grown_s *= max(1.0, self._period_s)
+        return min(limit_s, grown_s) * self.rng.uniform(0.5, 1.0)
 
     async def call(
         self, method: Method[Request, Response], request: Request, *, timeout_s: float
@@ -346,7 +361,7 @@ class Session:
         try:
             description = await self._describe()
             async with self.connect(addr) as link:
-                if not had_opened:  # distinguish a busy manager from an unreachable one
+                if not had_opened or self._is_crowded:  # is the manager busy or unreachable?
                     await link.reach()
                 try:
                     await self._open(link, description)
@@ -378,8 +393,10 @@ class Session:
         except TimeoutError as error:
             self._timeouts[self._addr_now] = self._timeouts.get(self._addr_now, 0) + 1
             raise Unavailable(f"no response within {timeout_s:.1f} s") from error
-        except NotConnected as error:  # unlike `reach`, this has cost the manager something
-            raise Unavailable(str(error)) from error
+        except NotConnected as error:
+            if self._is_crowded:
+                raise TurnedAway(str(error)) from error
+            raise
         except StopAsyncIteration as error:
             raise SessionEnded from error
         self._handle_message(first)
@@ -431,6 +448,7 @@ class Session:
 
     def _handle_message(self, message: SessionMessage) -> None:
         self._check_generation(message)
+        self._is_crowded = message.is_crowded
         self.worker.update_managers(message.managers)
         self.on_message(message)
 
@@ -555,6 +573,10 @@ class EngineOutage(Unavailable):
 
 class DescriptionChanged(Unavailable):
     """The session must be opened again with the new description of the node."""
+
+
+class TurnedAway(Unavailable):
+    """The manager of a large cluster can be reached, but has closed the new connection."""
 
 
 class SessionEnded(Unavailable):

@@ -41,6 +41,7 @@ SPARE_PERIODS: Final = 30.0
 node is found even if the manager is never idle."""
 
 _OVERDUE_PERIODS: Final = 1.5
+_LONG_DELAY_S: Final = 2.0
 _JITTER: Final = 0.1
 
 
@@ -156,11 +157,11 @@ class Heartbeats:
     def excuse(self, lost_s: float, now_s: float, period_s: float) -> None:
         """Extend all deadlines, as this manager has kept the nodes waiting for the last `lost_s`.
 
-        After more than a period they may have hung up, and get the time to register again.
+        After a long delay they may have hung up or been turned away, and get time to register.
         """
         for watched in self._nodes.values():
             watched.deadline_s += min(lost_s, now_s - watched.heard_s)
-            if lost_s >= period_s:
+            if lost_s >= min(period_s, _LONG_DELAY_S):
                 watched.spare(math.inf, now_s, period_s)
             elif watched.deadline_s > now_s:  # the delay may have begun before it was noticed
                 watched.spare(lost_s, now_s, period_s)

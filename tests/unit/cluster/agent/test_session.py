@@ -73,6 +73,7 @@ class FakeManagers:
         self.late_beats = 0  # so many are not answered in time
         self.is_cut_off = False
         self.is_crowded = False
+        self.turns_away = 0  # so many new connections to the leader
         self.report_errors: list[Exception] = []
         self.used_links: set[FakeLink] = set()
         self.ended = asyncio.Event()
@@ -152,6 +153,9 @@ class FakeLink:
         if method is methods.SESSION:
             managers.connected.append(self._addr)
         self._check()
+        if method is methods.SESSION and managers.turns_away:
+            managers.turns_away -= 1
+            raise NotConnected("the handshake failed")
         if self._addr in managers.silent:
             await asyncio.Event().wait()
         if method is methods.SESSION:
@@ -599,3 +603,13 @@ async def test_a_node_of_a_large_cluster_uses_one_connection(
         bench.managers.is_crowded = is_crowded
         await until(lambda: bool(bench.managers.beats))
         assert len(bench.managers.used_links) == connections
+
+
+async def test_a_node_that_the_leader_turns_away_spares_the_other_managers(tmp_path: Path) -> None:
+    async with at_work(tmp_path) as bench:
+        managers = bench.managers
+        managers.is_crowded = True
+        await until(lambda: bench.session.is_open)
+        managers.turns_away, managers.refuses_beats = 1, True
+        await until(lambda: len(managers.sessions) == 2)
+        assert managers.connected == ["m1:1", "m2:1", "m1:1", "m1:1"]
