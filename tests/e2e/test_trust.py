@@ -255,6 +255,16 @@ def _(stage: Stage, trial: Trial) -> None:
     trial.does("reach what its node reaches", stage.sees(own, manager, PORT))
     trial.does("reach its stack's networks", stage.sees(own, near, 8080))
     trial.fails("reach networks of other stacks", not stage.sees(own, far, 8080))
+    cluster.deploy("open", {"web": {**on(FAR), "ports": ["8099:80"]}})
+    [public], [private] = (cluster.wait_running(name, 1) for name in ("open_web", "shop_eu_web"))
+    pid = str(cluster.inspect(private)["State"]["Pid"])
+    listed = cluster.lab.enter(FAR, "nsenter", "-t", pid, "-n", "ip", "-4", "address").stdout
+    beside = sorted({*re.findall(r"inet ([\d.]+)", listed)} - {"127.0.0.1"})
+    assert len(beside) > 1  # the network's, and that of the way out
+    for address in beside:
+        wait_for("it to listen", partial(stage.sees, private, address, 8080))
+        trial.fails(f"reach {address} on its node", not stage.sees(public, address, 8080))
+    cluster.stack("rm", "open")
     refused = partial(cluster.lab.netd, own.host, "GET", "/counters")
     before = refused()["refused_tunnel_packets"]
     script = f"import socket; socket.socket(type=2).sendto(b'x' * 60, ('{manager}', 4789))"
@@ -329,6 +339,11 @@ def _(stage: Stage, trial: Trial) -> None:
 @party("a read-only token")
 def _(stage: Stage, trial: Trial) -> None:
     token = stage.token("tv", "--read-only")
+    commands = {"dump": ["mysqldump", f"-p{SECRET}"], "restore": ["mysql", "--password", SECRET]}
+    volumes = {"data": {"x-stack": {"backups": 1, **commands}}}
+    file = stage.file({"db": {**idle(replicas=0), "volumes": ["data:/data"]}}, volumes=volumes)
+    stage.cluster.stack("deploy", "-c", file, *QUICK, "dumped")
+    trial.does("see commands", "mysqldump" in stage.ask("GET", "/services", token=token)[1])
     for route in ROUTES.routes:
         if route.dashboard != "look":
             status, text = stage.ask(route.method, filled(route), {}, token=token)
