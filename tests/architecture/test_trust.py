@@ -28,6 +28,9 @@ CANNOT = {
             f"{UNIT}dispatcher/test_assignments.py::test_registry_credentials_are_sent_to_nodes_with_tasks_of_the_service",
         ),
         "make backups": (TRIAL,),
+        "delete off-site backups": (
+            f"{UNIT}features/backups/test_offsite_steps.py::test_a_worker_gets_no_credentials_and_cannot_choose_the_time",
+        ),
         "become a manager": (
             f"{UNIT}rpc/test_authorization.py::test_workers_may_call_only_what_a_node_needs",
             f"{UNIT}rpc/test_authorization.py::test_the_state_decides_who_is_a_manager",
@@ -56,6 +59,10 @@ CANNOT = {
         "touch other stacks": (
             f"{UNIT}commands/test_token_scope.py::test_a_token_cannot_change_objects_of_others",
             f"{UNIT}api/test_token_access.py::test_objects_of_other_stacks_are_refused",
+        ),
+        "stop their backups with commands that hang": (
+            f"{UNIT}features/backups/test_turns.py::test_hanging_dumps_of_a_token_stop_no_other_backup",
+            f"{UNIT}features/backups/test_turns.py::test_hanging_dumps_of_a_token_stop_no_other_off_site_backup",
         ),
         "use their networks, secrets and volumes": (
             f"{UNIT}commands/test_token_scope.py::test_a_token_cannot_use_secrets_configs_and_networks_of_other_stacks",
@@ -112,6 +119,9 @@ CANNOT = {
             "integration/network/test_overlay.py::test_networks_of_other_stacks_cannot_be_reached",
             "integration/network/test_recovery.py::test_containers_cannot_send_to_tunnels",
             "integration/network/test_recovery.py::test_containers_on_a_node_without_networks_cannot_send_to_tunnels",
+        ),
+        "reach their unpublished ports, with few exceptions": (
+            "e2e/test_isolation.py::test_containers_reach_their_own_stack_and_no_other_container",
         ),
         "get files of the node into a copy of its volume": (
             f"{UNIT}features/volumes/test_files.py::test_nothing_outside_of_a_volume_is_packed_while_a_container_swaps_directories",
