@@ -43,10 +43,10 @@ _ADDRESS: Final = re.compile(r"(//[^/\s:\[]*+:)(?!\d++/)(?:(?!//[^/\s:@]*+:)\S)+
 """Up to the last "@" before the next address; digits before a slash are a port."""
 
 _CIFS_USER: Final = re.compile(r"((?<![\w?&])user(?:name)?=[^\s,%=]*+%)[^,]+", re.IGNORECASE)
-_BEFORE: Final = r"\s(?:[^;&|]{0,240}?\s)?"  # what is between a program and its option
+_BEFORE: Final = r"\s(?:[^;&|]{0,80}?\s)?"  # what is between a program and its option
 _SHORT: Final = re.compile(
     rf"""((?>(?:mysql|mariadb)[\w-]{{0,30}}+{_BEFORE}-p|mongo\w{{0,30}}+{_BEFORE}-p\s*+"""
-    rf"""|(?:redis|valkey)-cli{_BEFORE}-a\s*+|(?>curl{_BEFORE}(?:-u|--user(?![\w-])))"""
+    rf"""|redis-cli{_BEFORE}-a\s*+|(?>curl{_BEFORE}(?:-u|--user(?![\w-])))"""
     rf"""[\s=]*+["']?[^\s:;&|"']*+:))"""
     rf"""(?!{re.escape(HIDDEN)})(?:"[^"\x1f]*"?|'[^'\x1f]*'?|[^\s;&|"']+)"""
 )

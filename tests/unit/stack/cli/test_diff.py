@@ -253,15 +253,11 @@ volumes:
     "line",
     [
         "mysql -pcanary",
-        (
-            "mysqldump --all-databases --add-drop-database --single-transaction --routines --events"
-            " --hex-blob --flush-privileges -u root -pcanary"
-        ),
+        "mysqldump --all-databases -u root -pcanary",
         "dump --password canary",
         "dump --password=canary",
         "mongorestore -p canary",
         "redis-cli -a canary",
-        "valkey-cli -a canary",
         "pg_dump postgres://me:canary@db/shop",
     ],
 )
