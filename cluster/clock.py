@@ -3,8 +3,6 @@
 Beside it is the pause before a retry.
 """
 
-from __future__ import annotations
-
 import time
 from typing import Protocol
 

@@ -1,7 +1,5 @@
 """Reads the DNS settings that the local Docker Engine gives to containers, from its files."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

@@ -20,8 +20,6 @@
 `cluster.api.error_response` maps them to HTTP, `cluster.rpc` to gRPC.
 """
 
-from __future__ import annotations
-
 import errno
 from typing import Final, Self
 

@@ -4,8 +4,6 @@ An event is a constant phrase, with the facts as fields: `log.info("task assigne
 node=node)`. The format is structlog's, which is not used because it takes 0.1 s to import.
 """
 
-from __future__ import annotations
-
 import datetime
 import sys
 import threading

@@ -3,8 +3,6 @@
 Servers close a new client connection if its descriptor `is_reserved`.
 """
 
-from __future__ import annotations
-
 import resource
 from typing import Final
 

@@ -8,8 +8,6 @@ A group raises a failure only when all its tasks have ended, which may be never.
 `failure_watcher` at once; see `cluster.daemon.ending`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import sys

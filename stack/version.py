@@ -4,8 +4,6 @@ The build reads it with `source_version`, and packages carry the result.  So thi
 only the standard library, and what a build does not need is imported on use.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 import re

@@ -3,8 +3,6 @@
 `session` calls the check. `worker` applies the differences, removals too, to its runners.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from cluster.errors import OutOfSequence

@@ -5,8 +5,6 @@ agent retries `Unavailable` after a pause (the engine is restarting or busy); an
 `ClusterError` ends the task.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Callable
 from typing import Protocol
 

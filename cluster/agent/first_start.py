@@ -5,8 +5,6 @@ database that is stopped while it creates or recovers its files may never start,
 waits longer for a container with a volume.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -5,8 +5,6 @@ the service stopped. Present leaders use `node_lines`. The module can go once cl
 upgraded from f05db087.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Sends heartbeats to the manager, and finds out whether it is down or only busy."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Final
 

@@ -6,8 +6,6 @@ write. Environment variables may contain secrets, so the file is encrypted and r
 only.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading

@@ -1,7 +1,5 @@
 """Sends logs of this node's tasks to the manager while a client reads them there."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing

@@ -5,8 +5,6 @@ the manager (`cluster.dispatcher.node_requests`) orders requests, and each is fe
 its own. `ContainerAccess` and the handlers of steps decide what is allowed, and carry it out.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack

@@ -6,8 +6,6 @@ acknowledgement. Containers are created only when their networks are applied, an
 no node sends connections to them any more.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 

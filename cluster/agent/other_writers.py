@@ -4,8 +4,6 @@ Managers wait for that too, but give up on a stop that takes too long, and forge
 node is down. Only the node knows which containers still run.
 """
 
-from __future__ import annotations
-
 from cluster.locality.storage import Storage, mounted_by
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState

@@ -3,8 +3,6 @@
 `cluster.dispatcher.node_paths` is the leader's side.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from contextlib import suppress

@@ -3,8 +3,6 @@
 Queries come with a session's messages. `cluster.dispatcher.node_queries` is the leader's side.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, TypeVar

@@ -4,8 +4,6 @@ A stack's author chooses the labels and options of its volumes. These must not k
 managers from learning about the volumes of other stacks, so what is too long is left out.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -5,8 +5,6 @@ once, and those that arrive during a request share the next one. States that a t
 through wait a moment: each request is a write to the managers' log, and the next state comes soon.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -5,8 +5,6 @@ part of `local_state`: after a restart, containers that need one wait until the 
 it.
 """
 
-from __future__ import annotations
-
 from cluster.errors import NotFound, Unavailable
 from cluster.model.ids import ConfigId, SecretId, ServiceId
 from cluster.model.registry_login import RegistryAuth

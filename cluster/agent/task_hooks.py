@@ -5,8 +5,6 @@ process ends while a `pre_start` step runs, the next one waits for the same cont
 `post_start` or `pre_stop` hook is run again then, as its end was not observed.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

@@ -20,8 +20,6 @@ end last, because its ports and its name are free only after that.
 Everything here is pure; `Unavailable` errors never arrive, as the runner repeats such steps.
 """
 
-from __future__ import annotations
-
 import enum
 import itertools
 from collections.abc import Mapping

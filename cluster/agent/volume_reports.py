@@ -4,8 +4,6 @@ Managers of the first release know nothing of volumes: they are tried again from
 they may have been upgraded.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable

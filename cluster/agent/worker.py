@@ -22,8 +22,6 @@ What the worker guarantees:
   This includes tasks that were removed while this process did not run.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, Sequence

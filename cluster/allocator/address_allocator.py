@@ -7,8 +7,6 @@ A released address is reused only after all others, so that stale caches and con
 only the position in that order is kept in memory.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterator
 from functools import lru_cache

@@ -7,8 +7,6 @@ be allocated, the task keeps the error in its status, and is tried again when so
 released.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterable
 from itertools import count, filterfalse

@@ -4,8 +4,6 @@ Only IPv4 addresses are allocated (`cluster.model.ipv6`). `address_allocator` le
 would lead to a named IPv6 address, and a named one must not be in use.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterator
 

@@ -3,8 +3,6 @@
 `cluster.commands` calls it for each new or updated service, `allocate` after a rollback.
 """
 
-from __future__ import annotations
-
 import functools
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator

@@ -1,7 +1,5 @@
 """Determines the networks that the tasks of a service join, and their fixed addresses."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from cluster.errors import NotFound

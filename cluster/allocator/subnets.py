@@ -5,8 +5,6 @@ A subnet is free if it overlaps no other network and contains no node's address:
 nodes, and nodes each other.
 """
 
-from __future__ import annotations
-
 import functools
 import ipaddress
 import zlib

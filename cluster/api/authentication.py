@@ -8,8 +8,6 @@ A request that another manager forwards arrives on this node's own socket, sent 
 (`forwarding`). Only there are the headers trusted that name the original caller.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import os

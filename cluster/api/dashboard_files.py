@@ -5,8 +5,6 @@ files are read once, when the server starts, into a table by their paths. Nothin
 ``/ui/`` is ever opened, and all files are of the same release, also while a new one is installed.
 """
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 from collections.abc import Mapping

@@ -12,8 +12,6 @@ token, which only the dashboard can read (`csrf_token`). Requests with an ``Auth
 are not the dashboard's, since no browser adds that header by itself.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 from typing import Final

@@ -6,8 +6,6 @@ version 1.44 (`versions`), so what they would do for an engine that is older is 
 `request_handler` calls it before it handles the request.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path

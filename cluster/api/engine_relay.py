@@ -7,8 +7,6 @@ end of a piped standard input must reach the container while its output still fl
 `client_connection` decides which connections are relayed.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from pathlib import Path

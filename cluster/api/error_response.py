@@ -4,8 +4,6 @@ The Docker client shows a message only if the content type is exactly ``applicat
 character set behind it, the client prints the raw body instead.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

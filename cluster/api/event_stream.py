@@ -5,8 +5,6 @@ reports the same events as the leader, with the same times. The latest ones are 
 that request past events.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator

@@ -12,8 +12,6 @@ the ``Host``; they say so in fields that no page can send: a browser sends a pre
 first, which this server refuses, and a page cannot add fields to a WebSocket's request.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 from collections.abc import Callable

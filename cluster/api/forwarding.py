@@ -9,8 +9,6 @@ client. So there is one way in which requests are handled, and `authentication` 
 caller from headers. One of them also keeps a request from being forwarded twice.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing, suppress

@@ -18,8 +18,6 @@ An exception at any step undoes everything. The token is checked before the leas
 about a lease names who deploys, which not every token may know.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import NamedTuple, TypeVar

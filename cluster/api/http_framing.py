@@ -9,8 +9,6 @@ written anew, chunks included. It is also slower: a ``GET`` of the Docker client
 CPU time, and this module 0.02 ms (h11 0.16, Python 3.11).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from enum import Enum, auto

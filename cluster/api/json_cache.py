@@ -1,7 +1,5 @@
 """Caches the JSON of stored objects: clients that watch a deployment list them again and again."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 

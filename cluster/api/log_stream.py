@@ -4,8 +4,6 @@ Lines are sent in the frames of `stack.engine_api.log_frames`; those of a task w
 none.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 from urllib.parse import quote

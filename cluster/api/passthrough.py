@@ -3,8 +3,6 @@
 In lists of containers it applies the filter ``is-task``, as the engine does not know our tasks.
 """
 
-from __future__ import annotations
-
 import re
 
 import aiohttp

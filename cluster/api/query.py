@@ -1,7 +1,5 @@
 """Reads the parameters in a request's query; invalid ones raise `InvalidArgument`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from cluster.errors import InvalidArgument

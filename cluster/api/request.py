@@ -1,7 +1,5 @@
 """A request to the API as handlers read it: path, parameters, version and body."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 from collections.abc import AsyncIterator, Mapping

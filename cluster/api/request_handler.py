@@ -24,8 +24,6 @@ Errors of `cluster.errors` become responses here and nowhere else (`error_respon
 connections never reach this module: `client_connection` relays them to the engine.
 """
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -12,8 +12,6 @@ A path that belongs to the cluster but is not in the table is "page not found", 
 method; every other path belongs to the local engine.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Final, Literal, NamedTuple

@@ -4,8 +4,6 @@ Several Prometheus servers may scrape a node, each every few seconds. The cluste
 again when the state has changed, and the engine is asked at most every `ENGINE_INTERVAL_S`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from typing import Any, Final

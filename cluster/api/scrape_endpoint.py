@@ -4,8 +4,6 @@ Behind TLS the server authenticates clients as on any other address. Without it 
 authenticates, so each one is counted as unauthenticated for as long as its one scrape takes.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final

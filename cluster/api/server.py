@@ -4,8 +4,6 @@ This module opens and closes the sockets; `request_handler` handles the requests
 `client_connection` relays upgraded connections to the engine.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -5,8 +5,6 @@ times a second. The response cannot change while the state is the same, so `rout
 a little. A client that pauses between its polls is not delayed.
 """
 
-from __future__ import annotations
-
 from cluster.store.state import ClusterState
 
 MIN_INTERVAL_S = 0.05

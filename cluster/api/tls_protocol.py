@@ -8,8 +8,6 @@ Behind it is a `client_connection`. `cluster.rpc.connection_limit` limits client
 authenticated.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import Callable

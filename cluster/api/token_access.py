@@ -5,8 +5,6 @@ that the error says what the token may not use. Two further checks are in
 `commands.token_scope`: what part of the state a handler sees, and which changes are committed.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from typing import Final

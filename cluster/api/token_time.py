@@ -4,8 +4,6 @@ A manager has one event loop, so everyone waits while it works for a token. `req
 charges each request to its token, and `guarded_store` aborts a transaction that takes too long.
 """
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import threading

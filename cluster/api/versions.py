@@ -9,8 +9,6 @@ version, but at least 1.44, the oldest that clients 29.0 to 29.2 speak. `engine_
 adapts their requests for engines that are older still.
 """
 
-from __future__ import annotations
-
 from cluster.engine.api_version import ApiVersion, version_in_path
 from cluster.errors import InvalidArgument
 

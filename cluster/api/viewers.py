@@ -5,8 +5,6 @@ client has seen costs only what has changed since. Objects that are the same Pyt
 changed. `routes.changes` answers such clients.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple

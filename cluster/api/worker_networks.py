@@ -4,8 +4,6 @@ Workers hold no state of the cluster, so the networks come from the view that ma
 (`cluster.model.network_view`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any
 

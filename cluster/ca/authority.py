@@ -5,8 +5,6 @@ validity, so that no request can claim another node, role or cluster. `issuer` d
 certificate, `root_rotation` replaces the root.
 """
 
-from __future__ import annotations
-
 import datetime
 from typing import Final
 

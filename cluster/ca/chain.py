@@ -1,7 +1,5 @@
 """Splits, compares and verifies chains of certificates in PEM."""
 
-from __future__ import annotations
-
 import functools
 import hashlib
 import re

@@ -3,8 +3,6 @@
 The file is replaced atomically, so that a crash never leaves a certificate with another key.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """Encrypts the agent's local state file (`cluster.agent.local_state`)."""
 
-from __future__ import annotations
-
 import secrets
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """Reads whom a certificate names: a node with its role and cluster, or sites of the proxy."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from cryptography import x509

@@ -4,8 +4,6 @@ It runs on the leader, signs with `authority` and records each certificate in th
 (`revocation`). `cluster.rpc` has the handlers that call it.
 """
 
-from __future__ import annotations
-
 import functools
 
 import msgspec

@@ -5,8 +5,6 @@ The format is Docker Swarm's, ``SWMTKN-1-<digest>-<secret>``: the SHA-256 of the
 digest. The cluster verifies the secret, which differs for workers and managers.
 """
 
-from __future__ import annotations
-
 import hmac
 import re
 import secrets

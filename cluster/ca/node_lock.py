@@ -13,8 +13,6 @@ After a crash at any point, the unlock key for which the file was written opens 
 change is completed at the next start. `cluster.daemon.autolock` makes these steps.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import os

@@ -1,7 +1,5 @@
 """Decides when `cluster.daemon.member` renews the node's certificate, and when it retries."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Final
 

@@ -4,8 +4,6 @@
 nodes and revoked certificates, and with each node the certificates that it was issued.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

@@ -14,8 +14,6 @@ Cross-signing is Docker Swarm's method (swarmkit, ``ca/reconciler.go``), where a
 unreachable nodes. `RootRotations` is the reconciler, which `cluster.control` runs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

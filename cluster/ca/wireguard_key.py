@@ -1,7 +1,5 @@
 """Makes a node's key for WireGuard; `cluster.daemon.encryption_key` gives it to `stack-netd`."""
 
-from __future__ import annotations
-
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
 from cluster.model.encryption import NodeKey, key_text

@@ -1,7 +1,5 @@
 """Updates the settings, join tokens and unlock key of the cluster."""
 
-from __future__ import annotations
-
 import msgspec
 
 from cluster.errors import InvalidArgument, Unavailable

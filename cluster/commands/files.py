@@ -6,8 +6,6 @@ digest (`secrets_configs`). The client makes the same digests and names with
 `stack.engine_api.content_digest`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final, Literal, NamedTuple
 

@@ -6,8 +6,6 @@ of that token. So no other stack runs a token's image in place of a public one.
 `token_scope` limits deploy tokens to their stacks in all else.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from fnmatch import fnmatchcase
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """What IPv6 adds to the commands `networks` and `service_validation`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import replace

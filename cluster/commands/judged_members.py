@@ -5,8 +5,6 @@ of another stack. Any other member is closed to tokens without the permission "p
 it has been reviewed and added here.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Final
 

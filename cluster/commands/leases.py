@@ -4,8 +4,6 @@ A lease is short, and its holder renews it while the deployment lasts. `stack un
 `guarded_store` checks each change of the API with `check_leased_changes`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

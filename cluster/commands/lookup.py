@@ -3,8 +3,6 @@
 All functions raise `NotFound` if nothing matches, and `InvalidArgument` if several objects do.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import TypeVar
 

@@ -4,8 +4,6 @@
 exist yet.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Mapping

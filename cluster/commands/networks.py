@@ -4,8 +4,6 @@
 the same transaction.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

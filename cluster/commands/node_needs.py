@@ -4,8 +4,6 @@ A trial of a deployment (`stack_trial`) gives the state, and the nodes say which
 Only what is certain to fail is refused; the rest is a warning.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from functools import cache
 from typing import Final, NamedTuple

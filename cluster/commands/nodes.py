@@ -3,8 +3,6 @@
 The role manager (`cluster.control`) promotes and demotes a node after its spec has changed.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from cluster.commands.lookup import find_node

@@ -11,8 +11,6 @@ token for a stack with a similar name must not get them (`token_scope`).
 `RemovedStacks` deletes old archives.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 from collections.abc import Iterable, Iterator, Sequence

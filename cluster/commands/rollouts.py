@@ -16,8 +16,6 @@ after the last task of a removed service has left them.
 `cluster.orchestrator.rollout_outcome` judges the tasks; `stacks` returns to the revision.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterable
 from functools import partial

@@ -5,8 +5,6 @@ longer name. `stacks` removes that one in the same transaction, or refuses the d
 scheduler then lets the new task wait until the old one has stopped.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 

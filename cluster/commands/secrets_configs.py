@@ -11,8 +11,6 @@ Old versions stay while a kept revision of the stack or the previous spec of a s
 `service_validation` checks the references that services have to files.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from msgspec.structs import replace

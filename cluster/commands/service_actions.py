@@ -4,8 +4,6 @@ The dashboard gets specs without values of variables, so it cannot send a change
 functions for services return the spec that `services.update_service` is to store.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from cluster.commands.lookup import find_task

@@ -1,7 +1,5 @@
 """Generates names for services that are created without one."""
 
-from __future__ import annotations
-
 _QUALITIES = (
     "amber", "brisk", "calm", "candid", "clever", "cosy", "deft", "eager", "fair", "fleet",
     "frank", "gentle", "glad", "hardy", "honest", "humble", "keen", "kind", "lively", "loyal",

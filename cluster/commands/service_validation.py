@@ -6,8 +6,6 @@
 valid spec has without effect, `token_policy` what a deploy token may not use.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from cluster.commands.files import FILE_KINDS, files_of_kind, is_name_of, references_to

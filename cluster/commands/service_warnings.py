@@ -4,8 +4,6 @@ Clients print the warnings after they have created or updated a service (`servic
 `service_validation` rejects what is invalid.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -4,8 +4,6 @@
 transaction. The orchestrator makes the tasks afterwards.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Collection
 

@@ -3,8 +3,6 @@
 Each object is checked as by `services`, `secrets_configs` and `networks` for a request of its own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import TypeVar
 

@@ -3,8 +3,6 @@
 `stacks` deploys and rolls back. `removed_stacks` keeps the revisions of removed stacks for a day.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from typing import Final

@@ -3,8 +3,6 @@
 It runs `stacks.deploy_stack` and the guards of deploy tokens, so a trial has no rule of its own.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager

@@ -4,8 +4,6 @@
 the result, and `rollouts` watches an atomic deployment until its end.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
 

@@ -4,8 +4,6 @@
 rollbacks and changes of single services return both; `second_writers` has what is refused.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 

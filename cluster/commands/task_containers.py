@@ -1,7 +1,5 @@
 """Finds the container of a task by whatever names it: an ID, its name, or the task."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import Final, NamedTuple

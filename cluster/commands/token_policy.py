@@ -6,8 +6,6 @@ Those that `judged_members` does not name need the permission "privileged". `tok
 module for every container of a service.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -7,8 +7,6 @@ while it is written. Values with many small members take far more than their byt
 has a copy of its service's template, labels and ports.
 """
 
-from __future__ import annotations
-
 import functools
 from collections import Counter
 from collections.abc import Iterable, Iterator

@@ -6,8 +6,6 @@ handler can show more. Writes are checked by their changes before these are comm
 `token_quota` the size of the stacks, and `image_scope` whose pushed images are.
 """
 
-from __future__ import annotations
-
 import re
 
 from msgspec.structs import replace

@@ -6,8 +6,6 @@ digest of the secret. The secret has 129 random bits, so that a plain SHA-256 is
 `token_scope`, `token_policy` and `token_quota` limit what a token's holder may do.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import re

@@ -4,8 +4,6 @@ Only the leader counts, so the sum over all managers is right. `cluster.daemon` 
 the counts to ``/metrics``.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from typing import Final

@@ -29,8 +29,6 @@ The controller guarantees that
 * nothing is committed after this manager has lost its leadership: `run` ends with `NotLeader`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 from collections.abc import Iterable, Sequence

@@ -4,8 +4,6 @@ Containers that end again and again need no request, so no quota sees them. `con
 each plan through here. Updates and replacements of lost tasks never wait.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from cluster.commands.token_quota import WRITES_OF_A_TASK, encoded_bytes

@@ -1,7 +1,5 @@
 """Queues what `controller` has to reconcile, such as the ID of a service, each at most once."""
 
-from __future__ import annotations
-
 import heapq
 from collections import OrderedDict
 from typing import Generic, TypeVar

@@ -1,7 +1,5 @@
 """Determines at which IP addresses a node listens and is reached, from options or interfaces."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import ipaddress

@@ -1,7 +1,5 @@
 """Applies the cluster's autolock to this manager's keys on disk, through `cluster.ca.node_lock`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 None of it writes to the disk: `membership_files` does.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

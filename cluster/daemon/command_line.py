@@ -1,7 +1,5 @@
 """Holds what the command lines of `stackd` and `stack-netd` share: options and errors."""
 
-from __future__ import annotations
-
 import contextlib
 import sys
 from collections.abc import Callable, Iterator

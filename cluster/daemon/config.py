@@ -1,7 +1,5 @@
 """Holds the settings of `stackd`, which `options` reads from command line and environment."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from cluster.api.tcp_endpoint import TcpEndpoint

@@ -4,8 +4,6 @@
 needs it at boot without `stackd`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass

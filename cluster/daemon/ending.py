@@ -4,8 +4,6 @@ The time limit is kept by a thread of the interpreter that needs neither the eve
 lock. It prints where all threads are, and exits with code 1.
 """
 
-from __future__ import annotations
-
 import asyncio
 import faulthandler
 import signal

@@ -1,7 +1,5 @@
 """Lists the features of ``stackd``; nothing else outside `cluster.features` names one."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from cluster.features.backups.feature import BACKUPS

@@ -1,7 +1,5 @@
 """Runs what only the leader runs, such as reconcilers, dispatcher, log broker and role manager."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any
 

@@ -3,8 +3,6 @@
 `ManagerRole` implements the API's port `LocalManager`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence

@@ -3,8 +3,6 @@
 The order in which they are written survives a crash. `cluster_init` makes their content.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from cluster.api.local_node import InitRequest

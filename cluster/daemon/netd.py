@@ -1,7 +1,5 @@
 """Starts the program `stack-netd`; `netd_command` has its options."""
 
-from __future__ import annotations
-
 from cluster.daemon.missing_calls import add_missing_calls
 
 

@@ -1,7 +1,5 @@
 """Runs `cluster.network.netd_process` with the options of the command `stack-netd`."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Declares and checks the options of `stackd`, also for the service that `stackd install` makes."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """Sets up and runs a daemon's process, with one heap that shrinks again and enough open files."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ctypes

@@ -4,8 +4,6 @@
 a node to connect and to write the audit log, is asked of it here.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager

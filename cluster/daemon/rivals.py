@@ -5,8 +5,6 @@ only cut off, and a person has to choose a side. Managers of the new generation 
 Raft messages that they refuse, so it holds for former managers of earlier releases too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Runs `process` with the `options` of the command `stackd`."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

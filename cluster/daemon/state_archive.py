@@ -10,8 +10,6 @@ Copied back to the state directory they restore the manager. They contain all se
 cluster, like the state directory of any manager, and are removed after some days.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import datetime

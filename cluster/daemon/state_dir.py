@@ -12,8 +12,6 @@ The membership file decides: without it the rest is left over from a join that n
 leave that was cut off, and is swept away.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

@@ -5,8 +5,6 @@ Without TLS the API is only served on loopback addresses, and only on request. M
 read, so they may have a plain address that others reach, if a user names it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ipaddress
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ This module connects `cluster.agent` (assignments, session, networks) with `clus
 runs the tasks.  `member` keeps one `WorkerRole` while the node belongs to a cluster.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

@@ -1,7 +1,5 @@
 """Acts on wrong clocks that `cluster.rpc.cluster_clock` has found, and names them."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Iterator, Sequence

@@ -6,8 +6,6 @@ it. After the first message only the tasks that have changed are looked at. Arch
 files may be too large for one message together, so some of them follow in further ones.
 """
 
-from __future__ import annotations
-
 from bisect import bisect
 from collections.abc import Callable, Iterable
 from itertools import accumulate

@@ -6,8 +6,6 @@ that its engine has in cluster networks. An attachment that is missing in a repo
 unless it is new and its container may not exist yet.
 """
 
-from __future__ import annotations
-
 import contextlib
 from typing import Final
 

@@ -6,8 +6,6 @@ drained, and its own node may stop it; `cluster.agent.node_networks` limits how 
 This is kept in memory only: a new leader asks all nodes again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 
 from cluster.model.ids import NetworkId, NodeId, TaskId

@@ -7,8 +7,6 @@ Silence counts only while the manager keeps up. `dispatcher` measures for how lo
 `excuse` adds that time to all deadlines.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from typing import Final

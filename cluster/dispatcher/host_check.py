@@ -3,8 +3,6 @@
 So the diagnosis and `restarts` can distinguish a stopped ``stackd`` from a host that is off.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Iterable

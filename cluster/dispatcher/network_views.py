@@ -8,8 +8,6 @@ one is a hub. A hub has a task that any node may send to: in the ingress network
 with ``x-allow: cluster``. A peer arrives in the same view as the first route to it.
 """
 
-from __future__ import annotations
-
 from bisect import insort
 from collections.abc import Iterable, Iterator, Mapping
 from operator import attrgetter

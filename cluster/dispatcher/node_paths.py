@@ -3,8 +3,6 @@
 `cluster.agent.path_lookup` is the nodes' side.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 

@@ -5,8 +5,6 @@ own. Features define the queries: which node gets which order, and what follows 
 `cluster.agent.query_responder` is the nodes' side.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from typing import Any, Generic, TypeVar

@@ -10,8 +10,6 @@ Little data is kept in memory: a slow client slows the node, and the reverse. Wh
 on one side, the client, the node or the connection, ends the request on the other.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress

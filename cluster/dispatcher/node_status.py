@@ -1,7 +1,5 @@
 """Sets the status of nodes, such as down, and checks the address and note that nodes report."""
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 from collections.abc import Callable

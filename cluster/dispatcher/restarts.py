@@ -6,8 +6,6 @@ get the same time if their host responds. The time is over when a host that has 
 does; behind a firewall it may never have. `host_check` asks the hosts.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final, NoReturn

@@ -1,7 +1,5 @@
 """Holds the leader's side of a node's session: its messages, what was applied, and why it ended."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Sequence
 from typing import Final

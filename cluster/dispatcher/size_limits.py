@@ -4,8 +4,6 @@ Every manager keeps it in memory, in its log and in its snapshots. Longer texts 
 description that is too large is refused, as half of it would be useless.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

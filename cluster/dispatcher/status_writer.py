@@ -1,7 +1,5 @@
 """Stores the task statuses that nodes report, in batches."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 from collections.abc import Sequence

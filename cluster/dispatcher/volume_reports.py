@@ -1,7 +1,5 @@
 """Stores the volumes that nodes report, from which the cluster knows where data lives."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from cluster.ca.identity import NodeIdentity

@@ -4,8 +4,6 @@
 decides which versions this daemon serves itself.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

@@ -4,8 +4,6 @@
 (`cluster.network.engine_listing`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

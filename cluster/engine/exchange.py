@@ -4,8 +4,6 @@ After an upgrade, as for ``exec`` and ``attach``, the connection carries raw byt
 ends by itself: a command may print long after its input has ended.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress

@@ -5,8 +5,6 @@ these were requested; the details may be empty.  Without a terminal lines come i
 `stack.engine_api.log_frames`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from datetime import datetime

@@ -4,8 +4,6 @@
 `cluster.network.netd_process`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -4,8 +4,6 @@
 are left to `client`, which also knows the version.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable

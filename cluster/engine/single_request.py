@@ -5,8 +5,6 @@ much, and ``stack-netd`` for the engine, as it has no aiohttp. The request is HT
 server sends the body unchunked and ends it by closing.
 """
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -5,8 +5,6 @@ the engine as it is: here method and path are looked up, the container's labels 
 engine's request is composed anew. ``stackd --forbid exec`` leaves only what shows a container.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import asynccontextmanager

@@ -8,8 +8,6 @@ of the time without a stream. While the engine cannot be reached, the last state
 containers may well be running.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Callable, Mapping

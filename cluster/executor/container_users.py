@@ -4,8 +4,6 @@ The image is read through a container of its own, which is never started: in the
 the mounts hide the image's directories.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Iterable, Mapping

@@ -5,8 +5,6 @@ cluster's networks. Settings that this version or the engine does not support ar
 a container must not silently lack what its service demands.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Iterable, Mapping
 from typing import Final

@@ -4,8 +4,6 @@
 and `images` pulls only while it is left.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

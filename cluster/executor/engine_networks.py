@@ -4,8 +4,6 @@
 engine's driver for them.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 from typing import Any, Protocol

@@ -5,8 +5,6 @@ The port is `cluster.agent.executor`. `container` controls the container of one 
 of tasks, and the removal of leftovers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, Callable, Container, Iterable, Iterator

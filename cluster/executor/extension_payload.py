@@ -3,8 +3,6 @@
 `stack.engine_api.extensions` defines them, and `create_payload` puts them into the request.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

@@ -4,8 +4,6 @@ That is the container of a compose project, or any other that is no task of this
 databases on one volume destroy it, and neither notices the other, as each has its own process IDs.
 """
 
-from __future__ import annotations
-
 import posixpath
 from typing import Any, Final
 

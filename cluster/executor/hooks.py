@@ -4,8 +4,6 @@ Hooks are the compose keys `pre_start`, `post_start` and `pre_stop`. Their order
 `cluster.agent.task_hooks`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import AsyncGenerator

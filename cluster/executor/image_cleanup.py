@@ -5,8 +5,6 @@ that have ended do not count: they go with their image. Images that were built, 
 on this node stay too, with a name or without: no other place may have them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Callable, Collection, Iterable

@@ -4,8 +4,6 @@ Nobody knows before how much a pull takes: layers are compressed, and some are h
 disk is watched (`disks`), and the pull is broken off. `images` decides what is pulled.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Sequence

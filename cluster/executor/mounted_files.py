@@ -3,8 +3,6 @@
 `cluster.agent.task_dependencies` provides the content, and `task_files` writes the files.
 """
 
-from __future__ import annotations
-
 from typing import Final, Protocol
 
 from cluster.errors import InvalidArgument, NotFound

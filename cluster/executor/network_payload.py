@@ -6,8 +6,6 @@ network process. It resolves names, so aliases are left out, and the engine mana
 the address is an option of the endpoint.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 

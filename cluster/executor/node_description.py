@@ -1,7 +1,5 @@
 """Describes this node for the managers, from the engine's ``/info`` and ``stackd``'s options."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

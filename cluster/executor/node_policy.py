@@ -5,8 +5,6 @@ spelling of a service gets around it. The managers cannot change it. For each se
 harmless values are listed; everything else is forbidden.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Final
 

@@ -3,8 +3,6 @@
 It also checks the volumes of a task before its container is made.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import datetime

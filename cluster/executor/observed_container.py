@@ -1,7 +1,5 @@
 """Reads the state of a container from the engine's responses; `container_monitor` keeps it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, get_args
 

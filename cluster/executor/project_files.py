@@ -4,8 +4,6 @@ They arrive as archives in secrets (`stack.engine_api.project_files`), and `task
 to memory beside the other secrets.
 """
 
-from __future__ import annotations
-
 import posixpath
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -3,8 +3,6 @@
 `images` and `engine_networks` use it: the tasks of a deployment arrive together.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Hashable
 from typing import Generic, TypeVar

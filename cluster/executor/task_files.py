@@ -8,8 +8,6 @@ them again. Writing to memory does not block, so this happens in the event loop,
 order.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

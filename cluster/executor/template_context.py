@@ -1,7 +1,5 @@
 """Expands templates in a service, such as ``{{.Task.Slot}}``, with the values of one task."""
 
-from __future__ import annotations
-
 from cluster.model.hooks import owner_of
 from cluster.model.node import NodeDescription
 from cluster.model.task import Task

@@ -7,8 +7,6 @@ place in memory, onto which this process mounts the opened part. It also gets th
 masked path, so that the engine still lists it among the users of the volume.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import errno

@@ -1,7 +1,5 @@
 """Lets a feature take part in the life of containers, for the sake of their volumes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from cluster.model.hooks import HookResult

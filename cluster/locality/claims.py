@@ -6,8 +6,6 @@ several replicas remains. The claim is taken back only when the node reports tha
 without having run, and nothing else has used the storage.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

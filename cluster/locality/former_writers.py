@@ -6,8 +6,6 @@ waits for a node that is down: local data keeps the successor on that node anywa
 `cluster.agent.other_writers` guards the start.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import cached_property
 

@@ -9,8 +9,6 @@ Managers of releases before homes would drop them when they lead, so none is rec
 such a manager.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence, Set
 
 from msgspec.structs import replace

@@ -5,8 +5,6 @@ passwords, and names or options with templates are known there only: so a node c
 (`cluster.executor.node_volumes`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

@@ -12,8 +12,6 @@ Two kinds of paths keep no task: those on a network file system, and those of a 
 earlier release has stored, until it or another service with the path is changed.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Iterable, Iterator, Sequence
 from shlex import quote

@@ -1,7 +1,5 @@
 """Describes where a task may run because of its storage, and why."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -12,8 +12,6 @@ and may run only where the data is:
 Other tasks only prefer nodes that have their volumes.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from functools import cached_property, lru_cache

@@ -1,7 +1,5 @@
 """Reads which backups the volumes of a mount or a task are to get."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import msgspec

@@ -16,8 +16,6 @@ volume may have been restored or begun anew elsewhere. It is stopped if another 
 volume. The doubt also ends with a new home, as from `stack volume use` or a restore.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from shlex import quote
 from typing import Final

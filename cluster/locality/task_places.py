@@ -6,8 +6,6 @@ storage of the group, within the constraints of all its services. A group that n
 whole restricts nothing, so services that ran apart before go on.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from functools import cached_property
 from itertools import islice

@@ -1,7 +1,5 @@
 """Counts durations by their length, as Prometheus's histograms do."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from itertools import accumulate
 from typing import Final

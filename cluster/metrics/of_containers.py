@@ -3,8 +3,6 @@
 They have the names and labels of cAdvisor, for which the host is the container with the ID ``/``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

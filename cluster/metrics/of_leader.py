@@ -3,8 +3,6 @@
 Each manager counts while it leads: add up the counters of all managers.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from cluster.metrics.page import counter, gauge, histogram

@@ -1,7 +1,5 @@
 """Declares the metrics that every manager serves: of the cluster's state, and of Raft."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from cluster.metrics.page import gauge, histogram

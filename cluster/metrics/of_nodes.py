@@ -1,7 +1,5 @@
 """Declares the metrics that every node serves: of itself, its engine and its networks."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from cluster.metrics.page import counter, gauge

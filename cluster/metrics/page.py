@@ -3,8 +3,6 @@
 Format: https://prometheus.io/docs/instrumenting/exposition_formats/
 """
 
-from __future__ import annotations
-
 import functools
 from typing import Final, Literal, NamedTuple
 

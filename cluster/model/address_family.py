@@ -1,7 +1,5 @@
 """The rule that the tunnels between all nodes of a cluster use one family of IP addresses."""
 
-from __future__ import annotations
-
 from typing import Final
 
 ONE_FAMILY: Final = "the nodes of a cluster reach each other all by IPv4 or all by IPv6"

@@ -3,8 +3,6 @@
 The dispatcher allocates an address in an attachable network, and the node reports the container.
 """
 
-from __future__ import annotations
-
 from cluster.model.ids import NetworkId, NodeId, TaskId
 from cluster.model.ipv6 import Ipv6Subnet
 from cluster.model.meta import Meta

@@ -4,8 +4,6 @@ Entries are never modified. They contain names only: no file contents, environme
 credentials or tokens. `cluster.store.audit_log` writes them.
 """
 
-from __future__ import annotations
-
 from typing import Final, Literal
 
 from cluster.model.ids import AuditId, NodeId, TokenId

@@ -1,7 +1,5 @@
 """The container spec of a service's task template, as the Docker Engine API defines it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

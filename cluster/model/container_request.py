@@ -4,8 +4,6 @@
 Engine API. The manager's API has a route for each, and the node accepts nothing else.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final, Literal
 

@@ -4,8 +4,6 @@
 forms that swarm-cronjob accepts. It reads no clock; time zones come from the host's database.
 """
 
-from __future__ import annotations
-
 import functools
 import re
 from contextlib import suppress

@@ -5,8 +5,6 @@ names without a dot: it expects a second query with a search domain. Such contai
 domain `SEARCH_DOMAIN`, which the resolvers of `cluster.network` answer.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any
 

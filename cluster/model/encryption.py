@@ -5,8 +5,6 @@ that number, and no kernel makes a vxlan device with it: so a node of a release 
 cannot join such a network in plain text, whichever manager leads.
 """
 
-from __future__ import annotations
-
 import binascii
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Endpoints of services and tasks: published ports, virtual IPs and addresses."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from cluster.model.ids import NetworkId

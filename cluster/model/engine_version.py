@@ -1,7 +1,5 @@
 """Differences between releases of the Docker Engine, by version."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

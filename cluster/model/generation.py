@@ -10,8 +10,6 @@ receiver, and so their generation.
     1798000000000001    the first manager of a generation that began in December 2026
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from cluster.model.units import SECOND_NS, Timestamp

@@ -5,8 +5,6 @@ that `step_task` derives from the real one, so a step gets its networks, files a
 same way.  `post_start` and `pre_stop` run in the container of the task.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple, TypeVar
 

@@ -1,7 +1,5 @@
 """Types of IDs: 25 characters of [0-9a-z], as in Docker Swarm."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import NewType

@@ -6,8 +6,6 @@ built, imported or loaded. From API 1.53 on, they also report where an image was
 before, the two cases look the same.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, Literal
 

@@ -3,8 +3,6 @@
 The executor uses them for tasks, the API for plain containers; `cluster.network.plugin` reads them.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from cluster.model.ipv6 import Ipv6Subnet

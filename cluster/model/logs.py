@@ -1,7 +1,5 @@
 """Log lines of containers, and the options that select them."""
 
-from __future__ import annotations
-
 from typing import Final, Literal
 
 from cluster.model.ids import ServiceId, TaskId

@@ -3,8 +3,6 @@
 `cluster.replication.member_tracker` computes it.
 """
 
-from __future__ import annotations
-
 from cluster.model.spec_struct import ObjectStruct
 from stack.engine_api.wording import format_size
 

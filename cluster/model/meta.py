@@ -1,7 +1,5 @@
 """The metadata of every stored object: its version and timestamps."""
 
-from __future__ import annotations
-
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.units import Timestamp
 

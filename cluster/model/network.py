@@ -1,7 +1,5 @@
 """Cluster networks: their specs and the subnets allocated to them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -3,8 +3,6 @@
 Statistics are not stored. All counters restart at zero when a node recreates its links or rules.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

@@ -9,8 +9,6 @@ Views are encoded as JSON with the member names below; members with default valu
 `network_view_change` has the differences between views.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Mapping, Sequence
 from typing import Final, Literal

@@ -4,8 +4,6 @@ The manager sends `difference(old, new)`, and the node applies it with `merge`:
 ``merge(old, difference(old, new)) == new``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from itertools import compress, count
 from operator import is_not

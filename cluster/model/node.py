@@ -1,7 +1,5 @@
 """Nodes: members of the cluster with a Docker Engine; their specs, descriptions and status."""
 
-from __future__ import annotations
-
 from typing import Final, Literal
 
 import msgspec

@@ -1,7 +1,5 @@
 """Images on the engines of nodes, and the messages with which the leader has them cleaned up."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

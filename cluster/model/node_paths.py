@@ -1,7 +1,5 @@
 """The messages with which the leader asks nodes whether they have some paths."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, Literal
 

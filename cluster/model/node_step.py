@@ -1,7 +1,5 @@
 """The base class of the steps that the leader has a node carry out; features define the steps."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import ClassVar
 

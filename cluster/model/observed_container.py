@@ -1,7 +1,5 @@
 """A task's container as the executor observes it for the agent."""
 
-from __future__ import annotations
-
 from typing import Literal, NamedTuple
 
 from cluster.model.endpoint import PortConfig

@@ -1,7 +1,5 @@
 """Placement of tasks: constraints, preferences and platforms."""
 
-from __future__ import annotations
-
 import msgspec
 
 from cluster.model.spec_struct import SpecStruct

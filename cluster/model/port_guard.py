@@ -4,8 +4,6 @@
 those in mode host on the order of the executor, before the container starts.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from cluster.model.spec_struct import ObjectStruct

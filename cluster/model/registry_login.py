@@ -1,7 +1,5 @@
 """Registry credentials with which nodes pull the image of a service."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

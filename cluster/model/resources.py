@@ -1,7 +1,5 @@
 """CPU, memory and generic resources: limits, reservations and the capacity of nodes."""
 
-from __future__ import annotations
-
 import msgspec
 
 from cluster.model.spec_struct import SpecStruct

@@ -3,8 +3,6 @@
 The stored result is a `cluster.model.volume.RestoreTest`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, Literal
 

@@ -1,7 +1,5 @@
 """The disk space that backups, images and tasks must leave free."""
 
-from __future__ import annotations
-
 RESERVE_SHARE = 0.05
 MIN_RESERVE_BYTES = 64 * 1024**2
 MAX_RESERVE_BYTES = 2 * 1024**3

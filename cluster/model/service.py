@@ -4,8 +4,6 @@ Specs have the members of the Docker Engine API. The orchestrator makes tasks fr
 (`cluster.model.task`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final, Literal
 

@@ -7,8 +7,6 @@ Both are frozen and exempt from Python's cyclic garbage collection (``gc=False``
 reference cycles, and a full collection over 100,000 tasks would pause the process for 250 ms.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, TypeVar
 

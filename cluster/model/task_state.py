@@ -1,7 +1,5 @@
 """The states of a task, their order, and the component that writes each transition."""
 
-from __future__ import annotations
-
 import enum
 
 

@@ -6,8 +6,6 @@ executor expands them (`fill`). Managers execute templates of users, so the work
 limited, and errors never contain parts of a secret.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Final
 

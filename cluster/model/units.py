@@ -1,7 +1,5 @@
 """Types for timestamps, durations and bounded numbers in stored objects."""
 
-from __future__ import annotations
-
 from typing import Annotated, NamedTuple, NewType
 
 Timestamp = NewType("Timestamp", int)

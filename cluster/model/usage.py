@@ -5,8 +5,6 @@
 Nothing here is stored in the cluster's state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -4,8 +4,6 @@ A volume with the local driver exists on each node separately. `volume_mounts` s
 the data of one, and `cluster.locality.places` where they may run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Annotated, Final, Literal
 

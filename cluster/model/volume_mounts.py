@@ -1,7 +1,5 @@
 """Finds the volumes whose data a task needs, from its mounts."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Collection, Iterator, Mapping

@@ -1,7 +1,5 @@
 """The stored values and constants of failover, and of restoring volumes from backups."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 import msgspec

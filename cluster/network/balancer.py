@@ -6,8 +6,6 @@ do not depend on the rules, since the kernel remembers their backend: a draining
 connections, and those to a removed task are deleted from conntrack.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Collection
 

@@ -13,8 +13,6 @@ Each chain has a counter of the same name. Only the first packet of a connection
 so it counts connections and costs the other packets nothing.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Mapping, Sequence
 from typing import Final

@@ -8,8 +8,6 @@ Messages are those of linux/netfilter/nfnetlink_conntrack.h. A tuple is sent bac
 were received, so zones and all protocols work without code for them.
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 from collections.abc import Callable

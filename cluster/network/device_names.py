@@ -4,8 +4,6 @@ So a restarted process finds the namespaces and links of an earlier one, and nod
 tunnel addresses without exchanging them.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from cluster.errors import InvalidArgument

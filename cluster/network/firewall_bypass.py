@@ -5,8 +5,6 @@ port is translated and forwarded, and never meets those rules. `cluster.network.
 this check for `stack cluster doctor`; it only reads, and sends no packet.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterator, Sequence
 from contextlib import closing

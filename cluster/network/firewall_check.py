@@ -4,8 +4,6 @@ The firewall belongs to the owner of the host, so nothing is changed here: `stac
 reports the findings. `cluster.network.host_firewall` has the part that `stack-netd` manages.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

@@ -5,8 +5,6 @@ same values. A condition that is not understood may hold or not, and both ways a
 packet counts as dropped only if it certainly is.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Iterator, Mapping, Sequence

@@ -7,8 +7,6 @@ may have closed its port by then. So before the task stops, each is either estab
 from conntrack, so that the client's next SYN is balanced again.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable
 from typing import Final

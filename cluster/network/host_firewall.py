@@ -11,8 +11,6 @@ An engine that does not use iptables (but nftables, or no firewall) adds no ACCE
 and would not have set the policy. There the policy is reset to ACCEPT.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import socket

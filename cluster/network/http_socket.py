@@ -5,8 +5,6 @@ Those of one connection are handled in order, and connections are independent.
 A library would delay the start of `stack-netd`, for which the engine waits at boot.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

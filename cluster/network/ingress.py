@@ -5,8 +5,6 @@ connected to that network's namespace by the uplink, a veth pair; the rules on b
 `cluster.network.ingress_rules`. IPv6 clients come through `cluster.network.port_relay`.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Collection, Mapping
 from contextlib import suppress

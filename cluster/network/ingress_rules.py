@@ -11,8 +11,6 @@ A client may use the same source port through several nodes. A conntrack zone fo
 keeps these connections apart.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections import Counter
 from collections.abc import Iterable, Mapping

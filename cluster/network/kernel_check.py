@@ -4,8 +4,6 @@
 afterwards.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import closing
 from typing import Final

@@ -9,8 +9,6 @@ Links are read from ``/proc/net/dev``: over netlink each would take 0.8 ms, and 
 for each container.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from pathlib import Path

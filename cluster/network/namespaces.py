@@ -5,8 +5,6 @@ socket stays in the namespace of the thread that created it, so a thread enters 
 briefly. Python has `os.setns` from 3.12 on, hence ctypes.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 from collections.abc import Callable, Iterator

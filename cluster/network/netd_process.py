@@ -7,8 +7,6 @@ restores the stored networks first, and requests that arrive meanwhile wait. It 
 changing the data plane.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

@@ -3,8 +3,6 @@
 `netlink` speaks rtnetlink with it, `conntrack` and `nftables` nfnetlink.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import struct

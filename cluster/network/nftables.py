@@ -4,8 +4,6 @@ A context belongs to the namespace in which it was created and works from any th
 0.15 ms with an open context, and 15 ms with a new `nft` process.
 """
 
-from __future__ import annotations
-
 import ctypes
 import functools
 import json

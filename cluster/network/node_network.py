@@ -31,8 +31,6 @@ tunnels of encrypted networks run through WireGuard (`underlay`). `close` leaves
 place, so containers stay connected while `stack-netd` restarts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final

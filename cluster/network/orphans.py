@@ -5,8 +5,6 @@ no longer published. `cluster.network.node_network` removes the links and namesp
 all of them to `stack cluster doctor`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import closing
 

@@ -5,8 +5,6 @@ settings. Packets flow while a plan is applied, so nothing is deleted that can s
 process created is used again.
 """
 
-from __future__ import annotations
-
 import contextlib
 from typing import Final
 

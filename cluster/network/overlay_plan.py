@@ -4,8 +4,6 @@
 are created and removed by calls of the engine.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

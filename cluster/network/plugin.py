@@ -5,8 +5,6 @@ engine holds locks during these calls, so nothing here may call the engine. It m
 after a failure, so each of them is idempotent. Protocol: libnetwork's remote driver.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 from collections.abc import Callable

@@ -8,8 +8,6 @@ A packet that is evaluated while a transaction commits can find a replaced set e
 compare with literals, and the one set, that of the nodes, is changed element by element.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Collection, Iterable, Iterator
 from typing import Final, NamedTuple

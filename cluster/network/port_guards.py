@@ -5,8 +5,6 @@ of ports in mode host are in a file of their own: nobody could send them again i
 with a damaged view.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Final

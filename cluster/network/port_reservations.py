@@ -1,7 +1,5 @@
 """Binds the host's sockets of published ports, for `ingress`, and finds ports that are in use."""
 
-from __future__ import annotations
-
 import errno
 import socket
 from collections.abc import Mapping

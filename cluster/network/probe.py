@@ -5,8 +5,6 @@ temporary network, sends to all others through it, and echoes what it receives. 
 what tasks depend on: the port, the rules that accept only nodes, and the packet size.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

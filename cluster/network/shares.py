@@ -4,8 +4,6 @@ One stack may use the whole limit while no other needs it. Once it is reached, a
 fewer places takes the newest place of the stack that holds most (max-min fairness).
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

@@ -4,8 +4,6 @@ For IPv4 the kernel's reverse path filter does that. IPv6 has none, so an nftabl
 source up in the routes. Networks without IPv6 do not have the table.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 from typing import Final
 

@@ -5,8 +5,6 @@ engine sends these to a driver only once, so they are on disk before it gets a r
 view on disk a restart needs no manager.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final

@@ -10,8 +10,6 @@ address to itself, so packets under the next key would be dropped while the form
 in their sender's queue instead, until `follow_keys` sees the attempt and moves the address.
 """
 
-from __future__ import annotations
-
 import errno
 import time
 from pathlib import Path

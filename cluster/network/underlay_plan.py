@@ -4,8 +4,6 @@
 may send from no other.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator, Mapping
 from typing import Final
 

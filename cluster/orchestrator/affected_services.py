@@ -5,8 +5,6 @@ that the work does not grow with the service. The service's key covers all slots
 whenever a decision may depend on several.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
 

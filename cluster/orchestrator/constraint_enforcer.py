@@ -13,8 +13,6 @@ Paused nodes are left alone. The reconcilers of services move tasks away from dr
 nodes, and check the constraints of global services.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec.structs import replace

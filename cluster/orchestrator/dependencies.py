@@ -16,8 +16,6 @@ wait. Services that are removed together stop in the reverse order.
 Only stored objects are read, so a new leader decides alike.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from graphlib import CycleError, TopologicalSorter

@@ -7,8 +7,6 @@ failure action applies as for any task that cannot run.  If the service changes 
 is shut down.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

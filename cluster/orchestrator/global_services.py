@@ -5,8 +5,6 @@ run there. A paused or unknown node keeps its task and gets no new one. On a nod
 drained or no longer meets the constraints the task is shut down.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from cluster.model.constraint import node_fits

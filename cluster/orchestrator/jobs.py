@@ -10,8 +10,6 @@ A new spec starts a new iteration: unfinished tasks of the previous one are remo
 ones become history.
 """
 
-from __future__ import annotations
-
 from itertools import islice
 
 from msgspec.structs import replace

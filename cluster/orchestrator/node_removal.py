@@ -3,8 +3,6 @@
 The API's commands and leaving nodes use it, and the dispatcher when a host has joined again.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec.structs import replace

@@ -6,8 +6,6 @@ dispatcher calls `keep_tasks` in the same transaction. So the node never sees a 
 back, and a host that was rebooted gets the replacements that are waiting for it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from msgspec.structs import replace

@@ -6,8 +6,6 @@ A task is outdated when the spec it was created from differs, or when a dependen
 was updated after the task was created, or when it has completed and its service no longer may.
 """
 
-from __future__ import annotations
-
 import contextlib
 from typing import Any, Literal
 

@@ -14,8 +14,6 @@ service, repeats no step that has succeeded for the version to which it returns:
 might fail now.  So there all of that version's tasks count.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from itertools import islice
 

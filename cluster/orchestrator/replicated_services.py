@@ -3,8 +3,6 @@
 `slot_reconciler` replaces the tasks of a slot, and `rolling_update` limits how many at a time.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence, Set
 from itertools import count, islice, zip_longest

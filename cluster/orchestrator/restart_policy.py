@@ -15,8 +15,6 @@ Everything is read from stored tasks, so a new leader continues where the last o
 times at which tasks ended are those of the nodes, whose clocks should agree within seconds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from cluster.model.service import DEFAULT_RESTART_DELAY_NS, RestartPolicy

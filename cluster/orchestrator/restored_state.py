@@ -5,8 +5,6 @@ Nothing that the backup has observed is believed: tasks may have ended, and data
 can be trusted again. `cluster.daemon.cluster_init` adds the new manager and its keys.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from typing import Final
 

@@ -15,8 +15,6 @@ The last old task waits until a new one has run for `TRIAL_NS`. Without a delay,
 right after its start would otherwise replace all tasks before its first failure is known.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ The rules are in `stack.engine_api.rollout_rules`; `cluster.commands.rollouts` c
 follows. Only stored objects are read, so that a new leader decides the same.
 """
 
-from __future__ import annotations
-
 from cluster.model.ids import TaskId
 from cluster.model.service import RestartPolicy, Service, UpdateStatus
 from cluster.model.spec_struct import ObjectStruct

@@ -3,8 +3,6 @@
 The reconcilers of the four modes leave these services to `schedules`.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec.structs import replace

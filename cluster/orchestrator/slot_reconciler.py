@@ -23,8 +23,6 @@ A task that is lost with its node is shut down and replaced at once; `node_retur
 if the node returns first. `rolling_update` decides when an outdated task that runs is replaced.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Iterable
 

@@ -4,8 +4,6 @@ A slot outlives its tasks. At most one task of a slot is meant to run. The other
 being shut down, or are being prepared to replace it.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 

@@ -14,8 +14,6 @@
   wait for its end.
 """
 
-from __future__ import annotations
-
 import functools
 from collections import Counter
 from collections.abc import Iterable

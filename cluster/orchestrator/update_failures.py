@@ -15,8 +15,6 @@ ones, the failure action applies:
 Everything is read from the service and its tasks. States and messages are Docker Swarm's.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec.structs import replace

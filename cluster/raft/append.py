@@ -4,8 +4,6 @@ Sources: Raft paper, sections 5.3 and 5.4.2; for pipelining and batching Raft th
 `progress` keeps what the leader knows of each follower.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from cluster.raft import read_index, snapshot

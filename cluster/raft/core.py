@@ -54,8 +54,6 @@ If the caller keeps to this:
 - A state that has applied `ReadState.index` holds all that was committed before `read_index`.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 

@@ -4,8 +4,6 @@ Sources: Raft paper, sections 5.2 and 5.4.1; for pre-vote, check-quorum and the 
 thesis, sections 9.6, 6.2 and 4.2.3.
 """
 
-from __future__ import annotations
-
 from cluster.raft import append
 from cluster.raft.messages import VoteReply, VoteRequest
 from cluster.raft.quorum import VoteResult, vote_result

@@ -3,8 +3,6 @@
 `cluster.replication` stores them and sends them to other members, so their members are formats.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 

@@ -10,8 +10,6 @@ directions, to majorities that do not overlap. This error was found after the th
 `RaftCore.propose_conf` changes nothing before an entry of the leader's own term is committed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -5,8 +5,6 @@ The requests are those of the Raft paper, figures 2 and 13, and from the Raft th
 lets them confirm reads. Tags and order of members are the wire format.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from cluster.raft.entry import Entry, Snapshot

@@ -6,8 +6,6 @@ match. Then it *replicates*: it sends entries without waiting for replies, up to
 follower that needs compacted entries gets a *snapshot*, and nothing else meanwhile.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass, field
 from enum import Enum

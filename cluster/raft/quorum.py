@@ -1,7 +1,5 @@
 """Majorities: the result of an election, and the index that a majority has."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from enum import Enum
 

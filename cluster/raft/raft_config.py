@@ -1,7 +1,5 @@
 """Settings of one Raft member; times are in ticks, whose length the caller chooses."""
 
-from __future__ import annotations
-
 import msgspec
 
 

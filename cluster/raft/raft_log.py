@@ -8,8 +8,6 @@
 one; `handed_out` is the last one in a `Ready.committed`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from cluster.raft.entry import ConfState, Entry, Snapshot

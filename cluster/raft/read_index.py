@@ -1,7 +1,5 @@
 """Linearizable reads without writing to the log ("ReadIndex", Raft thesis, section 6.4)."""
 
-from __future__ import annotations
-
 from cluster.raft.quorum import VoteResult, vote_result
 from cluster.raft.ready import ReadState
 from cluster.raft.state import RaftState

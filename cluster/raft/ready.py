@@ -1,7 +1,5 @@
 """`Ready`, the batch of work that `RaftCore` hands to its caller, and the values in it."""
 
-from __future__ import annotations
-
 from enum import Enum
 
 import msgspec

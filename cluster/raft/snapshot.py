@@ -1,7 +1,5 @@
 """Snapshots for followers that need compacted entries (Raft paper, section 7)."""
 
-from __future__ import annotations
-
 from cluster.raft.messages import AppendReply, InstallSnapshot
 from cluster.raft.progress import SendMode
 from cluster.raft.state import RaftState

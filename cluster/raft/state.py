@@ -4,8 +4,6 @@ The methods of `RaftState` only keep its parts consistent. The algorithm itself 
 `append`, `snapshot`, `transfer` and `read_index`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Protocol
 

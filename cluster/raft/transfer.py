@@ -3,8 +3,6 @@
 Source: Raft thesis, sections 3.10 (leadership transfer) and 4.2.2 (removing the current leader).
 """
 
-from __future__ import annotations
-
 from cluster.raft import append, election
 from cluster.raft.messages import TimeoutNow
 from cluster.raft.quorum import committed_index

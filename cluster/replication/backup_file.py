@@ -9,8 +9,6 @@ marks the last frame, so that a truncated file is detected. The chunks are the c
 of `cluster.store.codec`.
 """
 
-from __future__ import annotations
-
 import hashlib
 import struct
 import zlib

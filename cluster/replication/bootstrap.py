@@ -3,8 +3,6 @@
 `open_store` puts `storage`, `RaftCore`, `driver` and `replicated_store` together.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

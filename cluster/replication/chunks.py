@@ -5,8 +5,6 @@ delay heartbeats, or cause their loss. Each chunk that arrives also shows progre
 needs no timeout as a whole. `member_link` sends entries this way, `peers` snapshots.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 MIN_BYTES: Final = 64 << 10

@@ -36,8 +36,6 @@ Guarantees:
 When `run` ends, it has closed the storage, and further messages and proposals are dropped.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence

@@ -6,8 +6,6 @@ ever used twice, not even after the directory was restored from a backup. `data_
 keys; `wal`, `snapshot_files` and `backup_file` encrypt with them.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 from typing import Final

@@ -6,8 +6,6 @@ replaced entries from a lower one. All entries after the oldest kept snapshot ar
 segments.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 

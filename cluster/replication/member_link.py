@@ -5,8 +5,6 @@ the other, to keep their order; a large batch is sent in `chunks` on a connectio
 message that cannot be delivered is dropped, and Raft sends it again.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -5,8 +5,6 @@ entries. On a link that carries heartbeats and no entries, it would be of no use
 `driver` feeds the tracker and publishes what it finds.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

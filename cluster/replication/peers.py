@@ -5,8 +5,6 @@ entries, return as the response of the call, which saves half of the calls. Snap
 entries are sent in `chunks` on connections of their own, so that nothing waits for them.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

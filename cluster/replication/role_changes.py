@@ -9,8 +9,6 @@ leader continues.
     demote    (transfer of leadership) -> removal from the group -> role in the store
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from cluster.model.ids import NodeId

@@ -1,7 +1,5 @@
 """Promotes and demotes managers: carries out the steps that `role_changes` decides."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ The header names the file's salt and data key. Encrypted records with a checksum
 the number of its batch. `wal` writes them and explains what an invalid record means.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 import zlib

@@ -5,8 +5,6 @@ frame holds the snapshot's description. The encryption marks the last one, so th
 is detected. `storage` pairs the snapshots with the write-ahead log.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from collections.abc import Iterator

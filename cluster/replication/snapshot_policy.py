@@ -3,8 +3,6 @@
 The number of entries alone would let gigabytes of large ones accumulate, in memory and on disk.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from cluster.raft.entry import Entry

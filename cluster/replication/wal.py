@@ -35,8 +35,6 @@ the newest snapshot's place, so that older ones can be removed. An old segment g
 hence no nonce is used twice.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import time

@@ -4,8 +4,6 @@
 deploy tokens.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 

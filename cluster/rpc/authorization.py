@@ -4,8 +4,6 @@
 `check_membership`, which needs the cluster's state.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from cluster.ca.chain import digest_of

@@ -3,8 +3,6 @@
 `cluster.rpc.multiplexer` chooses the handler of a connection by it.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 RECORD_HEADER_BYTES: Final = 5

@@ -9,8 +9,6 @@ their own. Workers are not trusted with that: they only confirm a time that a ma
 the one that this host had before its clock jumped, and behind the host's only for a while.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Final, NamedTuple
 

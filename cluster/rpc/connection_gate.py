@@ -5,8 +5,6 @@ connection goes first: in a long queue, the client of the oldest is about to giv
 `cluster.rpc.connection_limit` limits for how long they wait.
 """
 
-from __future__ import annotations
-
 import asyncio
 import select
 import socket

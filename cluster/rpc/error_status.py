@@ -5,8 +5,6 @@ other clients; the exact kind, and for `NotLeader` the leader's address, are in 
 metadata. The join protocol uses the same names of kinds.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import grpc

@@ -11,8 +11,6 @@ up costs its host more than the exchange itself. A missing response is noticed a
 if the node had waited for it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

@@ -4,8 +4,6 @@
 is `cluster.rpc.join_server`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from typing import Final

@@ -4,8 +4,6 @@
 A message is one frame: its length in 4 bytes, most significant first, and a MessagePack body.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final, TypeVar
 

@@ -5,8 +5,6 @@
 `cluster.rpc.join_client`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

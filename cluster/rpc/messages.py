@@ -14,8 +14,6 @@ meant, and is no text of HTTP: the node checks it, and composes what its engine 
 All of these are formats: nodes of different versions exchange them while an upgrade lasts.
 """
 
-from __future__ import annotations
-
 from typing import Generic, TypeVar
 
 import msgspec

@@ -3,8 +3,6 @@
 `cluster.rpc.server` serves them and `cluster.rpc.channel` calls them.
 """
 
-from __future__ import annotations
-
 from dataclasses import KW_ONLY, dataclass
 from typing import Final, Generic, TypeVar
 

@@ -7,8 +7,6 @@ to the handler of that name, which does the handshake: `cluster.rpc.server`, `jo
 `heartbeat_connection`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

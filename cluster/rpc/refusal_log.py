@@ -4,8 +4,6 @@
 find them.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from cluster.clock import Clock

@@ -3,8 +3,6 @@
 `cluster.dispatcher.node_requests` opens these requests, for containers and volumes.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, AsyncIterator
 from typing import Final
 

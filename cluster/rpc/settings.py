@@ -3,8 +3,6 @@
 `cluster.rpc.server` uses the server's options, `cluster.rpc.channel` the client's.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 MANAGER_SERVER_NAME: Final = "swarm-manager"

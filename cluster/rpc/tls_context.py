@@ -3,8 +3,6 @@
 gRPC has a TLS implementation of its own.
 """
 
-from __future__ import annotations
-
 import os
 import ssl
 

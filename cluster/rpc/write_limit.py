@@ -5,8 +5,6 @@ too fast is slowed down: what changes meanwhile is in its next report. Only one 
 in wrong hands, is refused. `cluster.api.guarded_store` uses the limit for deploy tokens.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from typing import Final
 

@@ -4,8 +4,6 @@
 environment variable.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Final

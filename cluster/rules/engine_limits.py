@@ -5,8 +5,6 @@ tests ask both engines. What only some engines or nodes refuse is left to them. 
 have accepted these settings, so a service that has one may keep it (`services`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -4,8 +4,6 @@ Unlike a body of the Engine API its JSON is taken exactly: the names are ours, a
 this version does not know is an error, because dropping it would run another application.
 """
 
-from __future__ import annotations
-
 import types
 import typing
 from collections.abc import Iterator, Mapping

@@ -3,8 +3,6 @@
 A domain has one spelling only, so that equal domains compare equal, and is safe as a file name.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from typing import Final

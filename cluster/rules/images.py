@@ -1,7 +1,5 @@
 """The rule of an image's name; `stack` applies it before it asks an engine about the image."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -4,8 +4,6 @@ An invalid own key is refused. The labels of swarm-cronjob never are, as they me
 Swarm: a service whose labels cannot be followed stays an ordinary one, with a warning.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import msgspec

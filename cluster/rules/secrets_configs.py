@@ -1,7 +1,5 @@
 """The rules of a secret or config: its name, size and template. Problems never show content."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Final

@@ -8,8 +8,6 @@ setting that the cluster does not support is rejected, not dropped.
 `cluster.commands.service_validation` adds what depends on the cluster's state.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping

@@ -5,8 +5,6 @@ far above what a service needs, and keep managers from work that grows faster th
 earlier release may have accepted what they refuse.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple

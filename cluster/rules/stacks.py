@@ -4,8 +4,6 @@ It adds the conflicts between these objects. Managers find those in their state,
 of all stacks (`cluster.allocator`, `cluster.store.transaction`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 

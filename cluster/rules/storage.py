@@ -1,7 +1,5 @@
 """Validates what a service says of its storage: backups, sharing, paths and project files."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import msgspec

@@ -5,8 +5,6 @@ larger number would keep them from reading any list that contains it. A NUL char
 for the kernel, so no container could be created with it.
 """
 
-from __future__ import annotations
-
 import functools
 import typing
 from collections.abc import Iterator, Mapping

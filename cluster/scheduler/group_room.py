@@ -4,8 +4,6 @@ The first task of a group decides the node of the others, some of which may have
 they wait for it. So its node should have their platforms, devices and reservations too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from cluster.errors import InvalidArgument

@@ -1,7 +1,5 @@
 """Keeps count of the resources, ports and tasks of one node."""
 
-from __future__ import annotations
-
 from cluster.model.generic_resources import GenericPool
 from cluster.model.ids import ServiceId
 from cluster.model.node import Node

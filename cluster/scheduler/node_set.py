@@ -3,8 +3,6 @@
 `node_load` has the counts of one node.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable
 from typing import Any

@@ -5,8 +5,6 @@ the fewest tasks of the service; the fewest tasks at all; the lower node ID, so 
 give equal decisions.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence

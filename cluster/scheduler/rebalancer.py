@@ -7,8 +7,6 @@ policy, except that it stays if its replacement fails or finds no node; then the
 with the reason.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec.structs import replace

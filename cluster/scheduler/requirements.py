@@ -1,7 +1,5 @@
 """Collects what a group of tasks requires of a node."""
 
-from __future__ import annotations
-
 from cluster.model.constraint import Constraint, parse
 from cluster.model.generic_resources import (
     NO_GENERIC,

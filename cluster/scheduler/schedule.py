@@ -32,8 +32,6 @@ The caller runs the scheduler again for every key that `keys_of` returns, and ap
 whole or not at all. Running tasks are never moved here; `rebalancer` does that on request.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cached_property

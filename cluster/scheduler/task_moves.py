@@ -6,8 +6,6 @@ of equally full branches. So the moves come to an end. They begin at the fullest
 are few.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence

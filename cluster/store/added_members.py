@@ -4,8 +4,6 @@
 A test fails for a member or kind of object that is neither of format 1 nor listed here.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, get_args

@@ -4,8 +4,6 @@ So a user's change is logged if and only if it is committed. An entry is derived
 not from the request. `cluster.api` calls `record`; `cluster.model.audit` defines the entries.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 

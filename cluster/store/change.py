@@ -4,8 +4,6 @@ A change has the whole object as the leader computed it, with versions and times
 it needs neither clock nor random numbers, and gives the same state on every manager.
 """
 
-from __future__ import annotations
-
 from cluster.model.attachment import Attachment
 from cluster.model.audit import AuditEntry
 from cluster.model.cluster import Cluster

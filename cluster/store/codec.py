@@ -6,8 +6,6 @@ may have members that this version would ignore, and the managers' states would 
 decides which one is written.
 """
 
-from __future__ import annotations
-
 import functools
 from typing import TypeVar
 

@@ -3,8 +3,6 @@
 Commands warn of it or refuse, and the doctor reports it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Iterator
 
 from msgspec.structs import replace

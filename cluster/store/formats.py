@@ -5,8 +5,6 @@ stores something that the older one lacks, and only if all managers read the new
 moves back. `added_members` lists what each format has added, and `codec` writes the number.
 """
 
-from __future__ import annotations
-
 from typing import Final, Protocol
 
 from msgspec.structs import replace

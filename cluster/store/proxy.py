@@ -1,7 +1,5 @@
 """Looks up the reverse proxy in the state: its tasks, routes and stored certificates."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -31,8 +31,6 @@ A version is the revision of the last change that a user could conflict with. Ob
 the status of a node, change an object without changing its version.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager
 from typing import Any, Final, Protocol, TypeVar

@@ -4,8 +4,6 @@ Combines the rules of `stack.check.rules`, which look at the merged tree, with t
 warnings of the loader and with violations of the Compose Specification's schema.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Applies the rules of ``stack check`` that are `Rule.in_deploy`, for ``stack deploy``."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator
 
 from stack.check.project import Project

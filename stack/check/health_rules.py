@@ -4,8 +4,6 @@ Docker Compose leaves an unhealthy container running, and a cluster replaces it.
 fails unnoticed on one machine ends every task.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections import defaultdict

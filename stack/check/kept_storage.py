@@ -4,8 +4,6 @@ The answer is the managers' own, `cluster.locality.storage`, applied to the requ
 `stack.translate` makes. `storage_rules` describes the rules.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import combinations, product
 from typing import Any

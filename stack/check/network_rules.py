@@ -1,7 +1,5 @@
 """The rules of ``stack check`` about ports, names and networks."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 
 from stack.check.project import Place, Project, ServicePart

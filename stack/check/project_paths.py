@@ -3,8 +3,6 @@
 That is one from a machine that is no node. `stack.project_files.decision` has the rules.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from stack.check.project import Place

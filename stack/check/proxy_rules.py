@@ -1,7 +1,5 @@
 """The rules of ``stack check`` about proxies that find services by labels: Traefik and Caddy."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import NamedTuple

@@ -4,8 +4,6 @@ The rules are the managers' own, `cluster.rules`, applied to the requests that `
 makes. `stack.check.compose_keys` finds the places.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final

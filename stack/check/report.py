@@ -1,7 +1,5 @@
 """Formats what ``stack check`` finds as text, JSON, or SARIF 2.1.0 (OASIS) for code hosts."""
 
-from __future__ import annotations
-
 import json
 import re
 import string

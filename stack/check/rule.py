@@ -1,7 +1,5 @@
 """Defines the types of a rule of ``stack check`` and its findings, and the tables of rules."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from enum import Enum
 

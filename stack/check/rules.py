@@ -3,8 +3,6 @@
 The rules of `FILE_RULES` have no function of their own: `stack.check.check` adds their findings.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """The rules of ``stack check`` about images, placement and start order."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from stack.check.project import Project, ServicePart

@@ -5,8 +5,6 @@ is also a second opinion: a file that the loader accepts but the schema does not
 Missing keys are left to the loader, as another file may add them.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping

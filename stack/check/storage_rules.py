@@ -1,7 +1,5 @@
 """The rules of ``stack check`` about bind mounts and volumes, which exist on one node only."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from stack.check.project import Part, Project, ServicePart

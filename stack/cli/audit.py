@@ -1,7 +1,5 @@
 """``stack audit``: shows the cluster's audit log."""
 
-from __future__ import annotations
-
 import click
 
 from stack.console.command_context import if_unsupported, parse_since, pass_client

@@ -4,8 +4,6 @@ Without --build a deployment builds what it lacks, as ``docker compose up`` does
 `stack.console.image_options` finds out which images these are.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Mapping
 from contextlib import suppress

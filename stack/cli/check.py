@@ -1,7 +1,5 @@
 """``stack check``: prints the findings of `stack.check`."""
 
-from __future__ import annotations
-
 import click
 
 from stack.check.check import check as find

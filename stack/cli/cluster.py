@@ -4,8 +4,6 @@
 `stack.features.doctor` have the other commands.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -1,7 +1,5 @@
 """``stack cluster encryption``: shows what is encrypted between nodes, and replaces their keys."""
 
-from __future__ import annotations
-
 import contextlib
 
 import click

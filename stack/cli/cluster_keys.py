@@ -1,7 +1,5 @@
 """``stack cluster ca``, ``lock``, ``unlock`` and ``unlock-key``: manage root CA and autolock."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

@@ -1,7 +1,5 @@
 """Connects the terminal, or standard input and output, to a command in a container."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

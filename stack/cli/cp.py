@@ -4,8 +4,6 @@ What becomes of a path depends on what is there already, as with Docker's client
 tar archive, which is neither kept in memory nor on disk.
 """
 
-from __future__ import annotations
-
 import os
 import posixpath
 import sys

@@ -4,8 +4,6 @@
 `stack.deploy.deployment` sends what differs and waits. `deploy_output` shows progress.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Mapping, Sequence
 

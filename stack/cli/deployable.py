@@ -3,8 +3,6 @@
 That happens before anything is built or created. `stack.check.refusals` applies the rules.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 

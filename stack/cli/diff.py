@@ -1,7 +1,5 @@
 """``stack diff`` and ``stack deploy --dry-run``: show what a deployment would change."""
 
-from __future__ import annotations
-
 import json
 import os
 

@@ -1,7 +1,5 @@
 """``stack exec`` and ``stack attach``: connect to a process in a task, on whatever node it is."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -3,8 +3,6 @@
 The server validates the filters; the keys and values here are for help and completion.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 import click

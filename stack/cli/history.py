@@ -1,7 +1,5 @@
 """``stack history``, ``rollback``, ``wait``: list or restore a stack's revisions, wait for it."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager

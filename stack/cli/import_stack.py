@@ -1,7 +1,5 @@
 """``stack import``: writes compose files for a running stack; see `stack.translate.to_compose`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

@@ -1,7 +1,5 @@
 """``stack ls``: lists stacks."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 
 import click

@@ -3,8 +3,6 @@
 `stack.cli.commands` has the commands, `stack.errors` the errors with their exit codes.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import sys

@@ -4,8 +4,6 @@ The metavar of an argument says what it names. Names come from the API; without 
 some seconds there are none.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import signal

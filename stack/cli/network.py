@@ -1,7 +1,5 @@
 """``stack network``: manages the cluster's networks."""
 
-from __future__ import annotations
-
 import click
 
 from stack.cli.filters import NETWORK_KEYS, Wanted, filter_option

@@ -1,7 +1,5 @@
 """``stack node``: manages the nodes of the cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from copy import deepcopy
 from shlex import quote

@@ -4,8 +4,6 @@ The rules of ``stack check`` that call for an action are applied to the changed 
 managers try the deployment (`stack.deploy.trial`), and ask the nodes for paths and devices.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 

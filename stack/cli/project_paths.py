@@ -3,8 +3,6 @@
 `stack.project_files.decision` has the rules. `deployable` loads this only for such projects.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import os

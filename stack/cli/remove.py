@@ -1,7 +1,5 @@
 """``stack rm``: removes stacks; see `stack.deploy.removal`."""
 
-from __future__ import annotations
-
 import click
 
 from stack.console.command_context import pass_client

@@ -1,7 +1,5 @@
 """``stack secret`` and ``stack configs``: manage the files that services get from the cluster."""
 
-from __future__ import annotations
-
 import base64
 
 import click

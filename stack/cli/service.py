@@ -3,8 +3,6 @@
 `stack.cli.service_spec` has the commands that create and update them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from copy import deepcopy
 

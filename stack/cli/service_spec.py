@@ -3,8 +3,6 @@
 `stack.translate.service_options` applies the options to a spec, `stack.deploy.converge` waits.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 from collections.abc import Callable, Iterable, Sequence

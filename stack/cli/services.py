@@ -1,7 +1,5 @@
 """``stack services`` and ``stack ps``: list the services and tasks of a stack."""
 
-from __future__ import annotations
-
 import click
 
 from stack.cli.filters import SERVICE_KEYS, TASK_KEYS, Wanted, filter_option, of_tasks, within

@@ -1,7 +1,5 @@
 """Declares the argument STACK, which defaults to the stack that ``stack deploy`` would deploy."""
 
-from __future__ import annotations
-
 import functools
 from typing import Any
 

@@ -1,7 +1,5 @@
 """``stack status`` and ``stack unlock``: show how a stack runs, and release its deployment lock."""
 
-from __future__ import annotations
-
 import click
 import msgspec
 

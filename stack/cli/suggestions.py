@@ -1,7 +1,5 @@
 """Suggests what to use instead of a command that ``stack`` does not have, such as ``up``."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 _REMOVES = "'stack rm STACK' removes a stack"

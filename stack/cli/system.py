@@ -1,7 +1,5 @@
 """``stack system dial-stdio``: connects ``stack -H ssh://HOST`` to the API on that host."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

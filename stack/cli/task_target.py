@@ -1,7 +1,5 @@
 """Finds the container of the service or task that ``stack exec``, ``cp`` and ``attach`` name."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import NamedTuple

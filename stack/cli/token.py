@@ -1,7 +1,5 @@
 """``stack token``: manages tokens, which may deploy certain stacks, or only read."""
 
-from __future__ import annotations
-
 import re
 
 import click

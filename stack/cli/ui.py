@@ -1,7 +1,5 @@
 """``stack dashboard``, also ``stack ui``: opens the dashboard in a browser."""
 
-from __future__ import annotations
-
 import os
 import socket
 import sys

@@ -1,7 +1,5 @@
 """``stack version``: the versions of client, daemon and engine."""
 
-from __future__ import annotations
-
 import click
 
 from stack.console.command_context import pass_client, print_warnings

@@ -1,7 +1,5 @@
 """Reads what a project builds: the ``build`` key of its services."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping as AbstractMapping
 from graphlib import CycleError, TopologicalSorter
 

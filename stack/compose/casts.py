@@ -4,8 +4,6 @@ Variables are always strings, and Compose accepts quoted numbers as well, so thi
 right after `stack.compose.interpolation`.
 """
 
-from __future__ import annotations
-
 import re
 
 from stack.compose.keys import Key

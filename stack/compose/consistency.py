@@ -3,8 +3,6 @@
 `stack.compose.structure` has checked the files one by one before.
 """
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Callable, Collection, Iterator
 from graphlib import CycleError, TopologicalSorter

@@ -1,7 +1,5 @@
 """Reads the ``deploy`` section of a service, and the keys beside it that mean the same."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

@@ -6,8 +6,6 @@ span lines; only a comment may follow them.  A variable in a value is looked up 
 first, then in the file itself.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 

@@ -4,8 +4,6 @@ The other service is resolved first, with its own ``extends``; `stack.compose.me
 service like a later file.  Paths in another file are relative to its directory.
 """
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Callable
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Reads ``x-stack.http`` of a service; `cluster.rules.http_routes` checks names and paths."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from typing import Final

@@ -5,8 +5,6 @@ alternatives may have variables themselves, and are only evaluated if they are u
 dollar sign; a dollar sign that begins no variable is kept.  No value is interpolated twice.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 

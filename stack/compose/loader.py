@@ -34,8 +34,6 @@ read.  Every node of the tree knows its file and line, so each error can name th
 ends the loading; warnings are collected.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from collections.abc import Mapping as AbstractMapping
 

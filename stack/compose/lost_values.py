@@ -4,8 +4,6 @@ Compose reads them the same, without a word.  `stack.compose.resolve` passes eac
 variables are interpolated.  No warning has a value, as it may be secret.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Container, Iterator
 

@@ -6,8 +6,6 @@ value, except that of an environment variable.  ``!reset`` removes a key, ``!ove
 without merging.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from stack.compose.keys import ALL_GPUS, MAX_ITEMS, STEP, Key, Unique

@@ -3,8 +3,6 @@
 `stack.project_files` decides what becomes of such a path.
 """
 
-from __future__ import annotations
-
 import posixpath
 from typing import Final
 

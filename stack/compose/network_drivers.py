@@ -3,8 +3,6 @@
 `stack.compose.loader` asks for each network that a service joins.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from stack.compose.reader import Reader

@@ -4,8 +4,6 @@
 dependencies.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator
 

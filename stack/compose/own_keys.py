@@ -5,8 +5,6 @@ backups. `stack.compose.structure` asks here about each such key at any level; t
 the key table says which are valid there. All other extension keys are the user's.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import Final

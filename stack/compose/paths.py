@@ -3,8 +3,6 @@
 Does not look at the disk: the files need not exist.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Parses durations, sizes and CPU counts of compose files into the numbers of the Engine API."""
 
-from __future__ import annotations
-
 import re
 from fractions import Fraction
 

@@ -1,7 +1,5 @@
 """Renders a resolved project as plain values, like ``docker compose config`` prints it."""
 
-from __future__ import annotations
-
 import json
 from typing import Any, NamedTuple
 

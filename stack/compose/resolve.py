@@ -4,8 +4,6 @@ The docstring of `stack.compose.loader` describes the steps.  ``stack config`` p
 `load` makes the typed model of it.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Callable, Iterable

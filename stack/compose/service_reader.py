@@ -1,7 +1,5 @@
 """Reads the services of compose files into the typed model."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from collections.abc import Mapping as AbstractMapping

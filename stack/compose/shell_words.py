@@ -3,8 +3,6 @@
 Operators such as ``&&`` and ``|`` become ordinary words, as no shell runs the command.
 """
 
-from __future__ import annotations
-
 _BLANKS = " \t\n\r"
 _ESCAPES = {"n": "\n", "t": "\t"}  # as in Docker Compose 5; a shell has none
 

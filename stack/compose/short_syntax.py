@@ -4,8 +4,6 @@ Runs on each file after `stack.compose.structure` and before `stack.compose.merg
 later steps know the long syntax only.  Items whose variables are not filled in stay as they are.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Callable, Iterable, Iterator

@@ -3,8 +3,6 @@
 Paths are strings here, because pathlib is slow to import.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 import sys

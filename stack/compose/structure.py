@@ -5,8 +5,6 @@ Compose Specification, which `stack.check.specification` reads: a schema library
 all the rest of loading, and does not know lines.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """Decodes the files of a project: UTF-8, or UTF-16 with a byte order mark as Windows writes it."""
 
-from __future__ import annotations
-
 import codecs
 
 from stack.compose.tree import Mark, fail

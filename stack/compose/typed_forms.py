@@ -4,8 +4,6 @@ Managers of every release get the form that they know. A text that they take sta
 no service changes, and so does one that is not understood: the error then shows what was written.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -7,8 +7,6 @@ The key table (`stack.compose.keys`) says which these are; unknown keys are foun
 `stack.compose.structure`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from stack.compose.keys import ROOT, Key

@@ -1,7 +1,5 @@
 """Fills in the variables and labels of services from the environment, env files and label files."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

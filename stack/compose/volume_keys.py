@@ -1,7 +1,5 @@
 """Reads ``x-stack`` of a volume (scratch, shared, backups)."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Iterator, Mapping

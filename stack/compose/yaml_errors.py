@@ -4,8 +4,6 @@ The parser says where it gave up, often a line after the mistake, and in words o
 message has text of the file, which may be secret.
 """
 
-from __future__ import annotations
-
 import re
 
 from yaml.error import YAMLError

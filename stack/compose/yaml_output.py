@@ -1,7 +1,5 @@
 """Writes YAML with PyYAML, quoting every string that Compose or we would read as another type."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import yaml

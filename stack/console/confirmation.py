@@ -1,7 +1,5 @@
 """Asks for confirmation before something is destroyed, and reads secrets that a command needs."""
 
-from __future__ import annotations
-
 import os
 import sys
 

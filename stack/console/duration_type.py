@@ -1,7 +1,5 @@
 """Options that take a time: seconds, or a duration as in compose files."""
 
-from __future__ import annotations
-
 import click
 
 from stack.compose.quantities import duration_ns

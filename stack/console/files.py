@@ -1,7 +1,5 @@
 """Reads the files that options name, and writes files that may hold secrets."""
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Iterator

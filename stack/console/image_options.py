@@ -3,8 +3,6 @@
 `stack.deploy.image_digests` does the work.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import cache

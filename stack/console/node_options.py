@@ -1,7 +1,5 @@
 """The options of the commands that make a node a member of a cluster: init, join and restore."""
 
-from __future__ import annotations
-
 import click
 
 from stack.console.command_context import print_warnings

@@ -1,7 +1,5 @@
 """Declares the usual kinds of options, and bundles options into one argument of a command."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Changes the manager to which commands on this machine go; `stack.engine.own_cluster` keeps it."""
 
-from __future__ import annotations
-
 import os
 
 from stack.console.terminal import say

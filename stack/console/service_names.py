@@ -1,7 +1,5 @@
 """Finds services by name, and suggests the full name for one without its stack."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from stack.engine.client import EngineClient

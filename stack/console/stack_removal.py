@@ -1,7 +1,5 @@
 """Asks before it removes stacks, and prints the progress of `stack.deploy.removal`."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from stack.console.confirmation import confirm

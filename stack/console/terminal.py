@@ -1,7 +1,5 @@
 """Prints texts, and fits them to the terminal: its width, colours and no control characters."""
 
-from __future__ import annotations
-
 import os
 import sys
 from typing import TextIO

@@ -1,7 +1,5 @@
 """Follows a job that the leader runs on a volume, such as a move or a restore."""
 
-from __future__ import annotations
-
 from stack.console.terminal import say
 from stack.deploy.poller import INTERVAL_S, Poller
 from stack.engine.client import EngineClient

@@ -1,7 +1,5 @@
 """The options of commands that wait for a stack, or for its deployment lock."""
 
-from __future__ import annotations
-
 import click
 
 from stack.console.duration_type import seconds_option

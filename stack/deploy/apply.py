@@ -1,7 +1,5 @@
 """Applies the plan of a deployment: `stackd` gets all steps at once, Docker Swarm one by one."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from types import MappingProxyType
 

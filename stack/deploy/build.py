@@ -4,8 +4,6 @@ Docker's client does the build, so that Dockerfiles, ``.dockerignore`` and cache
 with ``docker compose build``.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -3,8 +3,6 @@
 `progress` describes each service from one poll; the rules are in `stack.engine_api.rollout_rules`.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable
 

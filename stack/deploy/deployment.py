@@ -21,8 +21,6 @@ side, or nobody waits, a server with revisions removes it in the same step as th
 does one whose storage another one takes over; without `prune` the server refuses that.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ It is read as data and described in sentences, also that of the last deployment 
 docs/ci.md describes the data as ``stack status --format json`` prints it with each service.
 """
 
-from __future__ import annotations
-
 from typing import TypeVar
 
 import msgspec

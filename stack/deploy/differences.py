@@ -4,8 +4,6 @@ Values of environment variables and contents of secrets and configs are never sh
 commands and labels are redacted where `redaction` recognizes them.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Literal

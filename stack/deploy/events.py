@@ -3,8 +3,6 @@
 docs/deploy.md describes the events as ``stack deploy --output json`` prints them.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Literal
 

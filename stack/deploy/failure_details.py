@@ -1,7 +1,5 @@
 """Collects details of failed tasks: the node, and the last lines of the log."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from stack.deploy.events import FailureEvent

@@ -5,8 +5,6 @@ that a version belongs to and its digest, since the content of a secret cannot b
 `stack.engine_api.content_digest` makes the digests and names.
 """
 
-from __future__ import annotations
-
 import base64
 import functools
 import hashlib

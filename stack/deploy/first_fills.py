@@ -4,8 +4,6 @@ The leader chooses the node, and has the last word on whether a volume exists. `
 the files. A volume has all of them or none, so a deployment that ended early is simply run again.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterator, Sequence
 from itertools import islice

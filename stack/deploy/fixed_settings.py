@@ -3,8 +3,6 @@
 `stack_reader` reads the objects. Deployments and comparisons show the sentences as warnings.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from ipaddress import ip_network
 from typing import Final

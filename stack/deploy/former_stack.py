@@ -4,8 +4,6 @@
 `stack_reader` asks here before it compares anything.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterable, Iterator
 

@@ -8,8 +8,6 @@ An image comes from the user who pushed it to the cluster, or else from its regi
 says where that has changed.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor

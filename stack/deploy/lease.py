@@ -4,8 +4,6 @@ A lease is short and renewed while the deployment goes on, so that it expires so
 was killed.  Servers that keep no stacks, such as Docker Swarm, have no leases.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pwd

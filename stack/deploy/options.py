@@ -1,7 +1,5 @@
 """Options of commands that deploy a stack or wait for one."""
 
-from __future__ import annotations
-
 import msgspec
 
 

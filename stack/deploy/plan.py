@@ -3,8 +3,6 @@
 Equal states give equal plans.  `stack_reader` reads the state, `apply` sends the steps.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping

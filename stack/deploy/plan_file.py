@@ -4,8 +4,6 @@ The file has no content of secrets, configs or variables.  It identifies the des
 salted scrypt digest (RFC 7914); the compose files are read again when the plan is applied.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Polls the API until a condition holds, with a clock that tests can replace."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from typing import NamedTuple

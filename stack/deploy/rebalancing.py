@@ -1,7 +1,5 @@
 """Waits for tasks to leave drained nodes, and requests and follows a rebalancing."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from stack.deploy.poller import Poller

@@ -5,8 +5,6 @@ the tasks have left them.  It stops the services of one request in the reverse o
 ``depends_on`` by itself.  Docker Swarm and older releases get a request for each object.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import NamedTuple

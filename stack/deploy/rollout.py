@@ -1,7 +1,5 @@
 """Follows a deployment that the managers watch (``--atomic``) until it has succeeded or failed."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 
 from stack.deploy.converge import Notified, notify_changes, read_progress

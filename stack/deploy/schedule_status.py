@@ -1,7 +1,5 @@
 """Describes the schedule of a cron job, as the API has it in the member ``Schedule``."""
 
-from __future__ import annotations
-
 from stack.engine.payloads import Json, Service
 
 

@@ -1,7 +1,5 @@
 """Reads the objects of a stack from the cluster, and the external ones that it uses."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Collection, Iterable, Iterator
 

@@ -4,8 +4,6 @@
 spec, and the digest goes back into the label that describes the step.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator, Mapping
 

@@ -3,8 +3,6 @@
 Only they know the other stacks, and what a deploy token may do. Nothing is changed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

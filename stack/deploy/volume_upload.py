@@ -3,8 +3,6 @@
 `first_fills` does both, and ``stack volume load`` sends.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import stat

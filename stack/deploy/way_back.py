@@ -4,8 +4,6 @@ The revision before may have failed too. The managers note that in the next one
 (`cluster.commands.stacks`), and such revisions are passed over.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 from stack.deploy.deployment_status import stack_state

@@ -1,7 +1,5 @@
 """Waits for a ``stackd`` of this host that has been started and does not answer yet."""
 
-from __future__ import annotations
-
 import os
 import socket
 import sys

@@ -15,8 +15,6 @@ machine, and other pages in the same browser, reach that address too. Therefore
 Responses pass as they arrive, so events and logs can be followed.
 """
 
-from __future__ import annotations
-
 import errno
 import hmac
 import json

@@ -3,8 +3,6 @@
 `stack.engine.ssh` is the local end.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import threading

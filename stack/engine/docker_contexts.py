@@ -5,8 +5,6 @@
 the name. `stack.engine.endpoint` decides whether a context is followed.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import pwd

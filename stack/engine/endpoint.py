@@ -3,8 +3,6 @@
 `stack.engine.docker_contexts` reads the contexts.
 """
 
-from __future__ import annotations
-
 import os.path
 import re
 from collections.abc import Mapping

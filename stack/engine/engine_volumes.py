@@ -3,8 +3,6 @@
 The Engine API has no call for that, but it copies files out of a container that never starts.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterator, Sequence

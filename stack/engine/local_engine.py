@@ -3,8 +3,6 @@
 Other commands connect to a cluster that may be elsewhere; images are built here.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterator, Mapping

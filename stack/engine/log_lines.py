@@ -4,8 +4,6 @@ Servers send the lines of different tasks as they arrive, so a replaced task's m
 Many lines are sorted in temporary files.
 """
 
-from __future__ import annotations
-
 import contextlib
 import heapq
 import tempfile

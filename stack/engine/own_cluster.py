@@ -4,8 +4,6 @@ It is no context of Docker's client, so ``docker`` stays with its engine. The fi
 that was current: while ``docker context use`` has chosen another, that one decides.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Mapping

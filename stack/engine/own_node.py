@@ -3,8 +3,6 @@
 That is not so in a container that was given the socket, or behind a forwarded socket.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The types of the Engine API's JSON, with the members that the client uses."""
 
-from __future__ import annotations
-
 from typing import Any, Literal, NotRequired, TypedDict
 
 Json = dict[str, Any]

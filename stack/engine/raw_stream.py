@@ -4,8 +4,6 @@ Each direction ends by itself, also over TLS: there the end of the input is a cl
 which output still comes. `ssl.SSLSocket` cannot do that, so TLS runs on buffers in memory.
 """
 
-from __future__ import annotations
-
 import select
 import socket
 import ssl

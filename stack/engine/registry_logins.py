@@ -4,8 +4,6 @@ They are in ``config.json`` or in the credential helper that it names.  The vari
 DOCKER_AUTH_CONFIG, for pipelines, overrides both for the registries in it.
 """
 
-from __future__ import annotations
-
 import base64
 import functools
 import json

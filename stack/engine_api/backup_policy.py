@@ -4,8 +4,6 @@ The label is for the managers, who read it from the present spec of each service
 an engine, so a deployment can change it, and no task is replaced for that.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Final
 

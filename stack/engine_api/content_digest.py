@@ -10,8 +10,6 @@ can check a guess no faster than some hundred times a second.  Another digest fo
 would replace every secret, and with it restart the tasks that use it.
 """
 
-from __future__ import annotations
-
 import hashlib
 from typing import Final
 

@@ -4,8 +4,6 @@ Browsers also send cookies that other programs at the same address have set, and
 drops all of them if it finds one invalid, such as JSON.
 """
 
-from __future__ import annotations
-
 
 def cookie_value(header: str, name: str) -> str:
     """Return a cookie's value in a ``Cookie`` header, "" if it is not there."""

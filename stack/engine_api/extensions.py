@@ -7,8 +7,6 @@ values of the container's settings are wrong.  docs/design/extensions.md describ
 names follow the Compose Specification where that has one.
 """
 
-from __future__ import annotations
-
 import functools
 import json
 import re

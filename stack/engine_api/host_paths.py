@@ -4,8 +4,6 @@ A writable bind mount keeps a single task on its node. That does not apply to th
 such as the engine's socket, or to paths that a service declares to be the same on all nodes.
 """
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Iterable, Mapping
 from typing import Final

@@ -4,8 +4,6 @@ Each frame has a header of 8 bytes (the stream's number, three zeros, the length
 number) and a line, or a part of one.  Logs of containers with a terminal have no frames.
 """
 
-from __future__ import annotations
-
 from struct import Struct
 from typing import Final
 

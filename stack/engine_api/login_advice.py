@@ -1,7 +1,5 @@
 """Says what helps if a registry wants a login, for the client's lookups and the nodes' pulls."""
 
-from __future__ import annotations
-
 _SIGNS = ("no basic auth credentials", "unauthorized", "access denied", "denied:")
 
 

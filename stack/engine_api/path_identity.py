@@ -1,7 +1,5 @@
 """Names a file so that a client and a node can tell whether they see the very same one."""
 
-from __future__ import annotations
-
 import hashlib
 
 

@@ -6,8 +6,6 @@ settings `project_files` and `volume_fills` of `stack.engine_api.extensions` say
 No client can read it back, so its labels say which paths it holds, and in which versions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final, Literal
 

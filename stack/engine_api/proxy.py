@@ -3,8 +3,6 @@
 ``stack proxy up`` deploys its stack, and `cluster.features.proxy.leader` fills its directory.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 STACK: Final = "stackyard-entry"

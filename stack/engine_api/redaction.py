@@ -6,8 +6,6 @@ The client uses it for the differences that it shows before a deployment, the se
 dashboard and read-only tokens get.
 """
 
-from __future__ import annotations
-
 import functools
 import json
 import re

@@ -13,8 +13,6 @@ whatever becomes of the client.  Both describe each service as `ServiceFacts`:
   least five seconds once a task has failed.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from itertools import takewhile

@@ -4,8 +4,6 @@ It reads the list of ``GET /stackyard/volumes``. The client chooses with it, and
 each removal again, as data may have moved while the user was asked.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Converts the Engine API's times to Unix times, without `datetime`: pure packages use it."""
 
-from __future__ import annotations
-
 import re
 from calendar import timegm
 

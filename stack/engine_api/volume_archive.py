@@ -3,8 +3,6 @@
 The client and the nodes use it. ``tar`` reads such a file too, and ignores the last block.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Iterable, Iterator

@@ -4,8 +4,6 @@ Labels of `com.docker` are those of Docker's own client and engine.  The documen
 `EXTENSION_LABEL` is described by `stack.engine_api.extensions`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Formats byte sizes, numbers of things and long lists of names for client and daemon."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 

@@ -4,8 +4,6 @@ All hosts are checked before one is changed, and the ports are tried before anyt
 or joins. Each step looks at what is there, so the same command finishes what an earlier one left.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ipaddress
 from collections.abc import Callable, Mapping

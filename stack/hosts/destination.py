@@ -1,7 +1,5 @@
 """Says how ssh reaches a host, and how a node remembers that."""
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

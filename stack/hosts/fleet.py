@@ -1,7 +1,5 @@
 """Does the same on many hosts at once: a host that fails drops out, and the others go on."""
 
-from __future__ import annotations
-
 import functools
 import tempfile
 import threading

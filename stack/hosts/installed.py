@@ -3,8 +3,6 @@
 It relies on what ``stackd install`` has recorded, so it does not matter how the package got there.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 from pathlib import PurePosixPath

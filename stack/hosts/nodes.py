@@ -1,7 +1,5 @@
 """Changes the nodes that hosts are, through the API."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Mapping
 

@@ -3,8 +3,6 @@
 `scripts/package` makes the archives. Nothing is started here: ``bin/stackd install`` does that.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

@@ -7,8 +7,6 @@ bind, ``targets`` to send to, ``senders`` to wait for, and ``seconds``. It print
 on the link.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import errno

@@ -1,7 +1,5 @@
 """Takes hosts out of the cluster and undoes `stack.hosts.adding`: ``stack node uninstall``."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Calls the functions of ``steps.sh`` on a host, and checks what they print."""
 
-from __future__ import annotations
-
 import ipaddress
 import json
 from collections.abc import Sequence

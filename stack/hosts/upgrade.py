@@ -4,8 +4,6 @@
 runs: a node is due if it has another release, or is not well.
 """
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Callable, Collection, Iterator

@@ -1,7 +1,5 @@
 """Decides which nodes `stack.hosts.upgrade` restarts next, from the list of nodes."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple

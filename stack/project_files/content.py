@@ -1,7 +1,5 @@
 """Describes what a mounted path has on this machine; `stack.project_files.disk` reads it."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final, Literal, Protocol
 

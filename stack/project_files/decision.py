@@ -11,8 +11,6 @@ What is only read travels, what may be written stays and is kept. The first that
 A path within one with data is part of that. `stack.project_files.mounting` applies the decision.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from msgspec.structs import replace

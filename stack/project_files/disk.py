@@ -4,8 +4,6 @@ A link that stays within the path is kept. One that leads elsewhere in the proje
 what it leads to. Reading stops at the limits, so a huge directory takes no longer than a full one.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 import stat

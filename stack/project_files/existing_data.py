@@ -4,8 +4,6 @@ That is what services use now, and what the cluster remembers of removed ones: t
 paths' names, and the paths on hosts that `host_data` matches.
 """
 
-from __future__ import annotations
-
 import posixpath
 from shlex import quote
 

@@ -1,7 +1,5 @@
 """Tells from the API's responses what a stack uses, or has used, for the paths of its project."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 

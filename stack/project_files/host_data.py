@@ -5,8 +5,6 @@ checkout, or on a laptop. The end of the source tells which path it stood for, a
 that is the project's former directory.
 """
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Collection, Sequence
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 `stack.project_files.decision` fills it in, and `stack.project_files.mounting` applies it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from shlex import quote
 from typing import Final, Literal, NamedTuple

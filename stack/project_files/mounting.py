@@ -4,8 +4,6 @@
 single files of a service together, so an edit replaces only the tasks that mount the edited path.
 """
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Iterable, Iterator, Sequence
 

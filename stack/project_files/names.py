@@ -1,7 +1,5 @@
 """Names the volumes and secrets that stand for paths of a project, alike in every checkout."""
 
-from __future__ import annotations
-
 import hashlib
 import posixpath
 import re

@@ -1,7 +1,5 @@
 """Finds the mounts of a project's own paths, and tells where their services can run."""
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Iterator
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Gives the volume of a path its keys and the project's files, and says what arrives in it."""
 
-from __future__ import annotations
-
 import posixpath
 
 from msgspec.structs import replace

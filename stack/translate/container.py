@@ -1,7 +1,5 @@
 """Translates the container of a service to the API's ``ContainerSpec``."""
 
-from __future__ import annotations
-
 from stack.compose.types import Compose, Service
 from stack.engine.payloads import Json
 from stack.translate.json_members import filled

@@ -1,7 +1,5 @@
 """Translates published ports to the API's ``EndpointSpec``, and their other settings to a label."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import cast
 

@@ -1,7 +1,5 @@
 """Makes the Engine API's JSON of parts of the compose model, and gets and sets members by path."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

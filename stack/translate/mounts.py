@@ -1,7 +1,5 @@
 """Translates the mounts of a service, with the options of their volumes."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from stack.compose.types import Compose, Mount, Service, Volume

@@ -1,7 +1,5 @@
 """Translates networks: the requests that create them, and the attachments of services."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from stack.compose.types import Compose, Ipam, Network, Service

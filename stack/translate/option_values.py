@@ -3,8 +3,6 @@
 Each function raises `ValueError` with the reason if the value is invalid.
 """
 
-from __future__ import annotations
-
 import csv
 import re
 from collections.abc import Callable, Mapping, Sequence

@@ -3,8 +3,6 @@
 These errors are about what no request can say; `stack.check.refusals` judges the requests.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import replace

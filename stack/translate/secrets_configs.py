@@ -3,8 +3,6 @@
 A reference needs the ID of the object, which `stack.deploy.apply` fills in.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Mapping
 

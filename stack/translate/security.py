@@ -1,7 +1,5 @@
 """Translates what a container may do: ``security_opt``, and its capabilities."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Iterable
 

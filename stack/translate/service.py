@@ -3,8 +3,6 @@
 Settings that have no member there go into the label that `stack.engine_api.extensions` describes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, cast
 

@@ -5,8 +5,6 @@ repeating its option, and changed by ``--NAME-add`` and ``--NAME-rm``, or by ``-
 Docker's client adds so.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Mapping, Sequence
 from copy import deepcopy

@@ -1,7 +1,5 @@
 """Translates a ``ServiceSpec`` of the Engine API back to an entry of a compose file."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """Translates a project to the requests of the Engine API that create its objects."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import TypeVar
 

@@ -5,8 +5,6 @@ Secrets do not show their contents and become external; configs become files bes
 file.  A ``$`` in a value is escaped.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 from collections.abc import Collection, Iterable, Mapping

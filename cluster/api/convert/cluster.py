@@ -1,7 +1,5 @@
 """Converts the cluster object, with and without its join tokens."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

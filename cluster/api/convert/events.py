@@ -1,7 +1,5 @@
 """Converts changes of the cluster's objects to events, which `event_stream` sends."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final, Literal
 

@@ -1,7 +1,5 @@
 """Converts the cluster's state, and the local engine's description, to metrics."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, get_args

@@ -1,7 +1,5 @@
 """Lists the members of a cluster network, as ``docker network inspect --verbose`` shows them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Converts nodes to the API's JSON."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """Converts what many objects of the API have in common: versions, dates and names of members."""
 
-from __future__ import annotations
-
 from datetime import datetime, timedelta
 from functools import cache, lru_cache
 from typing import Any, Final

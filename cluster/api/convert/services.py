@@ -1,7 +1,5 @@
 """Converts services, and the specs of their tasks, to the API's JSON."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Converts stacks and their revisions for the extension ``/stacks``."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 

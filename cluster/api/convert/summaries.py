@@ -4,8 +4,6 @@ The members are those of the Engine API, but of a container's settings only the 
 secrets and configs are there: not its variables, commands and labels, which may hold passwords.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import msgspec

@@ -1,7 +1,5 @@
 """Converts tasks, and attachments of plain containers, to the API's JSON."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import msgspec

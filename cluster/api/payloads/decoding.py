@@ -7,8 +7,6 @@ that a member is missing, and so does an empty string where only certain words a
 `value_checks` then checks the values.
 """
 
-from __future__ import annotations
-
 import functools
 import types
 import typing

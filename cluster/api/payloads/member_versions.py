@@ -5,8 +5,6 @@ accepts from every client. A client of an older version does not know these memb
 one, then by accident, such as a member that its library never checked.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import msgspec

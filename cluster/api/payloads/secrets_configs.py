@@ -3,8 +3,6 @@
 Invalid members raise `InvalidArgument`.
 """
 
-from __future__ import annotations
-
 from typing import Any, TypeVar
 
 import msgspec

@@ -1,7 +1,5 @@
 """Decodes requests to create or update a service."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

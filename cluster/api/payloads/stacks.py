@@ -1,7 +1,5 @@
 """Decodes requests about stacks, which hold several objects in the form of the Engine API."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -4,8 +4,6 @@ The label had them before, as ``memswap_limit`` and ``mem_swappiness``. So manag
 earlier releases store and apply them too. `cluster.api.convert.services` shows them again.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from msgspec.structs import replace

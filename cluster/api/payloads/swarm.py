@@ -1,7 +1,5 @@
 """Decodes requests about the cluster and its nodes; invalid members raise `InvalidArgument`."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Mapping
 from typing import Any, TypeVar, cast, get_args

@@ -1,7 +1,5 @@
 """Handles requests for the audit log, an extension of the API (docs/design/audit.md)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from aiohttp import web

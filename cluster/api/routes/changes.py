@@ -5,8 +5,6 @@ almost nothing is new. This answer needs no majority of the managers either, so 
 can be seen while there is none.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from typing import Final

@@ -4,8 +4,6 @@ The local engine creates and connects the containers. For a network of the clust
 gets an address there (`NetworkAttachments.attach`), which the engine's request then carries.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterable
 from typing import Any

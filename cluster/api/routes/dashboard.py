@@ -4,8 +4,6 @@
 since both need no credentials.
 """
 
-from __future__ import annotations
-
 import socket
 from typing import Final
 

@@ -4,8 +4,6 @@
 queries registries for them. Digests are all that deploy tokens get from the engine.
 """
 
-from __future__ import annotations
-
 import re
 from ipaddress import ip_address
 from typing import NamedTuple

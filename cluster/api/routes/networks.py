@@ -1,7 +1,5 @@
 """Handles requests for networks: those of the cluster and of the local engine share one path."""
 
-from __future__ import annotations
-
 import re
 from urllib.parse import quote
 

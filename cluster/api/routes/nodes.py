@@ -1,7 +1,5 @@
 """Handles requests for nodes."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Mapping

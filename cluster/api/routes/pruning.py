@@ -4,8 +4,6 @@ The leader removes the cluster's networks. The engine's networks and volumes are
 that received the request.
 """
 
-from __future__ import annotations
-
 import datetime
 import re
 from collections.abc import Mapping

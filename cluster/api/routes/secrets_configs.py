@@ -1,7 +1,5 @@
 """Handles requests for secrets and configs, which `commands.files` calls files."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping
 from typing import Any, Final

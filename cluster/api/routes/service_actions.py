@@ -3,8 +3,6 @@
 `cluster.commands.service_actions` says why these are not updates with a whole spec.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from aiohttp import web

@@ -1,7 +1,5 @@
 """Handles requests for services."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 
 import msgspec

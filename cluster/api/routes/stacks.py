@@ -1,7 +1,5 @@
 """Handles requests for stacks, an extension of the API (docs/design/stacks.md)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """Handles requests for the cluster as a whole, from its initialization to backup and restore."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from aiohttp import web

@@ -1,7 +1,5 @@
 """Handles requests about this node: ping, version, info, containers, events and metrics."""
 
-from __future__ import annotations
-
 import gzip
 from collections.abc import Mapping
 from contextlib import suppress

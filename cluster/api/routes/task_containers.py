@@ -7,8 +7,6 @@ in no cluster, all requests go to the engine.
 The ID of a command that was begun with ``exec`` ends with its node, so that any manager finds it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import nullcontext, suppress
 from typing import Any, Final, NamedTuple

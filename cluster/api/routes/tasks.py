@@ -1,7 +1,5 @@
 """Handles requests for tasks and their logs; restarting one is an extension of the API."""
 
-from __future__ import annotations
-
 import asyncio
 
 import msgspec

@@ -1,7 +1,5 @@
 """Handles requests for deploy tokens, an extension of the API (docs/design/tokens.md)."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from aiohttp import web

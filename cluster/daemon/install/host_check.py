@@ -1,7 +1,5 @@
 """Checks what a node needs of its host, before anything is installed."""
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

@@ -4,8 +4,6 @@ The record says what was written, with the digests of the content.  A file that 
 recorded, or that was changed since, is left as it is.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 from collections.abc import Iterable, Mapping

@@ -1,7 +1,5 @@
 """Carries out ``stackd install`` and ``stackd uninstall``, and prints what was done."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import shlex

@@ -5,8 +5,6 @@ four heartbeats. So their period is longer for that time. Workers cannot ask for
 they are upgraded after the managers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Composes the files that `host_files` installs: systemd units, links, and shell completion."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys

@@ -1,7 +1,5 @@
 """Starts and stops `stackd` and `stack-netd` through systemd, and waits until they answer."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Converts the backups of volumes to JSON and to metrics."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from typing import Any
 

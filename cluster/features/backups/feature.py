@@ -1,7 +1,5 @@
 """Plugs backups into the core; they build on the features `volumes` and `registry`."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from functools import partial

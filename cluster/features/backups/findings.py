@@ -1,7 +1,5 @@
 """Finds lost volumes, and backups that are too old, missing or left over, for the doctor; pure."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 

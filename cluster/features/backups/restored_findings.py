@@ -1,7 +1,5 @@
 """Finds what waits for a user after a restore of the cluster, for the doctor; pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from cluster.locality.restored import doubt_about, unreported_nodes, way_to_reports

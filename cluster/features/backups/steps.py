@@ -4,8 +4,6 @@ A backup run is a transfer, and also uses `KeepMirror`, `Freeze` and `Push` of
 `cluster.features.volumes.steps`. `node.steps` and `node.restore_tests` carry the steps out.
 """
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 import msgspec

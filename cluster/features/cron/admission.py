@@ -1,7 +1,5 @@
 """Activates the schedule of a cron job when its service is written, and starts manual runs."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from cluster.commands.lookup import find_service

@@ -1,7 +1,5 @@
 """Converts the schedule and the runs of a cron job to the API's JSON, and to metrics."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from cluster.api.convert.metrics import service_labels

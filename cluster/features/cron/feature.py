@@ -1,7 +1,5 @@
 """Plugs cron jobs into the core."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from cluster.features.cron import admission, convert, findings, leader, routes

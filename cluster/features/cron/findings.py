@@ -1,7 +1,5 @@
 """Reports cron jobs to `stack doctor` whose schedule is inactive or whose last run failed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from cluster.features.cron.admission import why_not_followed

@@ -11,8 +11,6 @@ task has started, until the next time or for an hour; unless the restart policy 
 A run that has ended gets no more tasks, whatever happens to the service or the nodes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Handles the request to run a cron job now, an extension of the API."""
 
-from __future__ import annotations
-
 from aiohttp import web
 
 from cluster.api.context import RequestContext

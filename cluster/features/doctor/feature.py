@@ -1,7 +1,5 @@
 """Plugs the doctor and the network statistics into the core."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

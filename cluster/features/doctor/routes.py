@@ -1,7 +1,5 @@
 """Handles requests to diagnose all nodes, and for network statistics, an extension of the API."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from aiohttp import web

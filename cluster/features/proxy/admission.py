@@ -1,7 +1,5 @@
 """Refuses a service that claims a domain of another stack, or a path of another service."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 from typing import Final

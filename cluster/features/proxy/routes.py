@@ -1,7 +1,5 @@
 """The API route that shows the reverse proxy's status, domains and certificates."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from aiohttp import web

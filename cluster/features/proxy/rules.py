@@ -4,8 +4,6 @@ Each directory of Caddy's storage, such as that of one certificate, is one secre
 their paths, in MessagePack.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import io

@@ -3,8 +3,6 @@
 A manager that fails is replaced by the next one in the middle of a blob.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing

@@ -1,7 +1,5 @@
 """Plugs the built-in registry into the core."""
 
-from __future__ import annotations
-
 import asyncio
 import zlib
 from collections.abc import Sequence

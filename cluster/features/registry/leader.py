@@ -1,7 +1,5 @@
 """Has all nodes count the images of their engines, and remove the unused ones."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 

@@ -3,8 +3,6 @@
 Formats: OCI image manifest and index, and Docker's schema 2 with its manifest list.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

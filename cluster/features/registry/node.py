@@ -8,8 +8,6 @@ may hold secrets. So the server demands a password, which only this process know
 engine with each pull.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hmac

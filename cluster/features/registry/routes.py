@@ -5,8 +5,6 @@ manager, and then names the image. The manager brings it to the others, so a pus
 forwarded to the leader. Pruning and the images of nodes need the leader, which reaches all nodes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Converts the counters of a host and its containers to metrics, with the names of cAdvisor."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Plugs the measuring of resource usage into the core."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 from typing import Final

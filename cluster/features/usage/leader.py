@@ -5,8 +5,6 @@ second, so that several viewers cost no more than one. A node that does not resp
 the reason, and for a while it delays the others' samples no more.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence, Set
 from dataclasses import dataclass, field

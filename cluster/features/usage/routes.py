@@ -4,8 +4,6 @@ The newest samples and a history of a day come from the nodes; the cluster's sta
 Deploy tokens see the tasks of their stacks, and nothing of the hosts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Converts the volumes of all nodes to JSON; the Engine API has them for one engine only."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping

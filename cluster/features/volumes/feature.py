@@ -1,7 +1,5 @@
 """Plugs the work on volumes into the core."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from cluster.features.interface import Feature, ManagerContext, NodeContext

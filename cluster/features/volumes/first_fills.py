@@ -4,8 +4,6 @@ The volume is made before its services. So the deployment is tried on a transact
 away, and `rules` judges the nodes for its tasks as it does for a move.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from msgspec.structs import replace

@@ -3,8 +3,6 @@
 `cluster.locality.paths` decides where a task finds a path. Nothing here touches files.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from shlex import quote

@@ -3,8 +3,6 @@
 ``/volumes`` belongs to the local engine, as with Docker Swarm.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Any
 

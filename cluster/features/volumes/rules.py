@@ -3,8 +3,6 @@
 `cluster.locality.storage` says what belongs together. Paths are not moved, so they hold a group.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate
 from shlex import quote

@@ -4,8 +4,6 @@ A transfer of a volume's data reads a mirror beside the volume on the source nod
 staging directory beside the volume on the target node. `node.steps` carries the steps out.
 """
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 import msgspec

@@ -4,8 +4,6 @@
 identifier, so a query with other flags, options or letter case is sent again.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import OrderedDict
 from typing import Final

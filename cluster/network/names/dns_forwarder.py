@@ -4,8 +4,6 @@
 Each query has a new random port and a random identifier, so a forged response must guess both.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

@@ -4,8 +4,6 @@
 through here, and a general library takes three times as long.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Sequence
 from typing import Final

@@ -7,8 +7,6 @@ of a task that is starting, unhealthy or about to end exists without an address,
 to its address in reverse lookups.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 from collections.abc import Mapping

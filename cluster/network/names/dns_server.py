@@ -6,8 +6,6 @@ unknown names from the container's namespace. So queries come from the address o
 this network, over UDP, and over TCP for long responses.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

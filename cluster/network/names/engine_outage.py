@@ -5,8 +5,6 @@ back, rules there lead queries over UDP to a socket of `dns_server`. The kernel 
 when `cluster.network.netd_process` ends (``flags owner``, from Linux 5.12 on).
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -6,8 +6,6 @@ fails. The stand-in is a second `dns_server` with the stored view, which cannot 
 so one of the three listens, however long the restart takes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

@@ -1,7 +1,5 @@
 """Shows the progress of a deployment: as lines, as a live view on a terminal, or as JSON."""
 
-from __future__ import annotations
-
 import json
 import math
 import sys

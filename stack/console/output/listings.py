@@ -3,8 +3,6 @@
 `stack.console.output.tables` prints them.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 

@@ -4,8 +4,6 @@
 adds to Go's are here.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Defines what `tables` prints: the types of rows and columns, and the names of the formats."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

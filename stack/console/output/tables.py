@@ -1,7 +1,5 @@
 """Prints lists: as tables like Docker's client, Markdown, JSON, by a template, or as bare IDs."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Mapping, Sequence

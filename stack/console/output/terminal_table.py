@@ -3,8 +3,6 @@
 `stack.console.output.tables` prints them, and has tabulate lay out those for files and pipes.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

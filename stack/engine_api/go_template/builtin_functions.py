@@ -3,8 +3,6 @@
 ``and`` and ``or`` are in `expressions`, since they do not evaluate all arguments.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final

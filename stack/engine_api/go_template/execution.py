@@ -1,7 +1,5 @@
 """The state of a template that is being carried out: output, variables and remaining work."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager

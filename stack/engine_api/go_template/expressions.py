@@ -4,8 +4,6 @@ Each becomes a function that returns its value.  Errors that no value can fix ar
 unknown functions and variables, and wrong numbers of arguments.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple

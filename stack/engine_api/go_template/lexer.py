@@ -1,7 +1,5 @@
 """Splits a template into plain text and the tokens of the actions between ``{{`` and ``}}``."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterator

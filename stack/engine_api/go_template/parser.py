@@ -10,8 +10,6 @@ the output:
 `lexer` splits the text into tokens, `expressions` parses pipelines.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 

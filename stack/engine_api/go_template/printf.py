@@ -1,7 +1,5 @@
 """Prints values as Go's package fmt does."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass

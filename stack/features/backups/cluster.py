@@ -1,7 +1,5 @@
 """``stack backup cluster``: backs up the cluster's state to a file, and restores it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

@@ -3,8 +3,6 @@
 `stack.features.backups.offsite` and `stack.features.backups.cluster` have its two subgroups.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from urllib.parse import quote
 

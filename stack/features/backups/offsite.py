@@ -1,7 +1,5 @@
 """``stack backup offsite``: manages the off-site destination, and restores volumes from it."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

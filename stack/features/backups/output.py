@@ -3,8 +3,6 @@
 They are the members ``Copies`` and ``Proof`` in the response of ``GET /stackyard/volumes``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from stack.console.output.tables import Listing, age

@@ -1,7 +1,5 @@
 """``stack service run`` and ``runs``: start a cron job now, and list its runs."""
 
-from __future__ import annotations
-
 import time
 
 import click

@@ -1,7 +1,5 @@
 """``stack cluster doctor``: has all nodes diagnose problems, and prints their findings."""
 
-from __future__ import annotations
-
 import contextlib
 
 import click

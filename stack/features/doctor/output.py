@@ -1,7 +1,5 @@
 """Says which networks are encrypted, for ``stack cluster doctor`` and ``cluster encryption``."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from stack.engine.client import EngineClient

@@ -3,8 +3,6 @@
 `stack.features.proxy.rules` makes its stack, and `stack.features.proxy.probe` tests its domains.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import json
 import ssl

@@ -1,7 +1,5 @@
 """Tests the domains of the reverse proxy from this machine: DNS, ports and certificates."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import socket

@@ -5,8 +5,6 @@ request looks its route up among files (`stack.engine_api.proxy`), and certifica
 demand for the domains that have a directory there.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import json
 from typing import Any, Final, NamedTuple

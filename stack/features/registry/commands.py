@@ -1,7 +1,5 @@
 """``stack image``: pushes, lists and prunes the images in the cluster's built-in registry."""
 
-from __future__ import annotations
-
 import os
 
 import click

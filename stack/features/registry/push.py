@@ -6,8 +6,6 @@ sent. A dry run has the engine push in the same way, which alone gives the diges
 nothing.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -8,8 +8,6 @@ The server demands a password that only the engine is given: other local users m
 push with the rights of this one.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

@@ -1,7 +1,5 @@
 """``stack top``: shows the CPU, memory and network usage of nodes, stacks, services and tasks."""
 
-from __future__ import annotations
-
 import os
 import select
 import sys

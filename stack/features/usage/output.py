@@ -1,7 +1,5 @@
 """Makes the rows of ``stack top`` from what the API reports, and lays them out; pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from stack.console.output.listings import natural_order

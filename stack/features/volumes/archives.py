@@ -3,8 +3,6 @@
 So nodes know one kind of archive only, and unpack each with the same guards.
 """
 
-from __future__ import annotations
-
 import gzip
 import io
 import tarfile

@@ -1,7 +1,5 @@
 """``stack volume``: manages the named volumes of all nodes."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 from urllib.parse import quote

@@ -1,7 +1,5 @@
 """``stack volume move``, ``save`` and ``load``: transfer data between nodes and archives."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import math

@@ -1,7 +1,5 @@
 """Starts the leader's work on backups: by itself when it is due, and as jobs for the API."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any

@@ -5,8 +5,6 @@ images, and removes old snapshots. A node gets, with each step, a password for o
 a worker reaches the destination through `relay`. `rules.offsite` decides.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import shutil

@@ -5,8 +5,6 @@ When that node is back, its volumes are set aside under other names. `rules.lost
 the backup, and `rules.failover` the time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

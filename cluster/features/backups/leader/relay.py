@@ -5,8 +5,6 @@ cannot delete: a false index would hide good data from restores and from pruning
 snapshots would push the true ones out. Packs need no check, as only an index makes them count.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import io

@@ -1,7 +1,5 @@
 """Opens the files of a repository for `relay`: in a directory, over sftp or in `s3`."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import secrets

@@ -5,8 +5,6 @@ Every node with a backup reads all its files. Then one of them starts the servic
 what the last one has not finished. `turns` limits how many run at a time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ the service stop for a moment. Later backups become stale ones, so a restore can
 lost volume, `leader.recovery` restores the backup on the node that keeps it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

@@ -7,8 +7,6 @@ had a backup of all volumes at one moment still has one. `rules.plans` and `rule
 and `node.steps` is the nodes' side.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections import defaultdict

@@ -3,8 +3,6 @@
 Requests are signed with AWS Signature Version 4.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import hmac

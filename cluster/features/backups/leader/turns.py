@@ -5,8 +5,6 @@ users' commands may never end, so the cluster limits only how fast it starts. Th
 memory, and their entries end with the leader's term.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Sequence

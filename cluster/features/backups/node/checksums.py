@@ -5,8 +5,6 @@ Each reads only the files that have changed since its last list. The receiver ke
 the backup, so that damage can be found later.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import stat

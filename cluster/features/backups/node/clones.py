@@ -4,8 +4,6 @@ Backups on a node may share files by hard links, so none of them is ever used in
 would write into all. A clone shares no file with its backup; on XFS and btrfs it shares the blocks.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -9,8 +9,6 @@ is removed is renamed first: a directory without a dot is complete. Its files ar
 again. Those that have not changed are hard links to the previous backup, and take no room.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Callable

@@ -5,8 +5,6 @@ in the container is ready, and the task runs only after that; other services wai
 has not ended well is never continued: the next task finds the volume empty again.
 """
 
-from __future__ import annotations
-
 import stat
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path

@@ -6,8 +6,6 @@ goes on while the host sleeps. The program returns at once, and its child guards
 exists. Processes are found by their control groups, which are named after the container.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -7,8 +7,6 @@ replaced. Leases are files in memory: they outlast ``stackd``, and a reboot ends
 containers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import fcntl

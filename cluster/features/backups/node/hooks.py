@@ -1,7 +1,5 @@
 """Adds leases (`fences`) and the restoring of dumps (`dumps`) to the life of a task's container."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from cluster.engine.engine import Engine

@@ -3,8 +3,6 @@
 `steps` calls these functions when `cluster.features.backups.leader.recovery` orders it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Awaitable, Callable

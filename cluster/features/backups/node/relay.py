@@ -4,8 +4,6 @@ Requests go to the leader one at a time, on the stream of the step. Each is a `H
 so is its response. A request with a body adds a file; one without reads a file or a directory.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import io

@@ -4,8 +4,6 @@ It runs in a `closed_host`: anyone who can write to a repository decides which p
 The secrets are in files of that namespace, which is in memory, and in the environment.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -5,8 +5,6 @@ anonymous volumes and go with it. That container is made like a task's, so ``--f
 it, and what a killed process has left is removed as a leftover.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -5,8 +5,6 @@ and is then stopped. It passes the usual health checks, but it listens only on a
 loopback. So a container that exposes a TCP port is ready when it listens on another address.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import struct

@@ -4,8 +4,6 @@
 `VolumeSteps`, whose mirrors and staging directories they use.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """The API's routes for off-site backups, an extension that only administrators may use."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping
 from functools import partial

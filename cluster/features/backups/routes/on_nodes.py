@@ -1,7 +1,5 @@
 """Handles requests about the backups on other nodes: run, verify, restore and remove."""
 
-from __future__ import annotations
-
 from aiohttp import web
 
 from cluster.api.context import RequestContext

@@ -8,8 +8,6 @@ waits on its own monotonic clock for longer than a lease lasts, and a new leader
 anew. No wall clock counts. `leader.recovery` acts on these decisions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, Literal
 

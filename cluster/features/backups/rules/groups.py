@@ -6,8 +6,6 @@ empty beginning ends a generation, and a move does not. Backups of former genera
 replaced, and `retention` chooses among the others.
 """
 
-from __future__ import annotations
-
 import functools
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence

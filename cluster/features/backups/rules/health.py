@@ -1,7 +1,5 @@
 """Judges the health of each volume's backups on nodes, for listings, the diagnosis and metrics."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 

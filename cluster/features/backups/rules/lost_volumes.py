@@ -4,8 +4,6 @@
 wait. Only the newest backup is restored unless a user names a node.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from shlex import quote
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 `leader.runs` carries it out. Times that end in `_s` are of the leader's monotonic clock.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Set
 from typing import Final, NamedTuple
 

@@ -3,8 +3,6 @@
 `leader.restore_tests` carries out the tests.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final
 

@@ -16,8 +16,6 @@ Only days with backups count, so neither an outage nor a wrong clock removes all
 `leader.runs` removes the rest.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import groupby

@@ -4,8 +4,6 @@ Other problems show in the cluster's state. `node_queries` sends the orders. All
 checks at the same time, as they answer each other's packets.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence

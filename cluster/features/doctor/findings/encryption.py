@@ -3,8 +3,6 @@
 `diagnosis` adds them to the doctor's findings.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from cluster.model.diagnosis import Finding, Severity, finding

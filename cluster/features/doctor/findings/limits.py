@@ -3,8 +3,6 @@
 Both come from the settings of each node's engine. `diagnosis` adds these findings to the others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from operator import itemgetter
 from typing import Final

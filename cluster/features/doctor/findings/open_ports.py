@@ -4,8 +4,6 @@
 (`cluster.network.firewall_bypass`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Final
 

@@ -4,8 +4,6 @@
 deployments (`cluster.orchestrator.rollout_outcome`), as if it had been deployed ten minutes ago.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

@@ -4,8 +4,6 @@
 but moves none that run: services of an earlier release, and replicas, may be apart.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from shlex import quote

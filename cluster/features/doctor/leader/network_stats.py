@@ -3,8 +3,6 @@
 `node_queries` sends the orders. A node that does not respond is listed with the reason.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Asks all nodes for their checks or their network statistics, and combines the responses."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Runs the doctor's checks on this node, and reads the traffic counters of its networks."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from pathlib import Path

@@ -3,8 +3,6 @@
 `cluster.features.doctor.findings.limits` judges them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

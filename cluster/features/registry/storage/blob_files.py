@@ -5,8 +5,6 @@ the next one continues there. Each deploy token has parts of its own: with a wro
 else spoil what others send. All methods block: `image_store` calls them in threads.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os

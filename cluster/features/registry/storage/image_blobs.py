@@ -3,8 +3,6 @@
 What a manifest may cost is limited, as users write them. All functions block.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 

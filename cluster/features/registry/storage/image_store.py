@@ -4,8 +4,6 @@ The blobs are files (`blob_files`), the names are records in one file beside the
 brings both to the other managers.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping

@@ -4,8 +4,6 @@
 it, since its start; `unnamed` blobs are gone after a day.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 

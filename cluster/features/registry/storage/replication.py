@@ -5,8 +5,6 @@ Managers exchange their records, and each fetches the blobs that it lacks. Manag
 do not know these methods, and are passed over.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
 from contextlib import aclosing

@@ -7,8 +7,6 @@ its files, or the files are missing; then the value is 0.
 References: ``Documentation/admin-guide/cgroup-v1`` and ``cgroup-v2.rst`` of Linux.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple

@@ -5,8 +5,6 @@ There is a series for the node, for each task, and for the tasks of each service
 nodes begin a step at a multiple of its length since 1970, so the leader can add up their series.
 """
 
-from __future__ import annotations
-
 import heapq
 import math
 from array import array

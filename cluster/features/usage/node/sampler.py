@@ -5,8 +5,6 @@ That is the difference between two readings of `reader`. Every 15 s one goes int
 times a minute. Requests within a second share the newest counters.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@
 those on a drained node, and the scheduler keeps the replacements waiting until the hold ends.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from cluster.locality.homes import homes_of

@@ -4,8 +4,6 @@ The data goes from node to node (`cluster.features.volumes.node.direct_links`). 
 older release is in the way, it passes through this manager.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Final, NamedTuple

@@ -9,8 +9,6 @@ nodes clean up when the requests of a transfer end. So whatever dies during a tr
 continue with one complete side, and the command can be run again.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager

@@ -3,8 +3,6 @@
 The subprocesses of asyncio kill the program, or wait for ever, when their start is cancelled.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -7,8 +7,6 @@ symbolic links and opens no devices. The mount is in no namespace: no other proc
 directory that has nothing but the directory and the host's programs.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import os

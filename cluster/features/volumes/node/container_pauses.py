@@ -4,8 +4,6 @@ A process of its own, `pause_guard`, ends each pause.  In case that dies with ``
 names the containers for the next start.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -6,8 +6,6 @@ source accepts no other certificate, and the target no other ticket. The source 
 before it sends more, which so limits the rate of the whole cluster.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hashlib

@@ -3,8 +3,6 @@
 Everything here reads through `closed_directory`, as links in a volume may lead anywhere.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ctypes

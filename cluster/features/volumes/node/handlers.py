@@ -1,7 +1,5 @@
 """Pairs each kind of step with its handler, and has what the handlers on a node share."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path

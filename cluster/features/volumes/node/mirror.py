@@ -8,8 +8,6 @@ For a move the mirror notes those blocks, and `apply_patches` writes them into t
 target node.  rsync does all the rest, but would read each such file three times more to find them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import fcntl

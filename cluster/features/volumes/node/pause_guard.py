@@ -5,8 +5,6 @@ the IDs of the containers.  It prints "paused" or why they are not, and waits fo
 input.  Then they continue, and it prints for how many seconds they were paused.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import select

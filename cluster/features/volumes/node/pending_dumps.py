@@ -3,8 +3,6 @@
 Transfers must know of such a dump: the volume is empty until then, and new data replaces the dump.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from cluster.errors import FailedPrecondition

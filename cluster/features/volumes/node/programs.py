@@ -5,8 +5,6 @@ Both keep owners, modes, times, links, extended attributes, ACLs and holes, and 
 talk over a link that the leader orders; each node fixes the options of its own end.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

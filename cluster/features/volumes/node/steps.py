@@ -5,8 +5,6 @@ from the leader. What a transfer needs beside a volume lasts as long as the requ
 so nothing is left of a transfer whose leader is gone. Other features register steps of their own.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os
