@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from dataclasses import dataclass, field
 from email.utils import formatdate
 from pathlib import Path
 from typing import Any, Final
@@ -267,21 +268,18 @@ def _error(status: str, message: str) -> bytes:
     return head.encode() + body
 
 
+@dataclass(eq=False, repr=False)
 class Upgrade:
     """A request for an upgrade about which a handler decides, and what the client sent after it."""
 
-    def __init__(
-        self, head: Head, client: asyncio.Transport, take_over: Callable[[Relay], None]
-    ) -> None:
-        """Hold the connection of `client`; `take_over` gives it to a relay."""
-        self.head = head
-        self.client = client
-        self.is_complete = False
-        self.has_client_ended = False
-        self._body = bytearray()
-        self._is_too_long = False
-        self._held = bytearray()
-        self._take_over = take_over
+    head: Head
+    client: asyncio.Transport
+    _take_over: Callable[[Relay], None]  # gives the connection to a relay
+    is_complete: bool = False
+    has_client_ended: bool = False
+    _body: bytearray = field(default_factory=bytearray)
+    _is_too_long: bool = False
+    _held: bytearray = field(default_factory=bytearray)
 
     @property
     def protocol(self) -> str:

@@ -42,7 +42,7 @@ from cluster.commands.token_scope import check_own, visible
 from cluster.engine.client import EngineClient
 from cluster.errors import ClusterError, NotManager, Unavailable
 from cluster.log import log
-from cluster.model.audit import Author
+from cluster.model.audit import AuditedChange, Author
 from cluster.model.ids import NewId, TokenId
 from cluster.model.spec_struct import Labels
 from cluster.model.token import DeployToken
@@ -208,6 +208,13 @@ class RequestContext(msgspec.Struct, frozen=True, kw_only=True):
         if may_record_read(store.view(), author, action, self.clock.now()):
             with suppress(ClusterError):
                 await store.update(lambda tx: record_read(tx, author, action))
+
+    async def record_on_leader(self, action: str, stack: str, change: AuditedChange) -> None:
+        """Have the leader record what this node does; that stays valid if the leader cannot."""
+        try:
+            await self.node.containers().record(self.author, action, stack, change)
+        except ClusterError as error:
+            log.warning("cannot write the audit log", action=action, error=str(error))
 
     # -- work beside and beyond the request --------------------------------------------------
 

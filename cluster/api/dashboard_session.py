@@ -80,9 +80,9 @@ def sign_in(response: web.Response, token: str) -> None:
     response.headers["Set-Cookie"] = f"{COOKIE}={token}; {_ATTRIBUTES}"
 
 
-def sign_out(response: web.Response) -> None:
-    """Let the browser forget the token."""
-    response.headers["Set-Cookie"] = f"{COOKIE}=; Max-Age=0; {_ATTRIBUTES}"
+def signed_out() -> web.Response:
+    """Return the response that lets the browser forget the token."""
+    return web.Response(status=204, headers={"Set-Cookie": f"{COOKIE}=; Max-Age=0; {_ATTRIBUTES}"})
 
 
 def has_tls(http: web.BaseRequest) -> bool:

@@ -18,6 +18,7 @@ from aiohttp import web
 from yarl import URL
 
 from cluster.api.error_response import JSON
+from cluster.api.payloads.decoding import members_in
 from cluster.api.request import ApiRequest
 from cluster.engine.api_version import ApiVersion
 from cluster.errors import InvalidArgument, Unavailable
@@ -108,10 +109,7 @@ def split_endpoints(engine: ApiVersion, body: bytes) -> tuple[bytes, Json]:
         The request's body, and the other networks by name, with the settings of the endpoint in
         each.
     """
-    try:
-        tree = msgspec.json.decode(body, type=Json)
-    except (msgspec.DecodeError, RecursionError):
-        return body, {}
+    tree = members_in(body)
     endpoints = next(_found(tree, ("NetworkingConfig", "EndpointsConfig")), None)
     if engine >= _SEVERAL_ENDPOINTS or not isinstance(endpoints, dict) or len(endpoints) < 2:
         return body, {}

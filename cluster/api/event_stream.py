@@ -76,7 +76,7 @@ class ClusterEvents:
             if store is not None:
                 await self._follow(store)
             else:
-                await self._wait_news()
+                await wait_at_most(_CHECK_S, self._node.wait_news())
 
     @contextmanager
     def subscribe(self) -> Iterator[tuple[list[ClusterEvent], EventQueue]]:
@@ -93,15 +93,12 @@ class ClusterEvents:
             reading = group.create_task(self._read(store))
             leader = self._node.leader_id()
             while self._store() is store and not reading.done():
-                await self._wait_news()
+                await wait_at_most(_CHECK_S, self._node.wait_news())
                 leads = self._node.leader_id() or leader  # none for a moment is not an event
                 for event in leader_events(store.view(), leader, leads, self._clock.now()):
                     self._publish(event)
                 leader = leads
             reading.cancel()
-
-    async def _wait_news(self) -> None:
-        await wait_at_most(_CHECK_S, self._node.wait_news())
 
     async def _read(self, store: ClusterStore) -> None:
         async with store.subscribe() as feed:
@@ -156,8 +153,7 @@ async def serve_events(
             window = _Window(request.query.get("since"), request.query.get("until"))
             kind = _content_type(request) or answer.headers.get("Content-Type", "application/json")
             response = web.StreamResponse(headers={"Content-Type": kind})
-            request.add_headers(response)
-            await response.prepare(request.http)
+            await request.start(response)
             lines = lines_of(answer.content.iter_any())  # whole, so that streams can be merged
             if redact is not None:
                 lines = (redact(line) async for line in lines)
@@ -166,18 +162,10 @@ async def serve_events(
                 if window.is_over(clock.now()):
                     await _write_past(response, earlier, lines)
                 else:
-                    await _write_both(
-                        response,
-                        earlier,
-                        queue,
-                        lines,
-                        answer.close,
-                        lambda e: window.may_hold(e.at) and e.fits(filters),
-                    )
-            except* aiohttp.ClientError:
-                # The engine ended early.  A proper end would make the response look complete.
-                if request.http.transport is not None:
-                    request.http.transport.abort()
+                    later = (e async for e in queue if window.may_hold(e.at) and e.fits(filters))
+                    await _write_both(response, earlier, later, lines, answer.close)
+            except* aiohttp.ClientError:  # the engine ended early
+                request.abort()
             else:
                 await response.write_eof()
             return response
@@ -222,27 +210,24 @@ async def _write_past(
     """Write the past events of both streams in the order of time."""
     lines = [(int(event.at), event.line()) for event in earlier]
     lines += [(_time_of(line), line) async for line in engines]
-    lines.sort(key=lambda entry: entry[0])
-    for _, line in lines:
+    for _, line in sorted(lines, key=lambda entry: entry[0]):
         await _write(response, line)
 
 
 async def _write_both(
     response: web.StreamResponse,
     earlier: list[ClusterEvent],
-    queue: EventQueue,
+    later: AsyncIterator[ClusterEvent],
     engines: AsyncIterator[bytes],
     close: Callable[[], None],
-    is_wanted: Callable[[ClusterEvent], bool],
 ) -> None:
     """Write past events, then new ones until the engine's stream ends."""
     for event in earlier:
         await _write(response, event.line())
 
     async def write_cluster() -> None:
-        async for event in queue:
-            if is_wanted(event):
-                await _write(response, event.line())
+        async for event in later:
+            await _write(response, event.line())
         close()  # the client did not keep up
 
     async with TaskGroup() as group:

@@ -7,7 +7,7 @@ have all.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Mapping
 from typing import Any, Final
 
 import msgspec
@@ -26,25 +26,22 @@ class Filters:
         self._values = values
 
     @classmethod
-    def parse(cls, text: str | None, known: Iterable[str]) -> Filters:
+    def parse(cls, text: str | None, known: Container[str]) -> Filters:
         """Return the filters in a query parameter; `known` are the keys that the list supports.
 
         Raises:
             InvalidArgument: not JSON of one of the two forms, or an unknown key.
         """
-        if not text:
-            return cls({})
         try:
-            tree = msgspec.json.decode(text)
+            tree = msgspec.json.decode(text or "null")
         except (msgspec.DecodeError, RecursionError) as error:
             raise InvalidArgument(f"filters: not valid JSON: {error}") from None
         if tree is None:
             return cls({})
         if not isinstance(tree, dict):
             raise InvalidArgument('filters: expected an object such as {"name": ["web"]}')
-        allowed = frozenset(known)
         for key in tree:
-            if key not in allowed:
+            if key not in known:
                 raise InvalidArgument(f"invalid filter '{key}'")
         return cls({key: _values_of(key, value) for key, value in tree.items()})
 
@@ -54,6 +51,12 @@ class Filters:
     def get(self, key: str) -> tuple[str, ...]:
         """Return the values of a key, none if it is missing."""
         return self._values.get(key, ())
+
+    def check(self, key: str, allowed: Container[str], expected: str) -> None:
+        """Raise `InvalidArgument` for a value of the key that is not allowed."""
+        for value in self.get(key):
+            if value not in allowed:
+                raise InvalidArgument(f"invalid {key} filter: '{value}'; expected {expected}")
 
     def one_is(self, key: str, *candidates: str) -> bool:
         """Whether the key is missing, or one of its values equals a candidate."""
@@ -103,8 +106,6 @@ def _values_of(key: str, value: Any) -> tuple[str, ...]:
     # In the object form the keys are the values; what they map to is ignored.
     if isinstance(value, dict | list) and len(value) > _MOST_VALUES:
         raise InvalidArgument(f"filters: {key}: {len(value)} values, the most is {_MOST_VALUES}")
-    if isinstance(value, dict):
-        return tuple(value)
-    if isinstance(value, list) and all(isinstance(item, str) for item in value):
+    if isinstance(value, dict | list) and all(isinstance(item, str) for item in value):
         return tuple(value)
     raise InvalidArgument(f'filters: {key}: expected ["value"] or {{"value": true}}')

@@ -12,6 +12,7 @@ caller from headers. One of them also keeps a request from being forwarded twice
 import re
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import quote
@@ -118,10 +119,8 @@ async def forward_to_leader(
             " before you work on volumes"
         )
     async with aclosing(node.manager().forward(await _forwarded(request, caller))) as parts:
-        try:
-            head = await anext(parts)
-        except StopAsyncIteration:
-            raise Unavailable("the leader stopped responding: check before you retry") from None
+        if (head := await anext(parts, None)) is None:
+            raise Unavailable("the leader stopped responding: check before you retry")
         first = (await anext(parts, ForwardPart())).body if head.status == _NOT_FOUND else b""
         if _UNKNOWN_PAGE in first:
             name = f" {leader.hostname}" if leader is not None else ""
@@ -130,10 +129,8 @@ async def forward_to_leader(
                 "support this: finish the upgrade first"
             )
         response = web.StreamResponse(status=head.status, reason=head.reason or None)
-        for name, value in head.headers:
-            response.headers[name] = value
-        request.add_headers(response)
-        await response.prepare(request.http)
+        response.headers.update(dict(head.headers))
+        await request.start(response)
         if first:
             await response.write(first)
         async for part in parts:
@@ -189,20 +186,12 @@ class ForwardedRequests:
             *(((NEWEST_VERSION, request.newest),) if request.newest else ()),
         ]
         try:
-            async with (
-                session,
-                session.request(
-                    request.method, url, headers=headers, data=request.body or None
-                ) as answer,
-            ):
+            send = partial(session.request, headers=headers, data=request.body or None)
+            async with session, send(request.method, url) as answer:
+                fields = answer.headers.items()
+                returned = tuple((str(n), v) for n, v in fields if n.lower() in _RETURNED_HEADERS)
                 yield ForwardPart(
-                    status=answer.status,
-                    reason=answer.reason or "",
-                    headers=tuple(
-                        (str(n), v)
-                        for n, v in answer.headers.items()
-                        if n.lower() in _RETURNED_HEADERS
-                    ),
+                    status=answer.status, reason=answer.reason or "", headers=returned
                 )
                 async for chunk in answer.content.iter_any():
                     for start in range(0, len(chunk), _CHUNK_BYTES):

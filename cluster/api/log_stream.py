@@ -69,8 +69,7 @@ async def stream_logs(
     if request.memory is not None:
         await request.memory.take(OF_ONE_LOG)
     with api.node.logs().open(selection, options) as feed:
-        request.add_headers(response)
-        await response.prepare(request.http)
+        await request.start(response)
         async for arrived in feed:
             text = text_of(arrived)
             del arrived  # the client may take its time

@@ -10,7 +10,7 @@ import msgspec
 from aiohttp import web
 from multidict import CIMultiDict, CIMultiDictProxy
 
-from cluster.api.error_response import JSON
+from cluster.api.error_response import raw_json_response
 from cluster.api.filters import Filters
 from cluster.api.request import ApiRequest
 from cluster.engine.client import EngineClient
@@ -59,20 +59,14 @@ async def pass_through(
         headers.popall("Content-Length", None)
     body = request.body_chunks() if incoming.body_exists else None
     async with engine.stream(incoming.method, path, headers=headers, body=body) as answer:
-        response = web.StreamResponse(
-            status=answer.status,
-            reason=answer.reason,
-            headers=_without(answer.headers, _NOT_RETURNED),
-        )
-        request.add_headers(response)
-        await response.prepare(incoming)
+        returned = _without(answer.headers, _NOT_RETURNED)
+        response = web.StreamResponse(status=answer.status, reason=answer.reason, headers=returned)
+        await request.start(response)
         try:
             async for chunk in answer.content.iter_any():
                 await response.write(chunk)
-        except aiohttp.ClientError:
-            # The engine ended early.  A proper end would make the response look complete.
-            if incoming.transport is not None:
-                incoming.transport.abort()
+        except aiohttp.ClientError:  # the engine ended early
+            request.abort()
             return response
         await response.write_eof()
         return response
@@ -104,7 +98,7 @@ async def list_containers(engine: EngineClient, request: ApiRequest) -> web.Stre
         if re.fullmatch("[0-9]{1,9}", limit) and int(limit):
             containers = containers[: int(limit)]
         answer = answer._replace(body=msgspec.json.encode(containers))
-    return web.Response(status=answer.status, body=answer.body, headers={"Content-Type": JSON})
+    return raw_json_response(answer.body, status=answer.status)
 
 
 def _without(headers: CIMultiDictProxy[str], left_out: frozenset[str]) -> CIMultiDict[str]:

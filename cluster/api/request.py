@@ -115,8 +115,17 @@ class ApiRequest:
 
         The server sets `headers` to those that name versions once the caller is known.
         """
-        for name, value in self.headers.items():
-            response.headers[name] = value
+        response.headers.update(self.headers)
+
+    async def start(self, response: web.StreamResponse) -> None:
+        """Send the head of a response whose body follows as a stream."""
+        self.add_headers(response)
+        await response.prepare(self.http)
+
+    def abort(self) -> None:
+        """Break the connection off: a proper end would make a response look complete."""
+        if self.http.transport is not None:
+            self.http.transport.abort()
 
     def path_with(self, query: Mapping[str, str]) -> str:
         """Return the request's path, version included, with another query."""

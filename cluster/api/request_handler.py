@@ -39,7 +39,14 @@ from cluster.api.authentication import (
 )
 from cluster.api.context import RequestContext
 from cluster.api.dashboard_files import SESSION, DashboardFiles, is_dashboard_file
-from cluster.api.dashboard_session import check_origin, check_sender, is_dashboard, token_of_cookie
+from cluster.api.dashboard_session import (
+    check_origin,
+    check_sender,
+    is_dashboard,
+    sign_in,
+    signed_out,
+    token_of_cookie,
+)
 from cluster.api.engine_compatibility import adapt_request, create_in_networks
 from cluster.api.error_response import (
     error_response,
@@ -76,11 +83,11 @@ from cluster.api.routing import Handler, Match, RouteTable
 from cluster.api.tls_protocol import UNAUTHENTICATED_CLIENT
 from cluster.api.token_access import check_target
 from cluster.api.token_memory import (
+    MOST_CONNECTIONS,
     OF_ONE_REQUEST,
     RequestMemory,
     TokenMemory,
     slow_after_s,
-    too_many_connections,
 )
 from cluster.api.versions import UnsupportedVersion, check_version, common_version, offered_version
 from cluster.commands.token_scope import denied
@@ -191,7 +198,7 @@ class RequestHandler:
             Unauthenticated: the client has no valid credentials.
         """
         http, text = request.http, ""
-        has_effect = _has_effect(self.routes, request)
+        has_effect = self.routes.has_effect(request.method, request.path, request.query)
         try:
             text = token_of(http)
             if not text:
@@ -219,7 +226,7 @@ class RequestHandler:
         """Sign a user of the dashboard in or out, who needs no credentials for that."""
         check_origin(request.http, has_effect=True)
         if request.method == "DELETE":
-            return dashboard.signed_out()
+            return signed_out()
         text = await dashboard.token_to_sign_in(request)
         try:
             await self._context.node.ensure_current()
@@ -229,7 +236,9 @@ class RequestHandler:
             raise
         caller = Caller(f"token {token.name}", token, origin_of(request.http), is_dashboard=True)
         log.info("signed in to the dashboard", token=token.name, origin=caller.origin.place)
-        return dashboard.signed_in(caller, text)
+        response = dashboard.session_response(caller, text)
+        sign_in(response, text)
+        return response
 
     async def _answer(self, request: ApiRequest, caller: Caller) -> web.StreamResponse:
         if caller.token is not None:
@@ -263,7 +272,8 @@ class RequestHandler:
         """Answer a request with a deploy token, and count the response until it is sent."""
         transport = request.http.transport
         if transport is not None and not self._memory.may_connect(token, transport):
-            refusal = error_response(too_many_connections(token))
+            problem = f"deploy token {token.name} has {MOST_CONNECTIONS} connections"
+            refusal = message_response(503, f"{problem}: close those that are idle")
             refusal.force_close()
             return refusal
         await memory.take(OF_ONE_REQUEST)
@@ -297,7 +307,9 @@ class RequestHandler:
         if match is not None and match.route.tokens == "engine":
             response = await match.route.handler(context, request)
             return response if is_plain else without_values_in(response)
-        is_looking = not caller.sees_values and not _has_effect(self.routes, request)
+        is_looking = not caller.sees_values and not self.routes.has_effect(
+            method, path, request.query
+        )
 
         async def checked(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
             if not is_looking:
@@ -328,8 +340,7 @@ class RequestHandler:
             try:
                 self._authenticate(text)
             except Unauthenticated:
-                if request.http.transport is not None:
-                    request.http.transport.abort()
+                request.abort()
                 return
             except ClusterError:
                 continue  # this node is not a manager at the moment
@@ -352,10 +363,6 @@ class RequestHandler:
             except NotLeader:
                 continue  # the leader changes: nothing was done
         raise NotLeader("the cluster's leadership is changing: try again")
-
-
-def _has_effect(routes: RouteTable, request: ApiRequest) -> bool:
-    return routes.has_effect(request.method, request.path, request.query)
 
 
 def _match_for_token(

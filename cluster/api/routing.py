@@ -181,8 +181,7 @@ def _first_word(path: str) -> str:
 
 def _compiled(pattern: str) -> re.Pattern[str]:
     def named(match: re.Match[str]) -> str:
-        name = match[1]
-        return f"(?P<{name}>{_PLACEHOLDERS.get(name, '[^/]+')})"
+        return f"(?P<{match[1]}>{_PLACEHOLDERS.get(match[1], '[^/]+')})"
 
     return re.compile(re.sub(r"\{(\w+)\}", named, pattern))
 

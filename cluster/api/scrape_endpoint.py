@@ -22,12 +22,10 @@ def only_metrics(handle: HttpHandler) -> HttpHandler:
     """Return a handler that passes scrapes on to `handle`, and refuses all else."""
 
     async def answer(http: web.BaseRequest) -> web.StreamResponse:
-        if http.method != "GET" or http.rel_url.raw_path != PATH:
-            response: web.StreamResponse = web.Response(
-                status=404, text=f"this address serves {PATH} only\n"
-            )
-        else:
+        if (http.method, http.rel_url.raw_path) == ("GET", PATH):
             response = await handle(http)
+        else:
+            response = web.Response(status=404, text=f"this address serves {PATH} only\n")
         response.force_close()
         return response
 

@@ -91,12 +91,9 @@ class ApiServer:
                     events=ClusterEvents(self.node, self.clock),
                     group=group,
                 )
-                following = group.create_task(context.events.run())
-                try:
+                with context.background(context.events.run()):
                     async with self._serve(listener, tcp, context) as ports:
                         yield ports
-                finally:
-                    following.cancel()
         finally:
             listener.close()
             socket_path.unlink(missing_ok=True)  # noqa: ASYNC240 - it takes no time

@@ -12,6 +12,7 @@ import asyncio
 import ssl
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
@@ -60,23 +61,19 @@ def server_context(
     return context
 
 
+@dataclass(eq=False, repr=False)
 class TlsProtocol(asyncio.BufferedProtocol):
     """One TCP connection; the inner protocol begins after the handshake."""
 
-    def __init__(
-        self,
-        context: ssl.SSLContext,
-        limit: ConnectionLimit,
-        refusals: RefusalLog,
-        inner: Callable[[], asyncio.Protocol],
-    ) -> None:
-        """Wait for the connection; `inner` returns the protocol behind TLS."""
+    _context: ssl.SSLContext
+    _limit: ConnectionLimit
+    _refusals: RefusalLog
+    _make_inner: Callable[[], asyncio.Protocol]  # returns the protocol behind TLS
+
+    def __post_init__(self) -> None:
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
-        self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
-        self._limit = limit
-        self._refusals = refusals
+        self._tls = self._context.wrap_bio(self._incoming, self._outgoing, server_side=True)
         self.unauthenticated: UnauthenticatedClient | None = None
-        self._make_inner = inner
         self._inner: asyncio.Protocol | None = None
         self._has_client_ended = False
 
@@ -98,9 +95,8 @@ class TlsProtocol(asyncio.BufferedProtocol):
     def buffer_updated(self, nbytes: int) -> None:
         """Decrypt data and pass it to the inner protocol."""
         self._incoming.write(_arrived[:nbytes])
-        if self._inner is None and not self._shake_hands():
-            return
-        self._decrypt()
+        if self._inner is not None or self._shake_hands():
+            self._decrypt()
 
     def eof_received(self) -> bool:
         """Handle an end without a closing alert as an end of data, too."""

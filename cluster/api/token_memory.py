@@ -170,10 +170,3 @@ class RequestMemory:
 def slow_after_s(size: int) -> float:
     """Return how long a body or a response of this size may take, in seconds."""
     return _LEAST_S + size / _LEAST_BYTES_PER_S
-
-
-def too_many_connections(token: DeployToken) -> Unavailable:
-    """Return the error for a connection that `TokenMemory.may_connect` refuses."""
-    return Unavailable(
-        f"deploy token {token.name} has {MOST_CONNECTIONS} connections: close those that are idle"
-    )

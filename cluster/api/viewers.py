@@ -6,7 +6,7 @@ changed. `routes.changes` answers such clients.
 """
 
 import secrets
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from cluster.model.ids import ServiceId
@@ -91,13 +91,3 @@ def task_changes(before: ClusterState | None, now: ClusterState) -> TaskChanges:
         [task for task in now.tasks if before.tasks.get(task.id) is not task],
         [task for task in before.tasks if task.id not in now.tasks],
     )
-
-
-def differing(before: Mapping[str, bytes], now: Mapping[str, bytes]) -> list[bytes]:
-    """Return the JSON of the objects that are new or show something else."""
-    return [shown for key, shown in now.items() if before.get(key) != shown]
-
-
-def missing(before: Iterable[str], now: Mapping[str, bytes]) -> list[str]:
-    """Return the IDs of the objects that are gone."""
-    return [key for key in before if key not in now]

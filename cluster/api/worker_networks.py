@@ -36,6 +36,7 @@ def represents_cluster_network(local: Mapping[str, Any]) -> bool:
 
 def _network(view: NetworkView, *, is_ingress: bool) -> Network:
     ipv6 = None if is_ingress else view.ipv6
+    ipam = Ipam(config=(IpamConfig(subnet=ipv6.subnet, gateway=ipv6.gateway),)) if ipv6 else None
     return Network(
         id=view.id,
         meta=Meta(created_at=view.created_at),
@@ -48,9 +49,7 @@ def _network(view: NetworkView, *, is_ingress: bool) -> Network:
             labels=view.labels or None,
             enable_ipv4=view.has_ipv4,
             enable_ipv6=ipv6 is not None,
-            ipam=Ipam(config=(IpamConfig(subnet=ipv6.subnet, gateway=ipv6.gateway),))
-            if ipv6
-            else None,
+            ipam=ipam,
         ),
         allocation=NetworkAllocation(
             vni=view.vni, subnet=view.subnet, gateway=view.gateway, ip_range=view.subnet

@@ -85,9 +85,7 @@ def attachment_json(
     }
     if ":" in addresses[-1]:
         shown["IPv6Address"] = addresses[-1]
-    if attachment.aliases:
-        shown["Aliases"] = list(attachment.aliases)
-    return shown
+    return shown | kept(Aliases=list(attachment.aliases))
 
 
 def virtual_ip_json(network: Network, ipv4: str) -> dict[str, Any]:

@@ -18,10 +18,9 @@ def node_json(node: Node, *, is_leader: bool, lag: ManagerLag | None = None) -> 
     message = node.status.message or (str(lag) if lag else "")
     shown["Status"] = kept(State=node.status.state, Message=message, Addr=node.address)
     if node.manager_status is not None:
-        manager: dict[str, Any] = {"Leader": True} if is_leader else {}
-        manager["Reachability"] = "unreachable" if lag else reachability(node, is_leader=is_leader)
-        manager["Addr"] = node.manager_status.addr
-        shown["ManagerStatus"] = manager
+        reached = "unreachable" if lag else reachability(node, is_leader=is_leader)
+        manager = kept(Leader=is_leader, Reachability=reached)
+        shown["ManagerStatus"] = manager | {"Addr": node.manager_status.addr}
     return shown
 
 

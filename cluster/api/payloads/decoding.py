@@ -45,6 +45,14 @@ def parse_body(body: bytes) -> Any:
         raise InvalidArgument(f"the request's body is not valid JSON: {error}") from None
 
 
+def members_in(body: bytes) -> dict[str, Any]:
+    """Return the members of a request for the engine; none if it is invalid, which that reports."""
+    try:
+        return msgspec.json.decode(body, type=dict[str, Any])
+    except (msgspec.DecodeError, RecursionError):
+        return {}
+
+
 def convert_tree(tree: Any, kind: type[T]) -> T:
     """Return plain values as a structure.
 

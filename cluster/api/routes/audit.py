@@ -1,5 +1,6 @@
 """Handles requests for the audit log, an extension of the API (docs/design/audit.md)."""
 
+from itertools import islice
 from typing import Any
 
 from aiohttp import web
@@ -21,14 +22,9 @@ async def show_audit(api: RequestContext, request: ApiRequest) -> web.StreamResp
     since = read_timestamp("since", request.query.get("since")) or 0
     limit = read_number("limit", request.query.get("limit") or "0", "a number of entries")
     stack = request.query.get("stack", "")
-    found: list[AuditEntry] = []
-    for entry in reversed(list(api.state.audit)):
-        if entry.meta.created_at < since or (stack and entry.stack != stack):
-            continue
-        found.append(entry)
-        if len(found) == limit:
-            break
-    return json_response([_entry_json(entry) for entry in found])
+    recent = (entry for entry in reversed(list(api.state.audit)) if entry.meta.created_at >= since)
+    found = (entry for entry in recent if stack in ("", entry.stack))
+    return json_response([_entry_json(entry) for entry in islice(found, limit or None)])
 
 
 def _entry_json(entry: AuditEntry) -> dict[str, Any]:

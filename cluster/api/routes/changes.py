@@ -25,7 +25,7 @@ from cluster.api.query import read_number
 from cluster.api.request import ApiRequest
 from cluster.api.routes.nodes import encoded_node
 from cluster.api.routing import Routes
-from cluster.api.viewers import NOTHING_SEEN, Seen, TaskChanges, differing, missing, task_changes
+from cluster.api.viewers import NOTHING_SEEN, Seen, TaskChanges, task_changes
 from cluster.model.ids import NodeId
 from cluster.model.service import Service
 from cluster.model.task import Task
@@ -77,9 +77,11 @@ def _news(
 ) -> Mapping[str, bytes]:
     """Return the lists of what a client has not seen, as JSON; none if that is nothing."""
     old = before or NOTHING_SEEN
-    nodes, services = differing(old.nodes, now.nodes), differing(old.services, now.services)
+    nodes = [shown for key, shown in now.nodes.items() if old.nodes.get(key) != shown]
+    services = [shown for key, shown in now.services.items() if old.services.get(key) != shown]
     gone: list[str] = [task.id for task in tasks.removed]
-    gone += missing(old.nodes, now.nodes) + missing(old.services, now.services)
+    gone += (key for key in old.nodes if key not in now.nodes)
+    gone += (key for key in old.services if key not in now.services)
     if not (nodes or services or tasks.changed or gone) and old.has_leader == now.has_leader:
         return {}
     return {

@@ -11,8 +11,8 @@ from aiohttp import web
 
 from cluster.api.authentication import Caller
 from cluster.api.context import RequestContext
-from cluster.api.dashboard_session import csrf_token, has_tls, sign_in, sign_out, token_of_cookie
-from cluster.api.error_response import empty_response, json_response
+from cluster.api.dashboard_session import csrf_token, has_tls, token_of_cookie
+from cluster.api.error_response import json_response
 from cluster.api.payloads.decoding import decode_body
 from cluster.api.request import ApiRequest
 from cluster.api.routing import Routes
@@ -46,7 +46,7 @@ async def show_session(api: RequestContext, request: ApiRequest) -> web.StreamRe
         raise
     except Unavailable:  # it has just started: the dashboard waits for it
         log.debug("the dashboard is opened before the state is known")
-    return _session(api.caller, token_of_cookie(request.http))
+    return session_response(api.caller, token_of_cookie(request.http))
 
 
 async def token_to_sign_in(request: ApiRequest) -> str:
@@ -64,21 +64,7 @@ async def token_to_sign_in(request: ApiRequest) -> str:
     return decode_body(await request.body(), _SignIn).token.strip() or "-"
 
 
-def signed_in(caller: Caller, token: str) -> web.Response:
-    """Return the new session of a caller with this valid token."""
-    response = _session(caller, token)
-    sign_in(response, token)
-    return response
-
-
-def signed_out() -> web.Response:
-    """End the session in this browser."""
-    response = empty_response(204)
-    sign_out(response)
-    return response
-
-
-def _session(caller: Caller, token: str) -> web.Response:
+def session_response(caller: Caller, token: str) -> web.Response:
     """Return a session; `token` is "" if `stack ui` keeps it."""
     limit = caller.token
     response = json_response(

@@ -12,7 +12,7 @@ import msgspec
 from aiohttp import web
 
 from cluster.api.context import RequestContext
-from cluster.api.error_response import JSON, json_response
+from cluster.api.error_response import json_response, raw_json_response
 from cluster.api.passthrough import pass_through
 from cluster.api.request import ApiRequest
 from cluster.api.routing import NOT_AUDITED, Routes
@@ -20,12 +20,7 @@ from cluster.api.versions import OLDEST
 from cluster.commands.image_scope import check_image_name, newest_for
 from cluster.commands.token_scope import denied
 from cluster.errors import NotFound, NotManager
-from cluster.model.image_origin import (
-    image_origin,
-    origin_source,
-    registry_host,
-    tagged_name,
-)
+from cluster.model.image_origin import image_origin, origin_source, registry_host, tagged_name
 from cluster.model.placement import Platform
 from cluster.model.pushed_image import PushedImage
 from cluster.model.token import DeployToken
@@ -114,8 +109,7 @@ async def ask_registry(api: RequestContext, image: str, login: str) -> web.Respo
     path = await api.engine.path_for(f"/distribution/{image}/json")
     headers = {REGISTRY_AUTH_HEADER: login} if login else {}
     async with api.engine.stream("GET", path, headers=headers) as answer:
-        body = await answer.read()
-        return web.Response(status=answer.status, body=body, headers={"Content-Type": JSON})
+        return raw_json_response(await answer.read(), status=answer.status)
 
 
 def _named(api: RequestContext, image: str) -> tuple[PushedImage, ...]:

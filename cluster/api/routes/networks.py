@@ -14,7 +14,12 @@ from cluster.api.convert.network_members import (
     verbose_network_json,
 )
 from cluster.api.convert.networks import network_json, predefined_network_json, status_json
-from cluster.api.error_response import JSON, empty_response, json_response, message_response
+from cluster.api.error_response import (
+    empty_response,
+    json_response,
+    message_response,
+    raw_json_response,
+)
 from cluster.api.filters import Filters
 from cluster.api.local_node import not_manager
 from cluster.api.passthrough import pass_through
@@ -123,7 +128,7 @@ async def _show_local(api: RequestContext, request: ApiRequest) -> web.StreamRes
     if api.caller.sees_values:
         return await pass_through(api.engine, request)
     answer = await api.engine.request("GET", await api.engine.path_for(request.http.raw_path))
-    return web.Response(status=answer.status, body=answer.body, headers={"Content-Type": JSON})
+    return raw_json_response(answer.body, status=answer.status)
 
 
 async def _inspect_own(

@@ -30,7 +30,6 @@ ROUTES = Routes()
 _FILTERS = ("id", "name", "label", "node.label", "role", "membership")
 _DEMOTION_S = 5.0
 _POLL_INTERVAL_S = 0.05
-_MEMBERSHIPS = ("accepted", "pending")
 
 
 @ROUTES.add("GET", "/nodes", tokens="stack", dashboard="look", is_plain=True)
@@ -38,8 +37,8 @@ async def list_nodes(api: RequestContext, request: ApiRequest) -> web.StreamResp
     """List the nodes that match the filters."""
     state = api.state
     filters = Filters.parse(request.query.get("filters"), _FILTERS)
-    _check_values(filters, "role", ("worker", "manager"))
-    _check_values(filters, "membership", _MEMBERSHIPS)
+    filters.check("role", ("worker", "manager"), "worker or manager")
+    filters.check("membership", ("accepted", "pending"), "accepted or pending")
     nodes = [node for node in state.nodes if _fits(node, filters)]
     api.json_cache.trim(len(state.nodes) + len(state.tasks) + len(state.services))
     return raw_json_response(json_list(encoded_node(api, node) for node in nodes))
@@ -137,9 +136,3 @@ def _fits(node: Node, filters: Filters) -> bool:
         and filters.one_is("role", node.spec.role)
         and filters.one_is("membership", "accepted")
     )
-
-
-def _check_values(filters: Filters, key: str, words: tuple[str, ...]) -> None:
-    for value in filters.get(key):
-        if value not in words:
-            raise InvalidArgument(f"invalid {key} filter: '{value}'; expected {' or '.join(words)}")

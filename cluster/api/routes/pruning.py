@@ -50,9 +50,7 @@ async def prune_networks(api: RequestContext, request: ApiRequest) -> web.Stream
         return await pass_through(api.engine, request)
     filters = Filters.parse(request.query.get("filters"), _NETWORK_FILTERS)
     before = _until(filters, api.clock.now())
-    names = []
-    if state is not None:
-        names = await _pruned_in_cluster(api, request, filters, before)
+    names = [] if state is None else await _pruned_in_cluster(api, request, filters, before)
     if not is_forwarded(request):
         names += await _pruned_in_engine(api, filters, before)
     return json_response({"NetworksDeleted": names or None})

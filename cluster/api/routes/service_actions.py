@@ -4,6 +4,7 @@
 """
 
 from collections.abc import Callable
+from functools import partial
 
 from aiohttp import web
 
@@ -23,15 +24,14 @@ from cluster.model.stack import stack_of
 from cluster.store.transaction import Transaction
 
 ROUTES = Routes()
+_action = partial(ROUTES.add, "POST", tokens="stack", dashboard="act")
 
 
 class _Scale(SpecStruct, frozen=True, kw_only=True, gc=False):
     replicas: int | None = None
 
 
-@ROUTES.add(
-    "POST", "/stackyard/services/{id}/scale", audit="service scale", tokens="stack", dashboard="act"
-)
+@_action("/stackyard/services/{id}/scale", audit="service scale")
 async def scale_service(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Change the number of a service's tasks."""
     replicas = decode_body(await request.body(), _Scale).replicas
@@ -40,25 +40,13 @@ async def scale_service(api: RequestContext, request: ApiRequest) -> web.StreamR
     return _response(await _change(api, request, lambda spec: scaled(spec, replicas)))
 
 
-@ROUTES.add(
-    "POST",
-    "/stackyard/services/{id}/restart",
-    audit="service restart",
-    tokens="stack",
-    dashboard="act",
-)
+@_action("/stackyard/services/{id}/restart", audit="service restart")
 async def restart_service(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Replace all tasks of a service, with the same settings."""
     return _response(await _change(api, request, restarted))
 
 
-@ROUTES.add(
-    "POST",
-    "/stackyard/services/{id}/redeploy",
-    audit="service redeploy",
-    tokens="stack",
-    dashboard="act",
-)
+@_action("/stackyard/services/{id}/redeploy", audit="service redeploy")
 async def redeploy_service(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Let a service run what its image's tag stands for now.
 

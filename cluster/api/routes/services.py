@@ -32,6 +32,7 @@ from cluster.engine.api_version import ApiVersion
 from cluster.errors import InvalidArgument
 from cluster.model.logs import LogSelection
 from cluster.model.service import Service, ServiceSpec
+from cluster.model.spec_struct import kept
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import REGISTRY_AUTH_HEADER
 
@@ -47,9 +48,7 @@ async def list_services(api: RequestContext, request: ApiRequest) -> web.StreamR
     """List the services that match the filters, with counts of tasks if requested."""
     state = api.state
     filters = Filters.parse(request.query.get("filters"), _FILTERS)
-    for value in filters.get("mode"):
-        if value not in _MODES:
-            raise InvalidArgument(f"invalid mode filter: '{value}'; expected {', '.join(_MODES)}")
+    filters.check("mode", _MODES, ", ".join(_MODES))
     shows_status = strict_flag(request.query, "status") and request.version >= _STATUS_SINCE
     down = down_nodes(state)
     shown = []
@@ -85,10 +84,7 @@ async def make_service(api: RequestContext, request: ApiRequest) -> web.StreamRe
             tx, pinned(tx.state, named, spec, api.caller.token), api.new_id, auth
         )
     )
-    content: dict[str, object] = {"ID": accepted.service_id}
-    if accepted.warnings:
-        content["Warnings"] = accepted.warnings
-    return json_response(content, status=201)
+    return json_response(kept(ID=accepted.service_id, Warnings=accepted.warnings), status=201)
 
 
 def _update_action(query: Mapping[str, str]) -> str:

@@ -22,6 +22,7 @@ from cluster.ca.chain import issuer_info
 from cluster.engine.api_version import ApiVersion
 from cluster.errors import Unavailable
 from cluster.metrics.page import CONTENT_TYPE, MetricsPage
+from cluster.model.spec_struct import kept
 from cluster.task_group import TaskGroup
 from stack.engine_api.redaction import without_values
 from stack.version import package_version
@@ -91,9 +92,7 @@ async def info(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     networks = content.setdefault("Plugins", {}).get("Network") or []
     if "overlay" not in networks:
         content["Plugins"]["Network"] = sorted([*networks, "overlay"])
-    if api.is_limited:
-        return json_response(_summary(content))
-    return json_response(content)
+    return json_response(_summary(content) if api.is_limited else content)
 
 
 @ROUTES.add("GET", "/containers/json", owner="node")
@@ -165,9 +164,7 @@ def _swarm_part(api: RequestContext) -> dict[str, Any]:
     others = () if state is None else (n for n in state.nodes if n.id != node.node_id)
     if node.is_translated and not any(other.status.state == "ready" for other in others):
         warnings.append(_FOREIGN_ADDRESS_WARNING.format(node.addr))
-    if warnings:
-        part["Warnings"] = warnings
-    return part
+    return part | kept(Warnings=warnings)
 
 
 @ROUTES.add("GET", "/metrics", owner="node", dashboard="look", is_plain=True)

@@ -100,11 +100,7 @@ class _TaskFilter:
         self._state = state
         self._filters = filters
         self._up_to_date = filters.flag("_up-to-date")
-        for value in filters.get("desired-state"):
-            if value not in _STATES:
-                raise InvalidArgument(
-                    f"invalid desired-state filter: '{value}'; expected running or shutdown"
-                )
+        filters.check("desired-state", _STATES, "running or shutdown")
         self._services = {find_service(state, text).id for text in filters.get("service")}
         self._nodes = {find_node(state, text).id for text in filters.get("node")}
 

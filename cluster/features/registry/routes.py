@@ -186,10 +186,7 @@ async def _record(api: RequestContext, image: PushedImage, *, is_new: bool) -> N
     )
     stack = owner_of_image(api.node.replica().view(), image.name)
     log.info("image pushed", who=api.author.name, image=image.name, digest=image.digest)
-    try:
-        await api.node.containers().record(api.author, api.action, stack, change)
-    except ClusterError as error:
-        log.warning("cannot write the audit log", action=api.action, error=str(error))
+    await api.record_on_leader(api.action, stack, change)
 
 
 def _check_name(api: RequestContext, name: str) -> None:

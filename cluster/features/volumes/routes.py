@@ -160,14 +160,13 @@ async def save_volume(api: RequestContext, request: ApiRequest) -> web.StreamRes
     others = filter(None, request.query.get("with", "").split(","))
     names = tuple(dict.fromkeys((request.parameter("name"), *others)))
     response = web.StreamResponse(headers={"Content-Type": "application/octet-stream"})
-    request.add_headers(response)
 
     async def write(data: bytes) -> None:
         try:
             if not response.prepared:
                 for name in names:
                     await record(api, name, "updated", _home(api, name))
-                await response.prepare(request.http)
+                await request.start(response)
             await response.write(data)
         except ConnectionError as error:
             raise Unavailable("the client closed the connection") from error
@@ -177,8 +176,7 @@ async def save_volume(api: RequestContext, request: ApiRequest) -> web.StreamRes
     except ClusterError:
         if not response.prepared:
             raise
-        if request.http.transport is not None:
-            request.http.transport.abort()
+        request.abort()
     else:
         await response.write_eof()
     return response
@@ -222,12 +220,8 @@ async def fill_volume(api: RequestContext, request: ApiRequest) -> web.StreamRes
 async def take_data(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Take a chunk of the data for a volume that is loaded."""
     offset = read_number("offset", request.query.get("offset", ""), "a number of bytes")
-    await api.node.leading_part(VolumeControl).write(
-        request.parameter("id"),
-        offset,
-        await request.body(),
-        is_end=lenient_flag(request.query, "end"),
-    )
+    control, is_end = api.node.leading_part(VolumeControl), lenient_flag(request.query, "end")
+    await control.write(request.parameter("id"), offset, await request.body(), is_end=is_end)
     return empty_response(204)
 
 
