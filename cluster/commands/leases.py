@@ -4,7 +4,6 @@ A lease is short, and its holder renews it while the deployment lasts. `stack un
 `guarded_store` checks each change of the API with `check_leased_changes`.
 """
 
-from collections.abc import Iterator
 from typing import Final
 
 from msgspec.structs import replace
@@ -17,7 +16,6 @@ from cluster.model.secrets_configs import Config, Secret
 from cluster.model.service import Service
 from cluster.model.stack import Lease, Stack, stack_of
 from cluster.model.units import SECOND_NS, Timestamp, after
-from cluster.store.change import Change
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 
@@ -110,7 +108,10 @@ def check_leased_changes(tx: Transaction, before: ClusterState, token: str) -> N
     Raises:
         AlreadyExists: it does.
     """
-    for name in sorted({name for change in tx.changes for name in _stacks_of(change, before)}):
+    items = [change.item for change in tx.changes]
+    formers = (before.table_of(item).get(item.id) for item in items)
+    leased = (i for i in (*items, *formers) if isinstance(i, Service | Network | Secret | Config))
+    for name in sorted({stack_of(item.spec.labels) for item in leased} - {""}):
         _check(before.stack_by_name(name), name, token, tx.now)
 
 
@@ -138,13 +139,3 @@ def _check(stack: Stack | None, name: str, token: str, now: Timestamp) -> None:
         f"for {(lease.until - now) // SECOND_NS + 1} s more unless renewed): wait until it has "
         f"finished, or unlock the stack with `stack unlock {name}`"
     )
-
-
-def _stacks_of(change: Change, before: ClusterState) -> Iterator[str]:
-    """Iterate over the stacks that an object belongs to, before and after a change."""
-    former = before.table_of(change.item).get(change.item.id)
-    for item in (former, change.item):
-        if isinstance(item, Service | Network | Secret | Config):
-            name = stack_of(item.spec.labels)
-            if name:
-                yield name

@@ -122,13 +122,12 @@ class RemovedStacks:
         """Delete archives after a day, and the oldest ones beyond the limits."""
         names = [one for one in state.stacks if is_archived(one.name)]
         names.sort(key=lambda one: -one.meta.created_at)
-        removed = [(name.name, state.revisions_of(name.name)) for name in names]
-        removed = [(name, revisions) for name, revisions in removed if revisions]
-        removed.sort(key=lambda one: -one[1][-1].meta.updated_at)
+        removed = [revisions for one in names if (revisions := state.revisions_of(one.name))]
+        removed.sort(key=lambda one: -one[-1].meta.updated_at)
         surplus: list[Stack | StackRevision] = list(names[KEPT_NAMES:])
         wake_at: Timestamp | None = None
         size = 0
-        for number, (_, revisions) in enumerate(removed):
+        for number, revisions in enumerate(removed):
             due = after(revisions[-1].meta.updated_at, ARCHIVE_RETENTION_NS)
             size += sum(len(msgspec.msgpack.encode(one)) for one in revisions)
             if due <= now or number >= KEPT_STACKS or (number and size > KEPT_BYTES):

@@ -17,7 +17,7 @@ after the last task of a removed service has left them.
 """
 
 import contextlib
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 
 from msgspec.structs import replace
@@ -118,16 +118,14 @@ def _judge(tx: Transaction, name: str, rollout: Rollout, new_id: NewId) -> Times
             return undecided.wake_at
         case Succeeded() if goes_back:
             _store(tx, name, replace(rollout, state="back"))
-            return None
         case Succeeded():
             _complete(tx, name, replace(rollout, state="held"), new_id)
-            return None
+        case Failure() as failed if goes_back:
+            problem = f"{rollout.reason}; and revision {rollout.former} does not run either: "
+            _store(tx, name, replace(rollout, state="stuck", reason=problem + failed.reason))
         case Failure() as failed:
-            if goes_back:
-                problem = f"{rollout.reason}; and revision {rollout.former} does not run either: "
-                _store(tx, name, replace(rollout, state="stuck", reason=problem + failed.reason))
-                return None
             return _roll_back(tx, name, rollout, failed, new_id)
+    return None
 
 
 def _complete(tx: Transaction, name: str, rollout: Rollout, new_id: NewId) -> None:
@@ -244,8 +242,7 @@ def _store(tx: Transaction, name: str, rollout: Rollout) -> None:
     tx.update(replace(stack, rollout=rollout))
 
 
-def _plan(changes: Iterable[Change], wake_at: Timestamp | None) -> Plan:
-    changes = tuple(changes)
+def _plan(changes: Sequence[Change], wake_at: Timestamp | None) -> Plan:
     return Plan(
         create=tuple(one.item for one in changes if isinstance(one, Created)),
         update=tuple(one.item for one in changes if isinstance(one, Updated)),

@@ -1,7 +1,6 @@
 """Finds the container of a task by whatever names it: an ID, its name, or the task."""
 
 import re
-from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from cluster.errors import InvalidArgument, NotFound
@@ -48,7 +47,7 @@ def find_container(state: ClusterState, text: str) -> FoundContainer | None:
             return FoundContainer(found[0], container_of(found[0]), is_by_id=is_by_id)
     named = [task for task in state.tasks if text in {task.name, task.container_name}]
     if named:
-        task = _current(named)
+        task = max(named, key=_recency)
         return FoundContainer(task, _container_or_error(task))
     if _TASK_ID.fullmatch(text):
         begun = [task for task in state.tasks if task.id.startswith(text)]
@@ -70,15 +69,8 @@ def container_of(task: Task) -> str:
     return task.status.container.container_id if task.status.container is not None else ""
 
 
-def _current(tasks: Iterable[Task]) -> Task:
-    return max(
-        tasks,
-        key=lambda task: (
-            task.status.state is TaskState.RUNNING,
-            bool(container_of(task)),
-            task.meta.created_at,
-        ),
-    )
+def _recency(task: Task) -> tuple[bool, bool, int]:
+    return task.status.state is TaskState.RUNNING, bool(container_of(task)), task.meta.created_at
 
 
 def _container_or_error(task: Task) -> str:

@@ -22,10 +22,7 @@ from cluster.rules.extensions import PLACE
 from stack.engine_api.extensions import ContainerExtensions, routes_of
 from stack.engine_api.well_known import PREDEFINED_NETWORKS
 
-_SYSTEM_PORTS: Final = frozenset({*range(1, 1024), *range(2375, 2379), 4788, 4789, 7946}) - {
-    80,
-    443,
-}
+_SYSTEM_PORTS: Final = {*range(1, 1024), *range(2375, 2379), 4788, 4789, 7946} - {80, 443}
 _LOCAL_LOGS: Final = frozenset({"", "json-file", "local", "journald", "none"})
 _NAMESPACES: Final = ("cgroup", "ipc", "pid", "userns_mode", "uts")
 _OF_THE_CONTAINER: Final = frozenset({"", "none", "private", "shareable"})
@@ -112,12 +109,8 @@ def _container_permissions(stack: str, container: ContainerSpec) -> _Needed:
     for number, mount in enumerate(container.mounts):
         for permission, setting in _mount_permissions(stack, mount):
             yield permission, setting, f"{CONTAINER}.Mounts[{number}]"
-    if container.capability_add:
-        yield (
-            "capabilities",
-            f"the capabilities {', '.join(container.capability_add)}",
-            f"{CONTAINER}.CapabilityAdd",
-        )
+    if added := ", ".join(container.capability_add):
+        yield "capabilities", f"the capabilities {added}", f"{CONTAINER}.CapabilityAdd"
     if container.oom_score_adj < 0:
         yield "unconfined", f"the OOM score {container.oom_score_adj}", f"{CONTAINER}.OomScoreAdj"
     privileges, place = container.privileges, f"{CONTAINER}.Privileges"

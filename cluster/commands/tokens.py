@@ -146,9 +146,7 @@ def find_token(state: ClusterState, text: str) -> DeployToken:
     Raises:
         NotFound: the token does not exist.
     """
-    token = state.tokens.get(text)
-    for named in state.tokens.find("name", text):
-        token = token or named
+    token = state.tokens.get(text) or next(iter(state.tokens.find("name", text)), None)
     if token is None:
         raise NotFound(f"deploy token {text} not found")
     return token

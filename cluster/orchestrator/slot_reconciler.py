@@ -25,6 +25,7 @@ if the node returns first. `rolling_update` decides when an outdated task that r
 
 import functools
 from collections.abc import Iterable
+from dataclasses import dataclass, field
 
 from cluster.locality.task_places import TaskPlaces
 from cluster.model.hooks import PRE_STOP_TIMEOUT_NS, extensions_of
@@ -56,31 +57,25 @@ stopped.
 _AT_ONCE = Timestamp(0)
 
 
+@dataclass(eq=False, repr=False)
 class SlotReconciler:
     """Reconciles the slots of one service; `wake_times` are the times to reconcile again."""
 
-    def __init__(
-        self,
-        state: ClusterState,
-        service: Service,
-        now: Timestamp,
-        new_id: NewId,
-        *,
-        only_prepares: bool = False,
-    ) -> None:
-        """Reconcile slots of `service`; with `only_prepares` tasks are made, but do not run yet."""
+    state: ClusterState
+    service: Service
+    now: Timestamp
+    new_id: NewId
+    only_prepares: bool = field(default=False, kw_only=True)  # tasks are made, but do not run yet
+
+    def __post_init__(self) -> None:
+        state, service, now = self.state, self.service, self.now
         self.wake_times: list[Timestamp] = []
         self.is_outdated = OutdatedCheck(state, service)
-        self.state = state
-        self.service = service
-        self.now = now
-        self.new_id = new_id
         self._places = TaskPlaces(state, now)
         is_asked = policy_in_force(service).order == "start-first"
         self._is_overridden = is_asked and self._places.volumes.has_one_writer(service)
         self._is_start_first = is_asked and not self._is_overridden
         self._goal = TaskState.COMPLETE if service.spec.is_job else TaskState.RUNNING
-        self.only_prepares = only_prepares
 
     def settled_slots(self, tasks: Iterable[Task]) -> set[int]:
         """Return which slots `reconcile` would leave as they are, given all tasks of a service.

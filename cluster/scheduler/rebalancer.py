@@ -61,16 +61,13 @@ class Rebalancer:
             return NOTHING
         marked = state.tasks.find("move", "")
         moving = [task for task in marked if task.is_active]
+        left = tuple(replace(task, is_moving=False) for task in moving)
         if not _is_requested(cluster):
-            return Plan(update=tuple(replace(task, is_moving=False) for task in moving))
+            return Plan(update=left)
         progress = _progress(cluster)
         for task in moving:
-            reason = _failure(state, task)
-            if reason:
-                stopped = replace(
-                    progress, state="stopped", moved=progress.moved - 1, message=reason
-                )
-                left = [replace(task, is_moving=False) for task in moving]
+            if why := _failure(state, task):
+                stopped = replace(progress, state="stopped", moved=progress.moved - 1, message=why)
                 return _progress_plan(cluster, stopped, left)
         if moving or any(_awaits_replacement(state, task) for task in marked):
             return _progress_plan(cluster, progress, [])

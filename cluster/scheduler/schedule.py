@@ -34,6 +34,7 @@ whole or not at all. Running tasks are never moved here; `rebalancer` does that 
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from functools import cached_property
 from itertools import chain
 
@@ -128,29 +129,25 @@ def _by_version(tasks: Iterable[Task]) -> list[list[Task]]:
     return sorted(groups.values(), key=lambda g: (min(t.meta.created_at for t in g), g[0].id))
 
 
+@dataclass(eq=False, repr=False)
 class _Pass:
     """One pass over all pending tasks."""
 
-    def __init__(
-        self,
-        state: ClusterState,
-        pending: list[Task],
-        now: Timestamp,
-        cache: LoadCache,
-        offers: Sequence[FindOffer],
-    ) -> None:
-        self._pending = pending
-        self._cache = cache
+    _state: ClusterState
+    _pending: list[Task]
+    _now: Timestamp
+    _cache: LoadCache
+    _offers: Sequence[FindOffer]
+
+    def __post_init__(self) -> None:
+        state, now = self._state, self._now
         self._places = TaskPlaces(state, now)
-        self._offers = offers
         self._updated: list[Task] = []
         self._stopped: dict[str, Task] = {}  # former writers, by ID
         self._former_writers = FormerWriters(state)
         self._roomy: dict[frozenset[Storage], frozenset[NodeId]] = {}  # by storage group
         self._ages: list[Timestamp] = []  # when a reason names another age of a backup
-        self._state = state
-        self._now = now
-        self._nodes = NodeSet(state, pending, cache)
+        self._nodes = NodeSet(state, self._pending, self._cache)
         self._refused: list[tuple[list[Task], Pipeline, Iterable[NodeLoad]]] = []
         self._trees: dict[tuple[NodeRequirements, tuple[str, ...]], Tree] = {}
         self._assigned = TaskStatus(

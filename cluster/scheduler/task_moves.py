@@ -12,7 +12,6 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from cluster.errors import InvalidArgument
 from cluster.model.constraint import attribute
-from cluster.model.ids import NodeId
 from cluster.model.service import Service
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
@@ -65,9 +64,7 @@ class _Spread:
 
     def task_to_move(self, tasks: Sequence[Task]) -> Task | None:
         """Return a task of the fullest node that the scheduler would place better."""
-        by_node: dict[NodeId, Task] = {}
-        for task in sorted(tasks, key=lambda t: t.slot):
-            by_node[task.node_id] = task  # the highest slot of each node
+        by_node = {t.node_id: t for t in sorted(tasks, key=lambda t: t.slot)}  # the highest slot
         sources = [load for node_id in by_node if (load := self._nodes.nodes.get(node_id))]
         sources.sort(key=lambda n: ([[-c for c in x[0]] for _, x in self._choices_to(n)], n.id))
         found = (n.id for n in sources if n.is_ready and self._has_better_node(n))

@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
 from functools import partial
 from shlex import quote
 from typing import Final
@@ -60,19 +61,16 @@ Start = Callable[[str], object]
 """Begins the job of a volume's failover."""
 
 
+@dataclass(eq=False, repr=False)
 class VolumeRecovery:
     """Recovers volumes on the leader."""
 
-    def __init__(
-        self, store: ClusterStore, requests: NodeRequests, transfers: VolumeTransfers, clock: Clock
-    ) -> None:
-        """Work on the nodes in `store`."""
-        self._store = store
-        self._requests = requests
-        self._transfers = transfers
-        self._clock = clock
-        self._down_s: failover.SeenDown = {}
-        self._tried_s: dict[object, float] = {}
+    _store: ClusterStore
+    _requests: NodeRequests
+    _transfers: VolumeTransfers
+    _clock: Clock
+    _down_s: failover.SeenDown = field(default_factory=dict)
+    _tried_s: dict[object, float] = field(default_factory=dict)
 
     async def run(self, start: Start) -> None:
         """Recover what is due, and set aside what has come back; run while this manager leads."""

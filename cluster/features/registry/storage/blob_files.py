@@ -9,6 +9,7 @@ import contextlib
 import hashlib
 import os
 from collections.abc import Collection, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -60,9 +61,7 @@ class BlobFiles:
         try:
             self.check_space(size - offset)
             self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-            with os.fdopen(
-                os.open(part, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600), "wb"
-            ) as file:
+            with open(part, "ab", opener=partial(os.open, mode=0o600)) as file:
                 file.write(data)
                 if offset + len(data) == size:
                     file.flush()

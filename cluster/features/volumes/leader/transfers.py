@@ -367,14 +367,11 @@ class VolumeTransfers:
         self, part: Part, target: Node, transfer_id: str, *, is_mirrored: bool, is_final: bool
     ) -> int:
         """Run both ends of rsync; return the number of bytes that the source sends."""
-        push, stage = (
-            kind(
-                volume=part.name,
-                transfer_id=transfer_id,
-                is_mirrored=is_mirrored,
-                is_final=is_final,
-            )
-            for kind in (steps.Push, steps.Stage)
+        push = steps.Push(
+            volume=part.name, transfer_id=transfer_id, is_mirrored=is_mirrored, is_final=is_final
+        )
+        stage = steps.Stage(
+            volume=part.name, transfer_id=transfer_id, is_mirrored=is_mirrored, is_final=is_final
         )
         return (await pipe(self._requests, (part.source, push), (target, stage))).size_bytes
 

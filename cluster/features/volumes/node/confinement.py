@@ -100,10 +100,8 @@ def closed_host(
         FailedPrecondition: as for `closed_directory`.
     """
     change = partial(_change_root, directory, extras or Extras(), is_writable=is_writable)
-    with (
-        closed_directory(directory),
-        _in_own_namespace(change) as namespace,
-    ):  # the first checks Linux
+    # the first checks Linux
+    with closed_directory(directory), _in_own_namespace(change) as namespace:
         yield namespace
 
 
@@ -137,7 +135,7 @@ def _open_closed(directory: Path) -> int:
     # The namespace outlives the join of its thread for a moment, and with it the way up.
     if failed := _libc.umount2(os.fsencode(directory), _MNT_DETACH):
         os.close(descriptor)
-    _check(failed, directory)
+    check_result(failed, directory)
     return descriptor
 
 
@@ -167,7 +165,7 @@ def _change_root(directory: Path, extras: Extras, *, is_writable: bool) -> int:
         _bind(directory, inside, _CLOSED | (0 if is_writable else _MS_RDONLY))
         _mount(None, top, _MS_REMOUNT | _MS_BIND | _MS_RDONLY)
         os.chdir(top)  # of this thread alone
-        _check(_libc.pivot_root(b".", b".") or _libc.umount2(b".", _MNT_DETACH), top)
+        check_result(_libc.pivot_root(b".", b".") or _libc.umount2(b".", _MNT_DETACH), top)
         return os.dup(namespace.fileno())
 
 
@@ -184,10 +182,11 @@ def _bind(source: Path, target: Path, flags: int) -> None:
 
 def _mount(source: Path | str | None, target: Path, flags: int, kind: bytes | None = None) -> None:
     origin = None if source is None else os.fsencode(source)
-    _check(_libc.mount(origin, os.fsencode(target), kind, flags, None), target)
+    check_result(_libc.mount(origin, os.fsencode(target), kind, flags, None), target)
 
 
-def _check(result: int, place: Path) -> None:
+def check_result(result: int, place: Path) -> None:
+    """Raise `OSError` for a call of the C library that has not returned 0."""
     if result:
         number = ctypes.get_errno()
         raise OSError(number, os.strerror(number), str(place))

@@ -12,6 +12,7 @@ import hashlib
 import secrets
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable
+from dataclasses import dataclass, field
 from typing import Final
 
 from cluster.agent.node_lines import CarryOut
@@ -39,20 +40,14 @@ Send = Callable[[bytes], Awaitable[None]]
 _Link = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
+@dataclass(eq=False, repr=False)
 class DirectLinks:
     """The links of one node."""
 
-    def __init__(
-        self,
-        carry_out: CarryOut,
-        credentials: Callable[[], NodeCredentials],
-        host: Callable[[], str],
-    ) -> None:
-        """Let `carry_out` do the steps; `host` tells the IP address when the node has to listen."""
-        self._carry_out = carry_out
-        self._credentials = credentials
-        self._host = host
-        self._listening = asyncio.Lock()
+    _carry_out: CarryOut  # does the steps
+    _credentials: Callable[[], NodeCredentials]
+    _host: Callable[[], str]  # the IP address, when the node has to listen
+    _listening: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     async def carry_out(self, step: NodeStep, received: AsyncIterator[bytes], send: Send) -> None:
         """Carry out a step; one with a link first tells the leader `LINKED`, or why not."""

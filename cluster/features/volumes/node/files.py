@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import BinaryIO, Final, ParamSpec, TypeVar
 
 from cluster.errors import Unavailable
-from cluster.features.volumes.node.confinement import closed_directory, path_of
+from cluster.features.volumes.node.confinement import check_result, closed_directory, path_of
 from cluster.model.room import room_bytes
 
 ENVIRONMENT: Final = {"PATH": os.defpath, "LC_ALL": "C"}
@@ -55,12 +55,8 @@ def exchange(first: Path, second: Path) -> None:
     Raises:
         OSError: the file system cannot do it.
     """
-    failed = _libc.renameat2(
-        _AT_FDCWD, os.fsencode(first), _AT_FDCWD, os.fsencode(second), _RENAME_EXCHANGE
-    )
-    if failed:
-        number = ctypes.get_errno()
-        raise OSError(number, os.strerror(number), str(first))
+    names = _AT_FDCWD, os.fsencode(first), _AT_FDCWD, os.fsencode(second)
+    check_result(_libc.renameat2(*names, _RENAME_EXCHANGE), first)
 
 
 def remove_tree(path: Path) -> None:
@@ -97,9 +93,7 @@ def write_out(directory: Path) -> None:
     """
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        if _libc.syncfs(descriptor):
-            number = ctypes.get_errno()
-            raise OSError(number, os.strerror(number), str(directory))
+        check_result(_libc.syncfs(descriptor), directory)
     finally:
         os.close(descriptor)
 

@@ -170,15 +170,8 @@ async def take(
     flags = _RSYNC_FLAGS + "c" * by_content + _RSYNC_ABILITIES
     top = Path(os.path.commonpath((root, basis or root)))  # links are made within one mount
     links = [f"--link-dest={DIRECTORY / basis.relative_to(top)}"] if basis else []
-    command = (
-        "rsync",
-        "--server",
-        flags,
-        *_RSYNC,
-        *links,
-        ".",
-        f"{DIRECTORY / root.relative_to(top)}/",
-    )
+    target = f"{DIRECTORY / root.relative_to(top)}/"
+    command = ("rsync", "--server", flags, *_RSYNC, *links, ".", target)
     _check_rsync_end(await _run(command, top, received, send, is_writable=True), _RSYNC_PARTIAL)
     await _finish(root)
 
