@@ -49,15 +49,13 @@ cluster.add_command(create, "backup")
 @cluster.command("use")
 @click.argument("host", metavar="[USER@]HOST[:PORT]")
 def use(host: str) -> None:
-    """Send later commands on this machine to a manager, through ssh.
+    """Send later commands on this machine to a cluster, through ssh.
 
-    Use it when the manager that 'stack node add' has chosen is lost, or on another machine. -H,
-    DOCKER_HOST, --context and a stackd on this machine still come first.
+    Use it after a restore, or on another machine. The other managers are remembered too, and stand
+    in when this one is off. -H, DOCKER_HOST, --context and a stackd on this machine come first.
     """
-    url = parse_destination(host).endpoint.url
-    with EngineClient.at(url) as client:
-        client.cluster()  # refuses workers
-    use_manager(url)
+    with EngineClient.at(parse_destination(host).endpoint.url) as client:
+        use_manager(client)
 
 
 @cluster.command("init")

@@ -119,6 +119,7 @@ def _timeout() -> StackError:
 @pass_client
 def unlock(client: EngineClient, *, key_file: Path | None) -> None:
     """Unlock this manager after a restart."""
+    client.is_pinned = True
     state = (client.info().get("Swarm") or {}).get("LocalNodeState")
     if state != "locked":
         raise StackError(f"this node is not locked (it is {state})")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import threading
 from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import suppress
@@ -23,6 +24,8 @@ from stack.engine.log_lines import LogLine, in_order_of_time
 from stack.engine.payloads import Json, Service, node_name
 from stack.errors import NotFound, StackError
 from stack.translate.object_names import stack_label
+
+_naming = threading.Lock()  # all logs look names up on the command's own connection
 
 
 class _Format(msgspec.Struct, frozen=True):
@@ -138,25 +141,26 @@ def _show(client: EngineClient, sources: list[_Source], shown: _Format) -> None:
 
 
 def _print(client: EngineClient, log: Iterable[list[LogLine]], shown: _Format) -> None:
-    with client.another() as other:  # for names, beside the connection of the log
-        names: dict[str, bytes] = {}  # what the lines of each task begin with
-        unfinished: tuple[str, bool] | None = None  # whose line goes on: long ones come in parts
-        for lines in log:
-            for source, some in groupby(lines, key=attrgetter("task_id", "is_error")):
-                parts, is_whole = [], unfinished != source
-                for line in some:
-                    if is_whole:
-                        if not shown.raw and line.task_id not in names:
-                            names[line.task_id] = f"{one_line(_task_name(other, line))} | ".encode()
-                        parts.append(names.get(line.task_id, b""))
-                        if shown.timestamps:
-                            parts.append(f"{line.timestamp} ".encode())
-                    parts.append(line.text)
-                    is_whole = line.text.endswith(b"\n")
-                unfinished = None if is_whole else source
-                out = sys.stderr if source[1] else sys.stdout
-                out.buffer.write(b"".join(parts))
-                out.flush()
+    names: dict[str, bytes] = {}  # what the lines of each task begin with
+    unfinished: tuple[str, bool] | None = None  # whose line goes on: long ones come in parts
+    for lines in log:
+        for source, some in groupby(lines, key=attrgetter("task_id", "is_error")):
+            parts, is_whole = [], unfinished != source
+            for line in some:
+                if is_whole:
+                    if not shown.raw and line.task_id not in names:
+                        with _naming:
+                            name = _task_name(client, line)
+                        names[line.task_id] = f"{one_line(name)} | ".encode()
+                    parts.append(names.get(line.task_id, b""))
+                    if shown.timestamps:
+                        parts.append(f"{line.timestamp} ".encode())
+                parts.append(line.text)
+                is_whole = line.text.endswith(b"\n")
+            unfinished = None if is_whole else source
+            out = sys.stderr if source[1] else sys.stdout
+            out.buffer.write(b"".join(parts))
+            out.flush()
 
 
 def _find(client: EngineClient, name: str) -> _Source:

@@ -1,17 +1,12 @@
 """The entry point of ``stack``: runs a command and turns errors into messages and exit codes.
 
-`stack.cli.commands` has the commands, `stack.errors` the errors with their exit codes.
+`stack.cli.commands` has the commands, `stack.errors` the errors with their exit codes. They
+are imported late, as the remote end of SSH needs none of them, and Windows lacks their modules.
 """
 
 import gc
 import os
 import sys
-
-import click
-
-from stack.cli.root_command import cli
-from stack.console.terminal import RED, paint, say
-from stack.errors import StackError
 
 _GC_THRESHOLD = 100_000
 """High on purpose: commands create few reference cycles, and GC costs 10 % of the run time."""
@@ -19,8 +14,17 @@ _GC_THRESHOLD = 100_000
 
 def main() -> None:
     """Run the command line and exit."""
+    if sys.platform == "win32":
+        sys.exit("error: stack does not run on Windows itself: use it in WSL ('wsl --install')")
     gc.set_threshold(_GC_THRESHOLD)
     _open_closed_streams()
+    if sys.argv[1:] == ["system", "dial-stdio"]:
+        from stack.engine.dial import dial_at_once
+
+        try:
+            dial_at_once()
+        except OSError as error:
+            sys.exit(f"error: the connection to the API failed: {error}")
     code = run(sys.argv[1:])
     try:
         sys.stdout.flush()
@@ -39,12 +43,22 @@ def _open_closed_streams() -> None:
 
 def run(arguments: list[str]) -> int:
     """Run one command; returns its exit code. Errors are printed to standard error."""
+    import click
+
+    from stack.cli.root_command import cli
+    from stack.errors import StackError
+
     try:
         code = cli.main(arguments, prog_name="stack", standalone_mode=False)
         sys.stdout.flush()  # here, as output may fit nowhere
         return code if isinstance(code, int) else 0
     except click.ClickException as error:
-        return _usage_error(error)
+        context = getattr(error, "ctx", None)
+        if context and error.message == context.get_help():  # a group without a command
+            sys.stderr.write(f"{error.message}\n")
+            return error.exit_code
+        hint = f" (see '{context.command_path} --help')" if context else ""
+        return _failure(f"{error.format_message()}{hint}", error.exit_code)
     except StackError as error:
         return _failure("\n".join([str(error), *getattr(error, "__notes__", ())]), error.exit_code)
     except (KeyboardInterrupt, click.Abort):
@@ -61,15 +75,8 @@ def run(arguments: list[str]) -> int:
         return _failure(f"character {character} {problem}")
 
 
-def _usage_error(error: click.ClickException) -> int:
-    context = getattr(error, "ctx", None)
-    if context and error.message == context.get_help():  # a group without a command
-        sys.stderr.write(f"{error.message}\n")
-        return error.exit_code
-    hint = f" (see '{context.command_path} --help')" if context else ""
-    return _failure(f"{error.format_message()}{hint}", error.exit_code)
-
-
 def _failure(message: str, code: int = 1) -> int:
+    from stack.console.terminal import RED, paint, say
+
     say(f"{paint('error:', RED, err=True)} {message}", err=True)
     return code

@@ -1,14 +1,12 @@
 """``stack system dial-stdio``: connects ``stack -H ssh://HOST`` to the API on that host."""
 
 import os
-import shutil
-import subprocess
 from contextlib import closing
 
 import click
 
 from stack.console.command_context import given_context, given_host
-from stack.engine.dial import connect_streams
+from stack.engine.dial import become_root, connect_streams
 from stack.engine.endpoint import STACKD_SOCKET, find_address
 from stack.engine.transport import open_socket
 from stack.errors import EngineUnreachable, UsageError
@@ -38,17 +36,7 @@ def dial_stdio(ctx: click.Context) -> None:
             connect_streams(0, 1, opened)
     except OSError as error:
         if isinstance(error, PermissionError) and endpoint.address == STACKD_SOCKET:
-            _become_root()
+            become_root()
         raise EngineUnreachable(
             f"cannot connect to {endpoint.url}: {error.strerror or error} (is stackd running?)"
         ) from None
-
-
-def _become_root() -> None:
-    """Run the command again through sudo, if that allows it without a password."""
-    sudo, command = shutil.which("sudo"), [shutil.which("stack") or "stack", "system", "dial-stdio"]
-    if sudo is None or os.geteuid() == 0:
-        return
-    asked = [sudo, "-n", "-l", *command]
-    if not subprocess.run(asked, input=b"", capture_output=True, check=False).returncode:
-        os.execv(sudo, [sudo, "-n", *command])  # noqa: S606

@@ -42,7 +42,7 @@ def ui(client: EngineClient, *, port: int, no_browser: bool) -> None:
             "the server has no dashboard: upgrade stackd there, or connect to an upgraded manager",
         ) from None
     try:
-        relay = DashboardRelay(client.endpoint, port)
+        relay = DashboardRelay(client, port)
     except OSError as error:
         raise StackError(f"cannot listen on 127.0.0.1:{port}: {error.strerror or error}") from None
     with relay:

@@ -49,9 +49,15 @@ def pass_client(command: Callable[..., Any]) -> Callable[..., Any]:
 def new_client(ctx: click.Context) -> EngineClient:
     """Like `api_client`, but the caller closes the client."""
     from stack.engine.client import EngineClient  # `stack config` needs none
+    from stack.engine.endpoint import remembered_host
 
     file = ctx.find_root().params.get("token_file")
     token = (read_text(file).strip() or "-") if file else ""
+    url = remembered_host(given_host(ctx), os.environ, given_context(ctx))
+    if url and not ctx.resilient_parsing:  # a completion has no time for a second manager
+        from stack.console.remembered_manager import FollowingClient
+
+        return FollowingClient.at(url, token)
     return EngineClient.at(given_host(ctx), token, given_context(ctx))
 
 
@@ -90,7 +96,7 @@ def add_server_notes(error: StackError, ctx: click.Context) -> None:
     is_remembered = remembered_host(given_host(ctx), os.environ, given_context(ctx))
     if is_remembered and (isinstance(error, EngineUnreachable) or _NO_MANAGER in str(error)):
         error.add_note(
-            f"{cluster_file(os.environ)} names this manager: if another host manages the cluster"
+            f"{cluster_file(os.environ)} names the managers: if another host manages the cluster"
             " now, run `stack cluster use USER@HOST`; if the cluster is gone, remove the file"
         )
 

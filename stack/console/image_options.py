@@ -59,7 +59,7 @@ class ImageOptions(msgspec.Struct, frozen=True):
         named = {**spec, "Name": spec.get("Name", "")}
         logins = self.logins([named])
         stack = (spec.get("Labels") or {}).get(NAMESPACE_LABEL, "")
-        lookup = registry_lookup(client.another, stack)
+        lookup = registry_lookup(client, stack)
         nothing = ObservedStack(services={}, network_ids={})
         resolve = self.resolve if is_new else "never"
         resolved = resolve_images([named], nothing, resolve, logins, lookup, engine_lookup(client))
@@ -121,7 +121,7 @@ class StackPinning:
 
             wanted = pin_images(wanted, self._supplied)
         if self._lookup is None:
-            self._lookup = cache(registry_lookup(self._client.another, wanted.name))
+            self._lookup = cache(registry_lookup(self._client, wanted.name))
         steps = tuple(step for spec in wanted.services for step in step_specs(spec))
         specs = (*wanted.services, *steps)
         known = {**observed.services, **observed_steps(observed.services.values())}

@@ -9,6 +9,7 @@ says where that has changed.
 """
 
 import functools
+import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from copy import deepcopy
@@ -22,14 +23,15 @@ from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.login_advice import login_advice
 from stack.engine_api.well_known import IMAGE_LABEL
-from stack.errors import EngineError, StackError
+from stack.errors import EngineError, EngineUnreachable, StackError
 from stack.translate.object_names import full_image, pinned_image
 from stack.translate.stack_spec import StackSpec
 
 ResolveImage = Literal["always", "changed", "never"]
 
-_DRIVER_TYPE, _CONTAINERD_STORE = "driver-type", "io.containerd.snapshotter.v1"
+_CONTAINERD_STORE = ["driver-type", "io.containerd.snapshotter.v1"]
 _PARALLEL_LOOKUPS = 8
+_SSH_SESSION_S = 0.2  # about what further connections take to open
 _NO_SUCH_IMAGE = ("manifest unknown", "name unknown", ": not found")
 
 
@@ -169,18 +171,26 @@ def buildable_images(wanted: StackSpec) -> dict[str, Buildable]:
     return {image: one for image, one in found.items() if "@" not in image}
 
 
-def registry_lookup(open_client: Callable[[], EngineClient], stack: str) -> Lookup:
-    """Return a lookup for a stack through the connected node; each opens a connection."""
+def registry_lookup(client: EngineClient, stack: str) -> Lookup:
+    """Return a lookup for a stack, which opens another connection if that of `client` is busy."""
+    turn = threading.Lock()
 
     def lookup(image: str, login: str) -> LookupResult:
+        has_turn = turn.acquire(timeout=_SSH_SESSION_S if client.endpoint.scheme == "ssh" else 0)
         try:
-            with open_client() as client:
-                result = client.distribution(image, login, stack)
+            with client.another() as other:
+                result = (client if has_turn else other).distribution(image, login, stack)
             digest = result["Descriptor"]["digest"]
         except StackError as error:
+            is_late = isinstance(error.__context__, TimeoutError)
+            if isinstance(error, EngineUnreachable) and not is_late:  # not the registry's fault
+                raise
             return error
         except (KeyError, TypeError):
             return StackError("the response has no digest")
+        finally:
+            if has_turn:
+                turn.release()
         platforms = tuple(
             {"Architecture": known.get("architecture", ""), "OS": known.get("os", "")}
             for known in result.get("Platforms") or ()
@@ -200,7 +210,8 @@ def engine_lookup(client: EngineClient) -> Local:
         try:
             shown = client.image(image)
             digests = tuple(shown.get("RepoDigests") or ())
-            if digests and _gives_all_a_digest(info()):
+            # That store gives images of no registry digests too, which other nodes may not share.
+            if digests and _CONTAINERD_STORE in (info().get("DriverStatus") or ()):
                 pulls = (shown.get("Identity") or {}).get("Pull") or ()
                 origins = {_short(pull["Repository"]) for pull in pulls}
                 return tuple(one for one in digests if _short(one) in origins)
@@ -246,14 +257,6 @@ def pusher_lookup(client: EngineClient) -> Pusher:
             return ""
 
     return who
-
-
-def _gives_all_a_digest(info: Json) -> bool:
-    """Whether an engine uses containerd's store, where images of no registry have digests too.
-
-    Other nodes may have such an image under another digest, or none.
-    """
-    return [_DRIVER_TYPE, _CONTAINERD_STORE] in (info.get("DriverStatus") or ())
 
 
 def _needs_lookup(spec: Json, observed: ObservedStack, resolve: ResolveImage) -> bool:

@@ -5,8 +5,8 @@ was killed.  Servers that keep no stacks, such as Docker Swarm, have no leases.
 """
 
 import contextlib
+import getpass
 import os
-import pwd
 from typing import Self
 
 from stack.deploy.poller import Poller
@@ -20,16 +20,11 @@ _POLL_S = 0.5
 
 def author() -> str:
     """Return user and host name for the lease and the history."""
-    user = os.environ.get("USER") or os.environ.get("LOGNAME") or _account()
-    return f"{user}@{os.uname().nodename}"
-
-
-def _account() -> str:
-    """Return the user's name as the audit log has it, where no variable says it."""
     try:
-        return pwd.getpwuid(os.getuid()).pw_name
-    except KeyError:
-        return f"uid {os.getuid()}"
+        user = os.environ.get("USER") or getpass.getuser()
+    except (KeyError, OSError):  # the account has no name; the audit log says the same
+        user = f"uid {os.getuid()}"
+    return f"{user}@{os.uname().nodename}"
 
 
 class StackLease:

@@ -6,6 +6,7 @@ SDK is not used because importing it takes a third of a second.
 
 from __future__ import annotations
 
+import copy
 import json
 import os
 import re
@@ -64,6 +65,7 @@ class Connection:
         self._socket: socket | None = None
         self.default_headers: Mapping[str, str] = {}
         self.timeout_s = TIMEOUT_S  # for the response to a `request`
+        self.is_pinned = False  # the command is about this node: no other manager may stand in
 
     @classmethod
     def at(cls, host: str | None, token: str = "", context: str = "") -> Self:
@@ -76,7 +78,9 @@ class Connection:
 
     def another(self) -> Self:
         """Return a new connection to the same endpoint."""
-        return type(self)(self.endpoint)
+        other = copy.copy(self)
+        other._socket, other.default_headers, other.timeout_s = None, {}, TIMEOUT_S  # noqa: SLF001
+        return other
 
     def __enter__(self) -> Self:
         return self
@@ -98,7 +102,7 @@ class Connection:
         from email.utils import parsedate_to_datetime  # slow to import
 
         if not self._date_at_s:
-            self._exchange("GET", "/_ping", None, None)
+            self.request("GET", "/_ping", newest=True)
         try:
             sent_at_s = parsedate_to_datetime(self._date).timestamp()
         except ValueError:  # the server sends no time: this machine's has to do
@@ -244,7 +248,10 @@ class Connection:
             # The server may have closed an idle connection; a GET is safe to repeat on a new one.
             if reused and method == "GET":
                 return self._exchange(method, target, body, more_headers)
-            raise self._unreachable(error) from None
+            failure = self._unreachable(error)
+            if reused:
+                failure.add_note("The request was not repeated, as it may have been carried out.")
+            raise failure from None
         self._offered = response.headers.get("api-version")
         self._date, self._date_at_s = response.headers.get("date", ""), time.monotonic()
         if response.status >= _BAD_REQUEST:
@@ -284,6 +291,7 @@ class Connection:
 
     def _unreachable(self, error: Exception) -> EngineUnreachable:
         endpoint, reason = self.endpoint, reason_of(error)
+        self._prefix = ""  # another server may answer next
         if endpoint.scheme == "ssh":
             return EngineUnreachable(f"cannot connect to {endpoint.url}: {reason}")
         if endpoint.scheme == "unix" and isinstance(error, PermissionError):

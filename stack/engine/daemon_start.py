@@ -29,7 +29,8 @@ def wait_for_daemon(path: str, timeout_s: float = START_TIMEOUT_S) -> bool:
     is_announced = False
     while not _is_listening(path):
         now = time.monotonic()
-        if any(now - began < _ENDING_S or _is_young(one) for one in _daemons_of(path)):
+        daemons = (one for one in Path("/proc").glob("[0-9]*") if _runs_daemon(one, path))
+        if any(now - began < _ENDING_S or _is_young(one) for one in daemons):
             seen = now
         elif now - seen >= pause_s:
             return _is_listening(path)  # it may have opened the socket in between
@@ -40,11 +41,6 @@ def wait_for_daemon(path: str, timeout_s: float = START_TIMEOUT_S) -> bool:
             is_announced = True
         time.sleep(_INTERVAL_S)
     return True
-
-
-def _daemons_of(path: str) -> list[Path]:
-    """Return the processes of this host that run stackd with a socket, as directories of /proc."""
-    return [one for one in Path("/proc").glob("[0-9]*") if _runs_daemon(one, path)]
 
 
 def _is_listening(path: str) -> bool:

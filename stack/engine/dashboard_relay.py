@@ -15,7 +15,6 @@ machine, and other pages in the same browser, reach that address too. Therefore
 Responses pass as they arrive, so events and logs can be followed.
 """
 
-import errno
 import hmac
 import json
 import os
@@ -33,12 +32,12 @@ from socketserver import TCPServer
 from typing import Any, Final
 from urllib.parse import parse_qs, urlsplit
 
-from stack.engine.endpoint import Endpoint
+from stack.engine.connection import Connection
 from stack.engine.http_connection import HttpError, Response, exchange
 from stack.engine.transport import open_socket
 from stack.engine_api.cookies import cookie_value
 from stack.engine_api.well_known import CSRF_HEADER, PAGE_HEADER
-from stack.errors import reason_of
+from stack.errors import StackError, reason_of
 
 _HERE: Final = ("127.0.0.1", "localhost", "::1")
 _TIMEOUT_S: Final = 60.0
@@ -64,13 +63,13 @@ link was on another page, as in a terminal that is a web page itself."""
 class DashboardRelay(ThreadingHTTPServer):
     """A server for one browser user on 127.0.0.1; `serve_forever` answers requests."""
 
-    def __init__(self, endpoint: Endpoint, port: int = 0) -> None:
-        """Listen on a port, by default a free one, for requests to the API at `endpoint`.
+    def __init__(self, client: Connection, port: int = 0) -> None:
+        """Listen on a port, by default a free one, for requests to the API of `client`.
 
         Raises:
             OSError: the port is taken.
         """
-        self.upstream = _Upstream(endpoint)
+        self.upstream = _Upstream(client)
         self.cookie_name = f"stackyard-{secrets.token_hex(4)}"
         self.cookie = secrets.token_urlsafe(32)
         self.csrf_token = secrets.token_urlsafe(32)
@@ -128,19 +127,13 @@ def _user_behind(port: int, own_port: int) -> int | None:
 
 
 class _Upstream:
-    """Connections to the API.
+    """Connections to the API; idle ones are used again."""
 
-    Idle ones are used again. Over SSH one is opened at a time: that takes as long as dozens of
-    requests, and a browser sends as many at once.
-    """
-
-    def __init__(self, endpoint: Endpoint) -> None:
-        self.endpoint = endpoint
-        self._headers = {**endpoint.headers, PAGE_HEADER: "1"}
+    def __init__(self, client: Connection) -> None:
+        self.client = client
+        self._headers = {**client.endpoint.headers, PAGE_HEADER: "1"}
         self._idle: list[socket.socket] = []
-        self._is_opening = False
-        self._failure = ""  # of the last attempt to open one
-        self._changed = threading.Condition()
+        self._taking = threading.Lock()
 
     def request(
         self, method: str, target: str, headers: Mapping[str, str], body: bytes
@@ -150,68 +143,41 @@ class _Upstream:
         Raises:
             OSError: the connection failed.
             HttpError: the response is invalid.
+            StackError: no manager can be reached.
         """
-        opened = self._idle_connection() or self._open()
+        opened = self._take()
         opened.settimeout(_TIMEOUT_S)  # a stream before may have had none
         payload = None if method == "GET" else body
         return exchange(opened, method, target, {**self._headers, **headers}, payload), opened
 
     def take_back(self, response: Response, opened: socket.socket) -> None:
         """Keep the connection of a response that was read to its end, or close it."""
-        if not (response.is_kept_open and response.is_over):
-            opened.close()
-            return
-        with self._changed:
+        if response.is_kept_open and response.is_over:
             self._idle.append(opened)
-            self._changed.notify()
+        else:
+            opened.close()
 
     def close(self) -> None:
         """Close the idle connections."""
-        with self._changed:
-            while self._idle:
+        self.client.close()
+        with suppress(IndexError):
+            while True:
                 self._idle.pop().close()
 
-    def _idle_connection(self) -> socket.socket | None:
-        """Return an idle connection, None if the caller is to open one.
-
-        Raises:
-            OSError: the one that the caller has waited for could not be opened.
-        """
-        with self._changed:
-            while True:
-                while self._idle:
-                    opened = self._idle.pop()
-                    if not _has_ended(opened):
-                        return opened
-                    opened.close()
-                if self.endpoint.scheme != "ssh" or not self._is_opening:
-                    self._is_opening, self._failure = True, ""
-                    return None
-                self._changed.wait()
-                if self._failure:
-                    raise OSError(errno.ECONNRESET, self._failure)
-
-    def _open(self) -> socket.socket:
-        failure = ""
-        try:
-            opened = open_socket(self.endpoint)
-            if self.endpoint.scheme == "ssh":  # it is open when there is an answer
-                exchange(opened, "GET", "/_ping", self._headers).read()
-            return opened
-        except (HttpError, OSError) as error:
-            failure = reason_of(error)
-            raise
-        finally:
-            with self._changed:
-                self._is_opening, self._failure = False, failure
-                self._changed.notify_all()
+    def _take(self) -> socket.socket:
+        with self._taking:
+            while self._idle:
+                if not _has_ended(opened := self._idle.pop()):
+                    return opened
+                opened.close()
+            if self.client.endpoint.scheme == "ssh":  # log in once, at a manager that is there
+                self.client.request("GET", "/_ping", newest=True)
+        return open_socket(self.client.endpoint)
 
 
 def _has_ended(idle: socket.socket) -> bool:
     """Whether the server has closed it: there is something to read, but no response is due."""
-    waiting = select.poll()
-    waiting.register(idle, select.POLLIN | select.POLLHUP)
-    return bool(waiting.poll(0))
+    return bool(select.select([idle], [], [], 0)[0])
 
 
 @contextmanager
@@ -349,8 +315,8 @@ class _Handler(BaseHTTPRequestHandler):
         headers = {name: self.headers[name] for name in _SENT_ON if name in self.headers}
         try:
             response, opened = upstream.request(self.command, self.path, headers, body)
-        except (HttpError, OSError) as error:
-            where = upstream.endpoint.url
+        except (HttpError, OSError, StackError) as error:
+            where = upstream.client.endpoint.url
             return self._refuse(HTTPStatus.BAD_GATEWAY, f"cannot reach {where}: {reason_of(error)}")
         try:
             if urlsplit(self.path).path == _SESSION:

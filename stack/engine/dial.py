@@ -1,15 +1,41 @@
 """Connects standard input and output to a socket, for the remote end of an SSH connection.
 
-`stack.engine.ssh` is the local end.
+`stack.engine.ssh` is the local end. Every command over SSH waits for this module's imports.
 """
 
+import errno
 import os
 import socket
 import threading
 from contextlib import suppress
-from typing import Final
 
-_CHUNK_BYTES: Final = 64 * 1024
+STACKD_SOCKET = "/run/stackyard/stackd.sock"
+_CHUNK_BYTES = 64 * 1024
+
+
+def dial_at_once() -> None:
+    """Serve the usual ``stack system dial-stdio`` and exit; return if the full command has to."""
+    host = os.environ.get("DOCKER_HOST") or f"unix://{STACKD_SOCKET}"
+    with socket.socket(socket.AF_UNIX) as opened:
+        error = opened.connect_ex(host.removeprefix("unix://"))
+        if not error:
+            connect_streams(0, 1, opened)
+            os._exit(0)
+    if error == errno.EACCES and host == f"unix://{STACKD_SOCKET}":
+        become_root()
+
+
+def become_root() -> None:
+    """Run the command again through sudo, if that allows it without a password."""
+    import shutil
+    import subprocess
+
+    sudo, command = shutil.which("sudo"), [shutil.which("stack") or "stack", "system", "dial-stdio"]
+    if sudo is None or os.geteuid() == 0:
+        return
+    asked = [sudo, "-n", "-l", *command]
+    if not subprocess.run(asked, input=b"", capture_output=True, check=False).returncode:
+        os.execv(sudo, [sudo, "-n", *command])  # noqa: S606
 
 
 def connect_streams(source: int, sink: int, opened: socket.socket) -> None:

@@ -9,11 +9,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from urllib.parse import urlsplit
 
+from stack.engine import dial
 from stack.engine.docker_contexts import DEFAULT, config_directory, current_context, read_context
 from stack.engine.own_cluster import own_cluster
 from stack.errors import UsageError
 
-STACKD_SOCKET = "/run/stackyard/stackd.sock"
+STACKD_SOCKET = dial.STACKD_SOCKET
 DOCKER_SOCKET = "/var/run/docker.sock"
 _INSTALLED = ("/etc/stackyard/install.json", "/etc/systemd/system/stackd.service")
 
@@ -31,6 +32,7 @@ class Endpoint:
     token: str = ""  # a deploy token
     user: str = ""  # for SSH; "" for ssh's default
     path: str = ""  # of the socket on the other host; "" for the default there
+    connect_timeout_s: int = 0  # for SSH; 0 for the default
 
     @property
     def url(self) -> str:
@@ -222,8 +224,6 @@ def _parse(host: str) -> Endpoint:
         parts = urlsplit(host if "://" in host else f"tcp://{host}")
     except ValueError as error:
         raise UsageError(f"invalid host {shown!r}: {error}") from None
-    if parts.scheme == "unix":
-        return Endpoint("unix", host.removeprefix("unix://"))
     try:
         port = parts.port
     except ValueError:

@@ -19,23 +19,32 @@ def cluster_file(environment: Mapping[str, str]) -> str:
 
 
 def own_cluster(environment: Mapping[str, str]) -> str:
-    """Return the remembered manager as a value of -H; "" if there is none, or it does not apply.
+    """Return the remembered manager as a value of -H; "" if there is none, or it does not apply."""
+    return known_managers(environment)[0]
+
+
+def known_managers(environment: Mapping[str, str]) -> tuple[str, dict[str, str]]:
+    """Return the manager that has answered last, and all managers by node ID, as values of -H.
 
     Raises:
         UsageError: the file is invalid.
     """
     path = cluster_file(environment)
     if not os.path.exists(path):  # noqa: PTH110 - never raises
-        return ""
+        return "", {}
     try:
         found = json.loads(Path(path).read_bytes())
-        return "" + found["host"] if found["context"] == _context(environment) else ""
-    except (OSError, ValueError, TypeError, KeyError, RecursionError):
+        managers = {key: "" + url for key, url in found.get("managers", {}).items()}
+        applies = found["context"] == _context(environment)
+        return ("" + found["host"], managers) if applies else ("", {})
+    except (OSError, ValueError, TypeError, KeyError, AttributeError, RecursionError):
         raise UsageError(f"{path}: cannot be read: remove it, or name a manager with -H") from None
 
 
-def remember_cluster(url: str, environment: Mapping[str, str]) -> None:
-    """Remember a manager; "" forgets it.
+def remember_cluster(
+    url: str, environment: Mapping[str, str], managers: Mapping[str, str] = {}
+) -> None:
+    """Remember what `known_managers` returns; "" forgets the cluster.
 
     Raises:
         UsageError: the file cannot be written.
@@ -46,8 +55,9 @@ def remember_cluster(url: str, environment: Mapping[str, str]) -> None:
             path.unlink(missing_ok=True)
             return
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        fresh = path.with_suffix(".new")
-        fresh.write_text(json.dumps({"host": url, "context": _context(environment)}) + "\n")
+        content = {"host": url, "context": _context(environment), "managers": managers}
+        fresh = path.with_suffix(f".{os.urandom(4).hex()}")  # commands may run side by side
+        fresh.write_text(json.dumps(content) + "\n")
         fresh.replace(path)
     except OSError as error:
         raise UsageError(

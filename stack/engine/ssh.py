@@ -2,15 +2,20 @@
 
 Runs the ``ssh`` program, which knows the user's keys, agents, jump hosts and known hosts.  On the
 other host it starts ``stack system dial-stdio`` (`stack.engine.dial`), which connects to the API.
+Connections share one login, which ssh keeps open for the commands that follow at once.
 """
 
-from __future__ import annotations
-
 import errno
+import hashlib
+import os
 import shlex
 import socket
 import subprocess
 import tempfile
+import threading
+from contextlib import suppress
+from itertools import count
+from pathlib import Path
 from typing import IO, Any, Final
 
 from stack.engine.endpoint import Endpoint
@@ -20,6 +25,16 @@ _END_S: Final = 5.0
 _MAX_MESSAGE: Final = 2000  # characters
 _NOT_FOUND: Final = 127  # exit code of shells
 _SSH_FAILED: Final = 255
+_SESSIONS_PER_LOGIN: Final = 10  # sshd's default for MaxSessions
+_DEFAULTS: Final = {
+    "controlmaster false": "-oControlMaster=auto",
+    "controlpersist no": "-oControlPersist=30",  # `ufw limit` counts the logins of 30 seconds
+    "serveraliveinterval 0": "-oServerAliveInterval=5",
+}
+"""Options for what ``ssh -G`` shows as not configured."""
+
+_starting = threading.Lock()
+_sessions: dict[int, subprocess.Popen[bytes]] = {}  # by a number that is used again
 
 
 class SshError(OSError):
@@ -29,9 +44,10 @@ class SshError(OSError):
         super().__init__(errno.ECONNRESET, reason)
 
 
-def ssh_command(endpoint: Endpoint) -> list[str]:
+def ssh_command(endpoint: Endpoint, *options: str) -> list[str]:
     """The command that connects its standard input and output to the API."""
-    command = ["ssh", "-o", f"ConnectTimeout={CONNECT_TIMEOUT_S}", "-T"]
+    timeout_s = endpoint.connect_timeout_s or CONNECT_TIMEOUT_S
+    command = ["ssh", *options, f"-oConnectTimeout={timeout_s}", "-T"]
     if endpoint.user:
         command += ["-l", endpoint.user]
     if endpoint.port:
@@ -40,40 +56,23 @@ def ssh_command(endpoint: Endpoint) -> list[str]:
     return [*command, "--", endpoint.address, shlex.join([*remote, "system", "dial-stdio"])]
 
 
-def open_ssh(endpoint: Endpoint) -> SshSocket:
-    """Open a socket to the API on another host.
-
-    Raises:
-        SshError: `ssh` cannot be started. Other errors are raised when the socket is used.
-    """
-    mine, theirs = socket.socketpair()
-    errors = tempfile.TemporaryFile()  # noqa: SIM115 - the socket closes it
-    try:
-        process = subprocess.Popen(
-            ssh_command(endpoint), stdin=theirs.fileno(), stdout=theirs.fileno(), stderr=errors
-        )
-    except OSError as error:
-        mine.close()
-        errors.close()
-        if isinstance(error, FileNotFoundError):
-            raise SshError("ssh not found: install the OpenSSH client") from None
-        raise SshError(f"cannot start ssh: {error.strerror}") from None
-    finally:
-        theirs.close()
-    return SshSocket(mine, process, errors, endpoint.address)
-
-
 class SshSocket(socket.socket):
-    """The socket to the ssh process; its errors have the error output of ssh."""
+    """A socket to the API on another host; its errors have the error output of ssh."""
 
-    def __init__(
-        self, opened: socket.socket, process: subprocess.Popen[bytes], errors: IO[bytes], host: str
-    ) -> None:
-        """Take over a socket, the process at its other end, and the file with its error output."""
-        super().__init__(opened.family, opened.type, opened.proto, opened.detach())
-        self._process = process
-        self._errors = errors
-        self._host = host
+    def __init__(self, endpoint: Endpoint) -> None:
+        """Start ssh, or raise `SshError`. Other errors are raised when the socket is used."""
+        mine, theirs = socket.socketpair()
+        self._errors = tempfile.TemporaryFile()  # noqa: SIM115 - `close` closes it
+        self._host = endpoint.address
+        with mine, theirs:
+            try:
+                self._process = _start_session(endpoint, theirs.fileno(), self._errors)
+            except OSError as error:
+                self._errors.close()
+                if isinstance(error, FileNotFoundError):
+                    raise SshError("ssh not found: install the OpenSSH client") from None
+                raise SshError(f"cannot start ssh: {error.strerror}") from None
+            super().__init__(mine.family, mine.type, mine.proto, mine.detach())
 
     def recv(self, bufsize: int, flags: int = 0, /) -> bytes:
         """Like `socket.recv`, but the end of the stream is an error if the process failed.
@@ -118,17 +117,46 @@ class SshSocket(socket.socket):
             return  # only its output is closed
         if code == 0:
             return
-        output = self._error_output()
+        self._errors.seek(0)
+        text = self._errors.read().decode(errors="replace").strip()
+        output = f": {text[-_MAX_MESSAGE:]}" if text else ""
         if code == _NOT_FOUND:
             raise SshError(
                 f"command stack not found on {self._host}: it must be in the PATH of a login "
                 f"without a terminal{output}"
             )
         if code == _SSH_FAILED:
-            raise SshError(f"ssh failed{output}")
+            raise SshError(f"ssh failed{output or ': the connection was lost'}")
         raise SshError(f"stack system dial-stdio on {self._host} failed with code {code}{output}")
 
-    def _error_output(self) -> str:
-        self._errors.seek(0)
-        text = self._errors.read().decode(errors="replace").strip()
-        return f": {text[-_MAX_MESSAGE:]}" if text else ""
+
+def _start_session(endpoint: Endpoint, peer: int, errors: IO[bytes]) -> subprocess.Popen[bytes]:
+    with _starting:
+        number = next(n for n in count() if n not in _sessions or _sessions[n].poll() is not None)
+        login, session = divmod(number, _SESSIONS_PER_LOGIN)
+        command = ssh_command(endpoint, *_sharing(endpoint, login))
+        if login and not session:  # log in before other threads follow
+            _output(command)
+        _sessions[number] = subprocess.Popen(command, stdin=peer, stdout=peer, stderr=errors)
+        return _sessions[number]
+
+
+def _sharing(endpoint: Endpoint, login: int) -> list[str]:
+    """Return options that share a login among all who have the same settings and agent."""
+    settings = _output(ssh_command(endpoint, "-G", "-oConnectTimeout=1"))  # the first value counts
+    options = [_DEFAULTS[line] for line in settings.splitlines() if line in _DEFAULTS]
+    key = ascii([settings, login, os.environ.get("SSH_AUTH_SOCK"), os.environ.get("HOME")])
+    directory = Path(f"/tmp/stackyard-ssh-{os.geteuid()}")  # noqa: S108 - paths of sockets are short
+    with suppress(OSError):  # without a private directory each connection logs in
+        directory.mkdir(mode=0o700, exist_ok=True)
+        found = directory.lstat()
+        is_private = found.st_uid == os.geteuid() and not found.st_mode & 0o77
+        if is_private and "\ncontrolpath " not in settings:
+            options.append(f"-S{directory}/{hashlib.sha256(key.encode()).hexdigest()[:32]}")
+    return options
+
+
+def _output(command: list[str]) -> str:
+    null = subprocess.DEVNULL
+    done = subprocess.run(command, stdin=null, stdout=subprocess.PIPE, stderr=null, check=False)
+    return os.fsdecode(done.stdout)

@@ -33,9 +33,9 @@ def open_socket(endpoint: Endpoint) -> socket.socket:
                 raise
         return _unix_socket(endpoint.address)
     if endpoint.scheme == "ssh":
-        from stack.engine.ssh import open_ssh  # imports `subprocess`
+        from stack.engine.ssh import SshSocket  # imports `subprocess`
 
-        opened: socket.socket = open_ssh(endpoint)
+        opened: socket.socket = SshSocket(endpoint)
         opened.settimeout(TIMEOUT_S)
         return opened
     context = tls_context(endpoint) if endpoint.tls else None

@@ -14,6 +14,7 @@ import aiohttp
 import pytest
 
 from cluster.api.tcp_endpoint import TcpEndpoint
+from stack.engine.connection import Connection
 from stack.engine.dashboard_relay import DashboardRelay
 from stack.engine.endpoint import Endpoint
 from tests.support.browser import chromium
@@ -101,7 +102,7 @@ def test_a_pasted_token_opens_the_dashboard_until_it_is_removed(manager: Manager
 @pytest.fixture
 def relay(manager: Manager, tmp_path: Path) -> Iterator[DashboardRelay]:
     """What ``stack ui`` serves."""
-    made = DashboardRelay(Endpoint("unix", str(tmp_path / "stackd.sock")))
+    made = DashboardRelay(Connection(Endpoint("unix", str(tmp_path / "stackd.sock"))))
     thread = threading.Thread(target=made.serve_forever)
     thread.start()
     yield made

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import os
+import signal
 import subprocess
 import time
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from tests.support.free_port import free_port
@@ -53,7 +55,16 @@ def ssh_server(directory: Path, environment: Mapping[str, str]) -> Iterator[str]
                 time.sleep(0.05)
             yield f"ssh://root@127.0.0.1:{port}"
         finally:
+            for login in _logins_of(server.pid):  # clients keep theirs open for a while
+                with suppress(ProcessLookupError):
+                    os.kill(login, signal.SIGTERM)
             server.terminate()
+
+
+def _logins_of(server: int) -> list[int]:
+    """Return the child processes of an sshd."""
+    found = subprocess.run(["pgrep", "-P", str(server)], capture_output=True, check=False)
+    return [int(pid) for pid in found.stdout.split()]
 
 
 def _write_server_settings(directory: Path, port: int, environment: Mapping[str, str]) -> None:

@@ -114,6 +114,7 @@ def restore(
     """
     if (file is None) != bool(source) or (file and (snapshot or any(credentials.values()))):
         raise UsageError("name either a FILE, or a destination with --from and its options")
+    client.is_pinned = True
     passphrase = read_secret(passphrase_file, PASSPHRASE_VARIABLE, "Passphrase")
     request: Json = {"Passphrase": passphrase, **node}
     if not node["DataPathAddr"]:

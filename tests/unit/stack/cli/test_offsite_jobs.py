@@ -38,7 +38,11 @@ def test_the_remembered_manager_is_blamed_only_if_it_is_none(
     *,
     is_blamed: bool,
 ) -> None:
-    def answer(*_: Any) -> None:
+    usual = cli.engine.answer
+
+    def answer(method: str, path: str, *more: Any) -> Any:
+        if path.endswith(("/_ping", "/info")):
+            return usual(method, path, *more)
         raise Failure(503, error)
 
     cli.engine.answer = answer

@@ -15,6 +15,7 @@ import aiohttp
 import pytest
 from aiohttp import web
 
+from stack.engine.connection import Connection
 from stack.engine.dashboard_relay import DashboardRelay
 from stack.engine.endpoint import Endpoint
 from stack.engine_api.well_known import CSRF_HEADER, PAGE_HEADER
@@ -74,7 +75,7 @@ async def api(tmp_path: Path) -> AsyncIterator[Api]:
 
 @pytest.fixture
 async def relay(api: Api, tmp_path: Path) -> AsyncIterator[DashboardRelay]:
-    made = DashboardRelay(Endpoint("unix", str(tmp_path / "api.sock"), token="stk_a_b"))
+    made = DashboardRelay(Connection(Endpoint("unix", str(tmp_path / "api.sock"), token="stk_a_b")))
     thread = Thread(target=made.serve_forever)
     thread.start()
     yield made
@@ -213,7 +214,7 @@ async def test_an_incomplete_response_does_not_look_complete(browser: Browser) -
 
 
 async def test_an_unreachable_server_is_named(browser: Browser, relay: DashboardRelay) -> None:
-    relay.upstream.endpoint = Endpoint("unix", "/nowhere.sock")
+    relay.upstream.client.endpoint = Endpoint("unix", "/nowhere.sock")
     status, text = await browser("GET", "/nodes")
     assert (status, "cannot reach unix:///nowhere.sock: No such file" in text) == (502, True)
 
@@ -240,40 +241,27 @@ async def test_other_users_of_the_machine_are_refused(relay: DashboardRelay) -> 
 
 
 @pytest.fixture
-async def slow_login(
-    relay: DashboardRelay, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> Path:
-    """An `ssh` that takes its time, notes each login, and leads to the server."""
-    log = tmp_path / "logins"
+async def no_route(relay: DashboardRelay, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """An `ssh` that leads to the server, unless the returned file exists."""
     script = (
-        f"#!/bin/sh\necho login >>{log}\nsleep 0.3\n"
+        "#!/bin/sh\n"
         f"test -e {tmp_path}/closed && {{ echo no route >&2; exit 255; }}\n"
         f"exec {sys.executable} -m stack -H unix://{tmp_path}/api.sock system dial-stdio\n"
     )
     (tmp_path / "ssh").write_text(script)
     (tmp_path / "ssh").chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
-    relay.upstream.endpoint = Endpoint("ssh", "far-away")
-    return log
-
-
-async def test_concurrent_requests_share_a_few_ssh_logins(
-    browser: Browser, slow_login: Path
-) -> None:
-    async with asyncio.TaskGroup() as group:
-        asked = [group.create_task(browser("GET", "/nodes")) for _ in range(20)]
-    assert {task.result()[0] for task in asked} == {299}
-    assert len(slow_login.read_text().splitlines()) <= 4
+    relay.upstream.client.endpoint = Endpoint("ssh", "far-away")
+    return tmp_path / "closed"
 
 
 async def test_a_failed_ssh_login_fails_all_waiting_requests(
-    browser: Browser, slow_login: Path
+    browser: Browser, no_route: Path
 ) -> None:
-    slow_login.with_name("closed").touch()
+    no_route.touch()
     async with asyncio.TaskGroup() as group:
         asked = [group.create_task(browser("GET", "/nodes")) for _ in range(6)]
     assert {task.result()[0] for task in asked} == {502}
     assert "ssh failed: no route" in asked[-1].result()[1]
-    assert len(slow_login.read_text().splitlines()) <= 2
-    slow_login.with_name("closed").unlink()
+    no_route.unlink()
     assert (await browser("GET", "/nodes"))[0] == 299

@@ -143,3 +143,12 @@ def test_dial_stdio_refuses_connections_over_tls(tmp_path: Path) -> None:
     done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
     assert done.returncode == 2
     assert "without TLS" in done.stderr
+
+
+def test_dial_stdio_starts_without_the_command_line_library(tmp_path: Path) -> None:
+    command = [sys.executable, "-X", "importtime", "-m", "stack", "system", "dial-stdio"]
+    with serving(EngineServer(), tmp_path) as host:
+        ping, env = b"GET /_ping HTTP/1.1\r\n\r\n", {"DOCKER_HOST": host}
+        done = subprocess.run(command, input=ping, env=env, capture_output=True, check=True)
+    assert done.stdout.startswith(b"HTTP/1.1 200")
+    assert b"click" not in done.stderr
