@@ -22,6 +22,7 @@ from stack.console.command_context import (
 from stack.console.confirmation import confirm, yes_option
 from stack.console.duration_type import seconds_option
 from stack.console.option_groups import repeated_option
+from stack.console.remembered_manager import find_manager
 from stack.console.terminal import one_line, say
 from stack.engine.client import EngineClient
 from stack.engine.endpoint import DOCKER_SOCKET
@@ -184,6 +185,7 @@ def _remember(manager: Destination | None) -> None:
     remember_cluster(manager.endpoint.url if manager else "", os.environ)
     if manager:
         say(f"Commands of stack go to {manager} from now on ({cluster_file(os.environ)}).")
+        click.get_current_context().call_on_close(find_manager)  # to learn all managers
 
 
 def _raise_failures(fleet: Fleet, hosts: list[Host]) -> None:
