@@ -109,7 +109,8 @@ class RemoteRelay:
 class StreamNotices:
     """Puts a message into a container's output, which has frames unless there is a terminal."""
 
-    def __init__(self, *, has_terminal: bool) -> None:
+    def __init__(self, *, has_terminal: bool, is_raw: bool = False) -> None:
+        self._is_raw = is_raw  # a forwarded port, whose protocol has no room for messages
         self._has_terminal = has_terminal
         self._header = b""
         self._left = 0  # bytes of the current frame
@@ -117,7 +118,7 @@ class StreamNotices:
     def passed(self, data: bytes) -> None:
         """Note output that the client gets."""
         at = 0
-        while at < len(data) and not self._has_terminal:
+        while at < len(data) and not (self._has_terminal or self._is_raw):
             if self._left:
                 step = min(self._left, len(data) - at)
                 self._left -= step
@@ -131,6 +132,8 @@ class StreamNotices:
 
     def notice(self, text: str) -> bytes:
         """Return a message for the client, b"" in the middle of a frame."""
+        if self._is_raw:
+            return b""
         if self._has_terminal:
             return f"\r\n{text}\r\n".encode()
         return b"" if self._left or self._header else encode_frame(STDERR, f"{text}\n".encode())

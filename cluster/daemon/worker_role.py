@@ -44,6 +44,7 @@ from cluster.log import log
 from cluster.model import node_paths
 from cluster.model.ids import NewId
 from cluster.model.node import NETWORK_PLUGIN, Node, NodeDescription
+from cluster.network.namespaces import inside
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import SessionMessage
 from cluster.rpc.methods import REPORT_PATHS
@@ -173,7 +174,7 @@ class WorkerRole:
         self._engine_client = EngineClient(config.engine_socket)
         self._lines = NodeLines(
             connect_patiently,  # a transfer outlasts a stall of the link, as the session does
-            ContainerAccess(self._engine_client, cluster_id, config.forbidden).open,
+            ContainerAccess(self._engine_client, cluster_id, config.forbidden, inside).open,
             self.features.carry_out,
             self.features.step_kinds,
         )

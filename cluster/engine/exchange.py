@@ -5,6 +5,7 @@ ends by itself: a command may print long after its input has ended.
 """
 
 import asyncio
+import socket
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
@@ -104,6 +105,19 @@ async def upgraded_exchange(
         async with TaskGroup() as group:
             sending = group.create_task(_send(sent, writer))
             yield Answer(status, reason, received, lambda: _chunks(reader))
+            sending.cancel()
+    finally:
+        writer.close()
+
+
+@asynccontextmanager
+async def raw_exchange(opened: socket.socket, sent: AsyncIterator[bytes]) -> AsyncIterator[Answer]:
+    """Treat a connected socket as an upgraded connection, and close it afterwards."""
+    reader, writer = await asyncio.open_connection(sock=opened)
+    try:
+        async with TaskGroup() as group:
+            sending = group.create_task(_send(sent, writer))
+            yield Answer(_UPGRADED, "UPGRADED", (), lambda: _chunks(reader))
             sending.cancel()
     finally:
         writer.close()

@@ -7,7 +7,7 @@ engine's request is composed anew. ``stackd --forbid exec`` leaves only what sho
 
 import re
 from collections.abc import AsyncGenerator, AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -15,9 +15,10 @@ import msgspec
 
 from cluster.engine.client import EngineClient
 from cluster.engine.errors import response_error
-from cluster.engine.exchange import Answer, exchange, upgraded_exchange
+from cluster.engine.exchange import Answer, exchange, raw_exchange, upgraded_exchange
 from cluster.errors import InvalidArgument, NotFound, PermissionDenied
 from cluster.executor.create_payload import CLUSTER_LABEL
+from cluster.executor.forwarded_ports import EnterNetwork, connect_inside
 from cluster.model.container_request import (
     ACTIONS,
     EXEC_ACTIONS,
@@ -43,6 +44,7 @@ class ContainerAccess:
     _client: EngineClient  # the caller opens it
     _cluster_id: ClusterId  # only its containers are reached
     _forbidden: frozenset[str]  # words of `node_policy.FORBIDDABLE`
+    _enter: EnterNetwork
     _checked: dict[str, None] = field(default_factory=dict)  # an ID is never used again
 
     @asynccontextmanager
@@ -63,7 +65,9 @@ class ContainerAccess:
             if _HEADERS.fullmatch(name) and _VALUE.fullmatch(value)
         ]
         body = self._checked_body(request)
-        if request.upgrade:
+        if request.action == "port-forward":
+            opening = await self._forward(request, sent)
+        elif request.upgrade:
             if request.upgrade.lower() not in _UPGRADES:
                 raise InvalidArgument(f"cannot upgrade to {request.upgrade[:20]!r}")
             headers.append(("Upgrade", request.upgrade))
@@ -76,6 +80,23 @@ class ContainerAccess:
             opening = exchange(self._client, request.method, path, headers=headers, body=content)
         async with opening as answer:
             yield answer
+
+    async def _forward(
+        self, request: ContainerRequest, sent: AsyncIterator[bytes]
+    ) -> AbstractAsyncContextManager[Answer]:
+        """Connect to a port of the container; without an upgrade only check that it is allowed."""
+        port = re.fullmatch(r"port=([1-9][0-9]{0,4})", request.query)
+        if not port or int(port[1]) > 65535:
+            raise InvalidArgument(f"invalid query {request.query[:40]!r}: expected port=1 to 65535")
+        found = await self._inspect("containers", request.container_id, "No such container")
+        settings = found["NetworkSettings"]
+        if not settings.get("SandboxKey") or "host" in (settings.get("Networks") or ()):
+            raise InvalidArgument(
+                "the task has ended, or is in its node's network: connect to the node's port"
+            )
+        if not request.upgrade:
+            return exchange(self._client, "GET", "/_ping", headers=(), body=b"")
+        return raw_exchange(await connect_inside(self._enter, settings, int(port[1])), sent)
 
     async def _checked_path(self, request: ContainerRequest) -> str:
         actions = EXEC_ACTIONS if request.exec_id else ACTIONS

@@ -38,7 +38,7 @@ CLUSTER_ITSELF: Final = Author(name="the cluster itself")
 Deed = Literal["created", "updated", "scaled", "rotated", "removed"]
 
 
-ENTERING: Final = frozenset({"container exec", "container attach", "container cp"})
+ENTERING: Final = frozenset(f"container {one}" for one in ("exec", "attach", "cp", "port-forward"))
 """Actions that get into a container; they are stored as updates of it."""
 
 COPYING: Final = frozenset({"volume save"})

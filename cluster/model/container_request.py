@@ -37,6 +37,7 @@ ACTIONS: Final[dict[tuple[str, str], Reach]] = {
     ("POST", "kill"): "enters",
     ("POST", "pause"): "enters",
     ("POST", "unpause"): "enters",
+    ("POST", "port-forward"): "enters",  # not the engine's: the node connects to the port
 }
 """Methods and paths below ``/containers/{id}/``."""
 

@@ -28,6 +28,7 @@ from stack.engine_api.extensions import (
     PreStartStep,
     PullPolicy,
 )
+from stack.engine_api.well_known import STOPPED_CONSTRAINT
 
 
 class TaskExtensions(ExtensionStruct, frozen=True, kw_only=True, gc=False):
@@ -185,6 +186,12 @@ class ServiceSpec(SpecStruct, frozen=True, kw_only=True, gc=False):
         if mode is None or mode.replicated is None or mode.replicated.replicas is None:
             return 1
         return mode.replicated.replicas
+
+    @property
+    def is_stopped(self) -> bool:
+        """Whether it has no replicas, or ``stack stop`` keeps it away from all nodes."""
+        placement = self.task_template.placement or Placement()
+        return not self.replicas or STOPPED_CONSTRAINT in placement.constraints
 
     @property
     def mode_name(self) -> ModeName:

@@ -47,7 +47,7 @@ _PHRASES: dict[Condition, str] = {
 
 def unmet_dependencies(state: ClusterState, service: Service) -> list[str]:
     """Return what the service waits for, as "shop_db to be healthy"; [] once it has started."""
-    dependencies = dependencies_of(service.spec.labels)
+    dependencies = {} if service.spec.is_stopped else dependencies_of(service.spec.labels)
     if not dependencies or is_rollback(service.update_status) or _has_started(state, service):
         return []
     return [
@@ -144,7 +144,7 @@ def _is_met(service: Service, tasks: list[Task], condition: Condition) -> bool:
     running = {t.place for t in tasks if t.is_wanted and t.status.state is TaskState.RUNNING}
     complete = {t.place for t in tasks if t.status.state is TaskState.COMPLETE}
     wanted = _wanted(service, tasks)
-    if wanted == 0 and not service.spec.is_global:
+    if service.spec.is_stopped or (wanted == 0 and not service.spec.is_global):
         return True
     match condition:
         case "service_started":

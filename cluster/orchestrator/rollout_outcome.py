@@ -164,4 +164,4 @@ def _wanted(state: ClusterState, service: Service, present: list[Task]) -> int |
     if not spec.is_global:
         return spec.total_completions if spec.is_job else spec.replicas
     every = present if spec.is_job else state.tasks_of_service(service.id)
-    return len({task.place for task in every if task.is_wanted}) or None
+    return len({task.place for task in every if task.is_wanted}) or (0 if spec.is_stopped else None)

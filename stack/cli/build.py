@@ -19,7 +19,7 @@ from stack.console.image_options import ImageOptions, StackPinning
 from stack.console.project import ProjectOptions, load_project, project_options
 from stack.console.terminal import show_progress
 from stack.deploy.build import build_images, images_without_registry, pin_images, why_not_built
-from stack.deploy.image_digests import Distribution, Unbuilt
+from stack.deploy.image_digests import Distribution, Unbuilt, image_of
 from stack.deploy.plan_file import PlanFile, check_plan
 from stack.deploy.stack_reader import read_stack
 from stack.deploy.trial import try_stack
@@ -74,10 +74,11 @@ def built_stack(
     """
     loaded = load_project(project, stack, builds=True)
     wanted = deployable(loaded, lambda: client, strict=project.strict)
-    if not loaded.builds:
+    builds = _with_bases(loaded.builds, {full_image(image_of(one)) for one in wanted.services})
+    if not builds:
         return wanted
     judge(client, wanted)
-    engine, names = _build_for(client, loaded.builds)
+    engine, names = _build_for(client, builds)
     if images.resolve != "never":
         here = [name for name in images_without_registry(wanted, names) if engine.has(name)]
         names += [name for name in here if _is_of_no_registry(client, name, wanted.name)]
@@ -131,16 +132,21 @@ def supply_images(
         return {}
     judge()
     builds = read_builds(loaded.root, loaded.environment, lambda one: print_warnings([one]))
-    for build in reversed(builds):  # each comes after its bases
-        if full_image(build.image) in built:
-            built |= set(map(full_image, build.bases.values()))
+    needed = _with_bases(builds, built)
     for image in images:
         show_progress(f"{wanted[image].text}: it is {'built and ' * (image in built)}pushed")
         if "/" in image and wanted[image].kind != "always":
             print_warnings([f"deployments now take the pushed {image}, not that of its registry"])
-    needed = [one for one in builds if full_image(one.image) in built]
     build_images(needed, engine.endpoint, show_progress)
     return push_images(engine, client, images, show_progress)
+
+
+def _with_bases(builds: tuple[Build, ...], images: set[str]) -> tuple[Build, ...]:
+    """Add to `images` those that they are built from, and return the builds of all."""
+    for build in reversed(builds):  # each comes after its bases
+        if full_image(build.image) in images:
+            images |= set(map(full_image, build.bases.values()))
+    return tuple(one for one in builds if full_image(one.image) in images)
 
 
 def _is_only_here(client: EngineClient, engine: LocalEngine, image: str) -> bool:

@@ -91,12 +91,15 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
     builds: bool,
     no_build: bool,
     ignored: tuple[str, ...],
-) -> int:
+    names: tuple[str, ...] = (),  # these two and the returned stack are for `stack up`
+    no_deps: bool = False,
+) -> int | StackSpec:
     """Deploy or update a stack from a compose file.
 
     STACK is the name of the stack; it defaults to 'name:' in the file, or to the name of the file's
     directory. Unchanged services are not updated.
     """
+    project = msgspec.structs.replace(project, services=names, no_deps=no_deps)
     with output.showing_errors():
         if stack_options.atomic:
             _check_times(waiting)
@@ -164,7 +167,7 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
         Deployment(client, wanted, preflight.show, choices, output.poller()).run()
         _show_addresses(client, wanted, output)
     output.end(is_detached=waiting.is_detached)
-    return 0
+    return wanted
 
 
 def _show_addresses(client: EngineClient, wanted: StackSpec, output: Output) -> None:

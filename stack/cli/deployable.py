@@ -4,11 +4,15 @@ That happens before anything is built or created. `stack.check.refusals` applies
 """
 
 import contextlib
+import re
 from collections.abc import Callable
+
+from msgspec.structs import replace
 
 from stack.check.refusals import Refusal, refusals, translated
 from stack.compose.loader import Loaded
 from stack.console.project import report
+from stack.deploy.plan import in_order
 from stack.engine.client import EngineClient
 from stack.errors import ComposeError, EngineUnreachable, StackError
 from stack.translate.object_names import full_name, scoped, stack_label
@@ -41,10 +45,26 @@ def stack_of(loaded: Loaded, connect: Callable[[], EngineClient], *, strict: boo
     """
     _refuse_newer_names(loaded, connect)
     if not loaded.compose.mounts_own_paths:
-        return translated(loaded)
+        return _selected(translated(loaded), loaded)
     from stack.cli.project_paths import stack_with_paths  # other projects do not need it
 
-    return stack_with_paths(loaded, connect(), strict=strict)
+    return _selected(stack_with_paths(loaded, connect(), strict=strict), loaded)
+
+
+def _selected(whole: StackSpec, loaded: Loaded) -> StackSpec:
+    """Keep what the named services need. Their specs are those of a whole deployment."""
+    if not (names := [scoped(whole.name, one) for one in loaded.services]):
+        return whole
+    specs = in_order((s for s in whole.services if s["Name"] in names or not loaded.no_deps), names)
+    used = set(re.findall(r"[\w.-]+", str(specs)))  # also by pre_start steps, which are in a label
+    return replace(
+        whole,
+        services=tuple(specs),
+        disabled=(*whole.disabled, *(one["Name"] for one in whole.services if one not in specs)),
+        secrets=tuple(one for one in whole.secrets if one["Name"] in used),
+        configs=tuple(one for one in whole.configs if one["Name"] in used),
+        first_fills=tuple(one for one in whole.first_fills if one.volume in used),
+    )
 
 
 def apply_rules(wanted: StackSpec, connect: Callable[[], EngineClient]) -> None:

@@ -14,10 +14,10 @@ from typing import NamedTuple
 import click
 import msgspec
 
-from stack.cli.stack_argument import stack_here
 from stack.console.command_context import parse_since, pass_client
 from stack.console.option_groups import option_group, text_option
-from stack.console.service_names import add_full_names, services_called
+from stack.console.project_choice import stack_here
+from stack.console.service_names import find_service
 from stack.console.terminal import one_line
 from stack.engine.client import EngineClient
 from stack.engine.log_lines import LogLine, in_order_of_time
@@ -71,26 +71,21 @@ def logs(client: EngineClient, name: str, *, shown: _Format) -> None:
 
 
 @click.command("logs")
-@click.argument("name", required=False, default=None, metavar="[STACK|SERVICE|TASK]")
+@click.argument("names", nargs=-1, metavar="[STACK|SERVICE|TASK]...")
 @_options
 @pass_client
-def stack_logs(client: EngineClient, name: str | None, *, shown: _Format) -> None:
+def stack_logs(client: EngineClient, names: tuple[str, ...], *, shown: _Format) -> None:
     """Show the logs of a stack, service or task; by default of the project in this directory.
 
     Lines are in the order of time, with --follow as they arrive. Those from standard error go to
     standard error.
     """
-    stack = stack_here() if name is None else name
-    services = client.services({"label": stack_label(stack)})
-    if not services and name is None:
-        raise StackError(f"nothing found in stack: {stack}")
-    try:
-        sources = _sources(services) or [_find(client, stack)]
-    except NotFound:
-        called = services_called(client.services(), stack)
-        if len(called) != 1:
-            raise
-        sources = _sources(called)  # without its stack, as for `stack exec`
+    sources: list[_Source] = []
+    for name in dict.fromkeys(names) or [stack_here()]:
+        services = client.services({"label": stack_label(name)})
+        if not services and not names:
+            raise StackError(f"nothing found in stack: {name}")
+        sources += _sources(services) or [_find(client, name)]
     _show(client, sources, shown)
 
 
@@ -164,14 +159,14 @@ def _print(client: EngineClient, log: Iterable[list[LogLine]], shown: _Format) -
 
 
 def _find(client: EngineClient, name: str) -> _Source:
-    with suppress(NotFound):
-        return _sources([client.service(name)])[0]
-    with suppress(NotFound):
-        task = client.task(name)
-        return _Source(f"tasks/{task['ID']}", _has_terminal(task.get("Spec") or {}))
-    error = NotFound(404, f"service or task {name} not found")
-    add_full_names(error, client, name)
-    raise error
+    try:
+        return _sources([find_service(client, name, in_any_stack=True)])[0]
+    except NotFound as error:
+        with suppress(NotFound):
+            task = client.task(name)
+            return _Source(f"tasks/{task['ID']}", _has_terminal(task.get("Spec") or {}))
+        error.args = (f"service or task {name} not found",)
+        raise
 
 
 def _has_terminal(template: Json) -> bool:

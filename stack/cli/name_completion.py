@@ -8,14 +8,16 @@ import os
 import re
 import signal
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from types import FrameType
 from typing import Any
 
 import click
 from click.shell_completion import CompletionItem
 
+from stack.compose.resolve import resolve
 from stack.console.command_context import new_client
+from stack.console.project_choice import chosen_source, stack_here
 from stack.engine.client import EngineClient
 from stack.engine.docker_contexts import context_names
 from stack.engine_api.well_known import NAMESPACE_LABEL
@@ -36,6 +38,7 @@ def complete_names(command: click.Command, group: str = "") -> None:
             metavar = parameter.metavar or ("STACK" if parameter.name == "stack" else "")
             words = re.findall("[A-Z]+", metavar.partition("=")[0])
             kinds = [f"{group} NAME" if word == "NAME" else word for word in words]
+            kinds = ["FILE SERVICE"] if command.name in ("up", "pull") else kinds
             if known := [kind for kind in kinds if kind in _LISTS]:
                 parameter.type = _ObjectName(known, "=" if "=" in metavar else "")
 
@@ -59,7 +62,7 @@ class _ObjectName(click.types.StringParamType):
         given = ctx.params.get(param.name or "") or ()
         kinds = [kind for kind in self._kinds if kind != "TASK" or "." in incomplete]
         try:
-            with _time_limit(), new_client(ctx) as client:
+            with ctx.scope(cleanup=False), _time_limit(), new_client(ctx) as client:
                 names = {name for kind in kinds for name in _LISTS[kind](client)}
         except (StackError, OSError):
             return []
@@ -99,6 +102,15 @@ def _names(objects: Sequence[Any]) -> list[str]:
     return [str(one["Spec"]["Name"]) for one in objects]
 
 
+def _services(client: EngineClient) -> list[str]:
+    """Return the full names, and the short ones of the current project."""
+    names = _names(client.services())
+    with suppress(StackError):
+        prefix = f"{stack_here()}_"
+        names += [name.removeprefix(prefix) for name in names]
+    return names
+
+
 def _stacks(client: EngineClient) -> list[str]:
     services = client.services({"label": NAMESPACE_LABEL})
     return [str(one["Spec"]["Labels"][NAMESPACE_LABEL]) for one in services]
@@ -116,7 +128,8 @@ def _tasks(client: EngineClient) -> list[str]:
 
 _LISTS: dict[str, Callable[[EngineClient], list[str]]] = {
     "STACK": _stacks,
-    "SERVICE": lambda client: _names(client.services()),
+    "SERVICE": _services,
+    "FILE SERVICE": lambda _: list(resolve(chosen_source()).root.entries_at("services")),
     "TASK": _tasks,
     "NODE": lambda client: [str(one["Description"]["Hostname"]) for one in client.nodes()],
     "NETWORK": lambda client: [one["Name"] for one in client.networks({"scope": "swarm"})],

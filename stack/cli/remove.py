@@ -1,13 +1,21 @@
-"""``stack rm``: removes stacks; see `stack.deploy.removal`."""
+"""``stack rm`` and ``stack down``: remove stacks; see `stack.deploy.removal`."""
+
+import re
+import sys
 
 import click
 
 from stack.console.command_context import pass_client
-from stack.console.confirmation import yes_option
+from stack.console.confirmation import confirm, yes_option
 from stack.console.duration_type import seconds_option
+from stack.console.project_choice import chosen_source, stack_here
 from stack.console.stack_removal import remove_stacks
 from stack.console.wait_options import wait_lock_option
 from stack.engine.client import EngineClient
+from stack.engine.payloads import Json
+from stack.errors import UsageError
+from stack.features.volumes.commands import remove_volumes
+from stack.translate.object_names import full_name, stack_label
 
 
 @click.command()
@@ -22,12 +30,7 @@ from stack.engine.client import EngineClient
 @wait_lock_option
 @pass_client
 def rm(
-    client: EngineClient,
-    stacks: tuple[str, ...],
-    *,
-    timeout_s: float,
-    yes: bool,
-    wait_s: float,
+    client: EngineClient, stacks: tuple[str, ...], *, timeout_s: float, yes: bool, wait_s: float
 ) -> None:
     """Remove stacks with their services, networks, secrets and configs, but not their volumes.
 
@@ -38,3 +41,38 @@ def rm(
     restores it.
     """
     remove_stacks(client, stacks, timeout_s=timeout_s, yes=yes, wait_s=wait_s)
+
+
+@click.command(params=[one for one in rm.params if one.name != "stacks"])
+@click.option("-v", "--volumes", is_flag=True, help="Also remove the file's volumes; asks first.")
+@click.option("--remove-orphans", is_flag=True, expose_value=False, help="This is always done.")
+@pass_client
+def down(client: EngineClient, *, volumes: bool, yes: bool, **times: float) -> None:
+    """Remove the stack of the project in this directory, dependents first, as 'stack rm' does.
+
+    Even with -v, external volumes, the data of mounted paths and backups stay.
+    """
+    stack = stack_here("name a stack with 'stack -p STACK'")
+    if found := _own_volumes(client, stack) if volumes else []:
+        data = ", ".join(f"{one['Name']} on {one['Node']}" for one in found)
+        if not (yes or (sys.stdin.isatty() and sys.stderr.isatty())):
+            raise UsageError(f"-v removes all data of {data}: without a terminal, add --yes")
+        confirm(f"Remove {stack}, and all data of {data}?", yes=yes)
+    remove_stacks(client, (stack,), yes=True, **times)
+    remove_volumes(client, found)
+
+
+def _own_volumes(client: EngineClient, stack: str) -> list[Json]:
+    """Return the volumes that the file declares, unless other stacks use them."""
+    from stack.compose.loader import load  # slow to import
+
+    declared = load(chosen_source(), stack).compose.volumes.values()
+    names = {full_name(stack, one) for one in declared if not (one.external or one.project)}
+    patterns = ("[0-9]+".join(map(re.escape, re.split("{{ *.Task.Slot *}}", one))) for one in names)
+    pattern = "|".join(patterns)
+    own = {one["Spec"]["Name"] for one in client.services({"label": stack_label(stack)})}
+    return [
+        one
+        for one in client.volumes()["Volumes"]
+        if re.fullmatch(pattern, one["Name"]) and own.issuperset(one["Services"])
+    ]

@@ -22,6 +22,8 @@ from stack.console.terminal import say
 from stack.errors import StackError
 from stack.version import package_version
 
+_OF_PROJECT = ("down", "stop", "start", "restart", "pull")
+
 
 class RootGroup(click.Group):
     """The command ``stack``, which imports its commands on use."""
@@ -51,6 +53,8 @@ class RootGroup(click.Group):
             ctx.fail(f"No such command {name!r}.{hint and f' {hint}'}")
         if rest and not ctx.resilient_parsing and (hint := IN_GROUPS.get((name, rest[0]), "")):
             ctx.fail(f"No such command '{name} {rest[0]}'. {sentence(hint)}")
+        if name in _OF_PROJECT and not ctx.resilient_parsing and {"-c", "-f", "-p"} & {*rest}:
+            ctx.fail(f"Name the project before the command: stack -f FILE -p STACK {name}")
         return super().resolve_command(ctx, [name, *rest])
 
     def invoke(self, ctx: click.Context) -> Any:
@@ -116,6 +120,10 @@ def _print_version(ctx: click.Context, param: object, value: bool) -> None:  # n
     metavar="FILE",
     help="File with a deploy token to authenticate with. Default: $STACK_TOKEN.",
 )
+@click.option("-p", "--project-name", metavar="STACK", help="Stack of the project, as in Compose.")
+@click.option("-f", "--file", multiple=True, metavar="FILE", help="Compose file. Repeatable.")
+@click.option("--env-file", multiple=True, metavar="FILE", help="Replaces .env. Repeatable.")
+@click.option("--profile", multiple=True, metavar="NAME", help="Profile to enable. Repeatable.")
 @click.option(
     "--version",
     is_flag=True,

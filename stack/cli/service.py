@@ -15,12 +15,12 @@ from stack.console.command_context import pass_client, print_warnings
 from stack.console.confirmation import confirm, yes_option
 from stack.console.output.listings import SERVICE_COLUMNS, service_rows, show_schedules, show_tasks
 from stack.console.output.tables import Listing, list_options, object_format_option, show_objects
-from stack.console.service_names import add_full_names, find_service
+from stack.console.service_names import find_service
 from stack.console.terminal import say
 from stack.engine.client import EngineClient, repeated_if_changed
 from stack.engine.payloads import Json
 from stack.engine_api.well_known import SCRATCH, SHARED, VOLUME_LABEL
-from stack.errors import NotFound, StackError, UsageError
+from stack.errors import StackError, UsageError
 from stack.features.cron.commands import run, runs
 
 
@@ -49,7 +49,7 @@ def ps(client: EngineClient, names: tuple[str, ...], *, wanted: Wanted, listing:
 
     Includes tasks that have ended, with full error messages.
     """
-    services = [find_service(client, name) for name in names]
+    services = [find_service(client, name, in_any_stack=True) for name in names]
     ids = [one["ID"] for one in services]
     found = client.tasks(within(of_tasks(client, wanted), "service", *ids))
     show_tasks(client, found, listing)
@@ -128,9 +128,5 @@ def rm(client: EngineClient, names: tuple[str, ...], *, yes: bool) -> None:
     """Remove services and their tasks."""
     confirm(f"Remove {', '.join(names)} with all tasks?", yes=yes)
     for name in names:
-        try:
-            client.remove_service(name)
-        except NotFound as error:
-            add_full_names(error, client, name)
-            raise
+        client.remove_service(find_service(client, name)["ID"])
         say(name)

@@ -315,7 +315,7 @@ def _apply(
     try:
         warnings = send(found)
     except OutOfSequence:  # the service has changed in between
-        warnings = send(client.service(name))
+        warnings = send(client.service(found["ID"]))
     print_warnings(warnings)
     say(name)
     if new_spec is None and not waiting.detach:

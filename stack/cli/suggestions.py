@@ -1,34 +1,22 @@
-"""Suggests what to use instead of a command that ``stack`` does not have, such as ``up``."""
+"""Suggests what to use instead of a command that ``stack`` does not have, such as ``kill``."""
 
 from collections.abc import Sequence
 
-_REMOVES = "'stack rm STACK' removes a stack"
-_STOPS = "'stack service scale SERVICE=0' stops a service, 'stack rm STACK' removes a stack"
-_STARTS = (
-    "'stack deploy' starts the services of a file, 'stack service scale SERVICE=1' a stopped one"
-)
-
-
 INSTEAD = {
-    "up": "'stack deploy' creates and updates a stack",
     "create": "'stack deploy' creates a stack, 'stack service create' a service",
     "update": "'stack deploy' updates a stack, 'stack service update' a service",
-    "down": _REMOVES,
-    "remove": _REMOVES,
-    "delete": _REMOVES,
+    **dict.fromkeys(("remove", "delete", "destroy"), "'stack rm STACK' removes a stack"),
     "scale": "'stack service scale SERVICE=REPLICAS' scales a service",
-    "restart": "'stack service update --force SERVICE' replaces the tasks of a service",
-    "start": _STARTS,
-    "unpause": _STARTS,
-    "stop": _STOPS,
-    "pause": _STOPS,
-    "kill": _STOPS,
+    **dict.fromkeys(("pause", "kill"), "'stack stop SERVICE' stops a service"),
+    "unpause": "'stack start SERVICE' starts a stopped service",
+    **dict.fromkeys(("tunnel", "forward"), "'stack port-forward SERVICE PORT' forwards a port"),
+    **dict.fromkeys(("shell", "ssh"), "'stack exec SERVICE sh' opens a shell in a task"),
+    "compose": "leave it out: 'stack up -d' is 'docker compose up -d'",
     "run": "'stack service create --mode replicated-job IMAGE' runs a job in the cluster, "
     "'docker run' a container on this node",
-    "pull": "nodes pull images themselves; 'stack deploy' updates to new ones",
     "push": "'stack image push' pushes images to the cluster, 'stack deploy --build' builds and "
     "pushes those of a file",
-    "port": "'stack services' lists the published ports, on which every node answers",
+    "port": "'stack services' lists the published ports, 'stack port-forward' reaches others",
     "stats": "'stack top' shows what nodes and tasks use",
     "volumes": "'stack volume ls' lists volumes",
     "images": "'stack image ls' lists the images that the cluster keeps, 'stack config --images' "
@@ -58,17 +46,15 @@ INSTEAD = {
 """What does the work of commands that people know from Docker, Compose and other tools."""
 
 
-_OF_SERVICES = ("restart", "start", "stop", "pause", "unpause", "kill", "stats", "events")
+_OF_SERVICES = ("pause", "unpause", "kill", "stats", "events")
 IN_GROUPS = {
     **{("service", name): INSTEAD[name] for name in _OF_SERVICES},
+    **{("service", one): f"use 'stack {one} SERVICE'" for one in ("restart", "start", "stop")},
     ("service", "exec"): "'stack exec SERVICE COMMAND' runs a command in a task",
     ("service", "status"): "'stack service ps SERVICE' lists the tasks of a service",
     ("volume", "create"): "a deployment creates volumes, 'stack volume load' one with data",
-    (
-        "volume",
-        "backup",
-    ): "'stack backup run VOLUME' backs it up to other nodes, 'stack volume save "
-    "VOLUME -o FILE' to a file",
+    ("volume", "backup"): "'stack backup run VOLUME' backs it up to other nodes, "
+    "'stack volume save VOLUME -o FILE' to a file",
     ("node", "join"): "'stack node add USER@HOST' adds a node",
     ("node", "leave"): INSTEAD["leave"],
     ("cluster", "join-token"): "'stack cluster token worker' prints the command that adds a node",

@@ -5,7 +5,7 @@ from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
 from stack.console.output.listings import natural_order
-from stack.console.service_names import services_called
+from stack.console.service_names import service_called
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Service, Task, node_name
 from stack.engine_api.rollout_rules import NOT_HEALTHY_YET
@@ -26,14 +26,15 @@ class Target(NamedTuple):
     name: str
     hint: str = ""
     node_id: str = ""
+    full_text: str = ""  # what was named, with its stack
 
 
 def find_target(client: EngineClient, text: str) -> Target:
     """Return the container that a user names.
 
     That is a service (then its first running task is meant, or one that is not healthy yet), a task
-    such as ``shop_web.2``, for global services ``agent.NODE``, or a container. Names without their
-    stack do if only one stack has them.
+    such as ``shop_web.2``, for global services ``agent.NODE``, or a container. `service_called`
+    says when a name without its stack will do.
 
     Raises:
         NotFound: there is no such task, or it does not run.
@@ -41,12 +42,12 @@ def find_target(client: EngineClient, text: str) -> Target:
     """
     services = client.services()
     place = ""
-    service = _service(services, text)
+    service = service_called(services, text)
     ends = [at for at, character in enumerate(text) if character == "."]
     while service is None and ends:  # host names have dots, too
         at = ends.pop()
         place = text[at + 1 :]
-        service = _service(services, text[:at])
+        service = service_called(services, text[:at])
     if service is None:
         # a container, or the ID of a task
         return Target(text, text, _stack_hint(client, services, text))
@@ -58,7 +59,7 @@ def find_target(client: EngineClient, text: str) -> Target:
         if not place or place in _places(client, task):
             container = (task["Status"].get("ContainerStatus") or {}).get("ContainerID")
             shown = f"{full_name}.{task.get('Slot') or task['NodeID']}"
-            return Target(str(container), shown, node_id=task["NodeID"])
+            return Target(str(container), shown, "", task["NodeID"], shown if place else full_name)
     wanted = f"task {full_name}.{place}" if place else f"task of service {full_name}"
     raise NotFound(404, f"no {wanted} runs: see 'stack service ps {full_name}'")
 
@@ -88,17 +89,6 @@ def _explain_place(client: EngineClient, target: Target, error: NotFound) -> Non
             f"as Docker Swarm and older releases of stackd do: upgrade stackd on {asked}, "
             f"or connect to {node}"
         )
-
-
-def _service(services: list[Service], name: str) -> Service | None:
-    for service in services:
-        if name in (service["Spec"]["Name"], service["ID"]):
-            return service
-    short = services_called(services, name)
-    if len(short) > 1:
-        names = ", ".join(sorted(one["Spec"]["Name"] for one in short))
-        raise StackError(f"several stacks have a service {name}: write one of {names}")
-    return short[0] if short else None
 
 
 def _stack_hint(client: EngineClient, services: list[Service], name: str) -> str:

@@ -73,6 +73,8 @@ class Loaded(msgspec.Struct, frozen=True):
     builds: tuple[Build, ...] = ()
     directory: str = ""  # the project's
     environment: AbstractMapping[str, str] = {}  # the variables that were filled in
+    services: tuple[str, ...] = ()  # only these are deployed, if any are named
+    no_deps: bool = False  # and not even their dependencies
 
 
 def load(

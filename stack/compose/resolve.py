@@ -42,7 +42,7 @@ from stack.compose.variables import (
     read_label_files,
 )
 from stack.compose.yaml_reader import read_yaml
-from stack.errors import ComposeError, UsageError
+from stack.errors import ComposeError, StackError, UsageError
 
 MAX_INCLUDED = 1000
 """Included files of one project; a file counts each time it is included."""
@@ -76,6 +76,7 @@ class Options(msgspec.Struct, frozen=True):
     profiles: tuple[str, ...] = ()  # in place of COMPOSE_PROFILES
     interpolates: bool = True  # False keeps variables and env_file as written
     reads_env_files: bool = True  # and label_file
+    services: tuple[str, ...] = ()  # that the user named, which enables their profiles
 
 
 def resolve(source: Source, options: Options = Options()) -> Resolved:  # noqa: B008 (frozen)
@@ -92,7 +93,12 @@ def resolve(source: Source, options: Options = Options()) -> Resolved:  # noqa: 
     whole = normalise(loader.load(documents, _Scope(source.directory, environment)), name)
     # Without any profile the one named "" is enabled; files use that for "by default".
     listed = source.environment.get("COMPOSE_PROFILES", "").split(",")
-    active = _only_enabled(whole, options.profiles or map(str.strip, listed))
+    profiles, known = [*(options.profiles or map(str.strip, listed))], whole.entries_at("services")
+    for service in options.services:
+        if service not in known:
+            raise StackError(f"no such service: {service}; the project has {', '.join(known)}")
+        profiles += known[service].value.texts_at("profiles")
+    active = _only_enabled(whole, profiles)
     disabled = whole.entries_at("services").keys() - active.entries_at("services")
     active = without_absent_dependencies(active, disabled)
     if options.interpolates:

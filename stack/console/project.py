@@ -11,10 +11,11 @@ from typing import TYPE_CHECKING
 import click
 import msgspec
 
-from stack.compose.source import Source, read_source
+from stack.compose.source import Source
 from stack.compose.tree import Notice
 from stack.console.command_context import print_warnings
 from stack.console.option_groups import option_group, repeated_option, text_option
+from stack.console.project_choice import chosen_source
 from stack.errors import ComposeError
 
 if TYPE_CHECKING:  # imported when used: not every command with these options loads a project
@@ -53,11 +54,12 @@ class ProjectOptions(msgspec.Struct, frozen=True):
     profiles: tuple[str, ...] = ()
     directory: str = ""  # base of relative paths; "" for the first file's directory
     strict: bool = False  # warnings are errors
+    services: tuple[str, ...] = ()  # as in `Loaded`; their profiles are enabled
+    no_deps: bool = False
 
     def source(self, further_files: tuple[str, ...] = ()) -> Source:
         """Read the files, then `further_files`, which are merged over them."""
-        files = (*self.files, *further_files)
-        return read_source(files, env_files=self.env_files, directory=self.directory)
+        return chosen_source((*self.files, *further_files), self.env_files, self.directory)
 
 
 source_options = option_group("project", ProjectOptions, *_SOURCE_OPTIONS)
@@ -80,10 +82,13 @@ def load_project(project: ProjectOptions, stack: str, *, builds: bool = False) -
         ComposeError: the project is invalid, or has warnings and --strict is set.
     """
     from stack.compose.loader import load
+    from stack.compose.resolve import Options, resolve
 
-    loaded = load(project.source(), stack, project.profiles, builds=builds)
+    source = project.source()
+    resolved = resolve(source, Options(stack, project.profiles, services=project.services))
+    loaded = load(source, stack, builds=builds, resolved=resolved)
     report(loaded.notices, strict=project.strict)
-    return loaded
+    return msgspec.structs.replace(loaded, services=project.services, no_deps=project.no_deps)
 
 
 def report(notices: Iterable[Notice | str], *, strict: bool) -> None:

@@ -44,6 +44,7 @@ lock_options = option_group(
     StackOptions,
     click.option(
         "--prune",
+        "--remove-orphans",
         is_flag=True,
         help="After success, remove services, secrets, configs and networks of the stack that "
         "are no longer in the file.",

@@ -224,14 +224,15 @@ def _task_settings(spec: Json, names: Mapping[str, str]) -> object:
     return comparable({"TaskTemplate": {**template, "Placement": {}}}, names)
 
 
-def in_order(specs: Iterable[Json]) -> list[Json]:
+def in_order(specs: Iterable[Json], names: Iterable[str] = ()) -> list[Json]:
     """Sort services: dependencies first, otherwise in the order of the file.
 
-    So a service never starts because its dependency still runs with the old spec.
+    So a service never starts because its dependency still runs with the old spec. With `names`
+    only these services and their dependencies are returned.
     """
     by_name = {spec["Name"]: spec for spec in specs}
     ordered: dict[str, Json] = {}
-    for name in by_name:
+    for name in names or by_name:
         pending = [name]
         while pending:
             last = pending[-1]

@@ -24,6 +24,7 @@ from stack.engine_api.rollout_rules import (
     ended_places,
 )
 from stack.engine_api.timestamps import unix_time
+from stack.engine_api.well_known import STOPPED_CONSTRAINT
 
 _LONGEST_PAUSE_S = 60.0
 """How long the cluster puts off a crashing task, unless its policy has a longer delay."""
@@ -348,6 +349,9 @@ def _iteration(owner: Task | JobStatus) -> int:
 def _wanted(service: Service, everything: Collection[Task]) -> int | None:
     mode = service["Spec"].get("Mode") or {}
     status = service.get("ServiceStatus")
+    placement = (service["Spec"].get("TaskTemplate") or {}).get("Placement") or {}
+    if STOPPED_CONSTRAINT in (placement.get("Constraints") or ()):
+        return 0
     if "GlobalJob" in mode:
         if status is None:
             return None

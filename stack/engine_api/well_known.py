@@ -19,6 +19,10 @@ EXTENSION_LABEL: Final = "com.stackyard.ext"
 MAY_COMPLETE_LABEL: Final = "com.stackyard.may-complete"
 """On a service without a restart policy: a task that exits with 0 by itself is not replaced."""
 
+STOPPED_LABEL: Final = "com.stackyard.stopped"
+STOPPED_CONSTRAINT: Final = "node.id==stopped"
+"""What ``stack stop`` gives a service; see `stack.deploy.stopping`."""
+
 CONTENT_LABEL: Final = "com.stackyard.content"
 """On a secret or config that has a version for each content: the digest of this one's."""
 

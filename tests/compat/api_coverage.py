@@ -245,6 +245,7 @@ OWN_OPERATIONS: dict[str, str] = {
     "POST /containers/{id}/kill": _REACHED,
     "POST /containers/{id}/pause": _REACHED,
     "POST /containers/{id}/unpause": _REACHED,
+    "POST /containers/{id}/port-forward": "e2e/test_port_forward.py::test_psql_and_pg_dump_reach_a_private_database_over_ssh",
     "POST /containers/{id}/wait": _NAMED,
     "POST /containers/{id}/attach": _NAMED,
     "GET /containers/{id}/attach/ws": _NAMED,

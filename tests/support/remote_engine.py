@@ -33,6 +33,7 @@ from cluster.model.ids import NodeId, SecretId, TaskId
 from cluster.model.node import NodeStatus
 from cluster.model.task import ContainerStatus, TaskStatus
 from cluster.model.task_state import TaskState
+from cluster.network.namespaces import inside
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import LineOrder
 from cluster.rpc.multiplexer import open_multiplexer
@@ -257,7 +258,7 @@ async def remote_engine(
     requests.serve_on(server)
     worker = credentials(WORKER_ID, "worker")
     client = EngineClient(directory / "far.sock")
-    access = ContainerAccess(client, CLUSTER_ID, forbidden)
+    access = ContainerAccess(client, CLUSTER_ID, forbidden, inside)
     steps = VolumeSteps(Engine(directory / "far.sock"), directory)
     lines = NodeLines(lambda to: NodeChannel(to, worker), access.open, steps.carry_out, steps.kinds)
     api = ApiServer(node, directory / "here.sock", clock, counting_ids())

@@ -58,17 +58,10 @@ _UPGRADED: Final = 101
 _OK: Final = 200
 _CHUNK_BYTES: Final = 256 * 1024
 _AUDITED: Final = {
-    "exec": "container exec",
-    "attach": "container attach",
+    **{one: f"container {one}" for one in ("exec", "attach", "export", "port-forward")},
+    **{one: f"container {one}" for one in ("start", "stop", "restart", "kill", "pause", "unpause")},
     "attach/ws": "container attach",
     "archive": "container cp",
-    "export": "container export",
-    "start": "container start",
-    "stop": "container stop",
-    "restart": "container restart",
-    "kill": "container kill",
-    "pause": "container pause",
-    "unpause": "container unpause",
 }
 
 
@@ -112,10 +105,12 @@ async def handle_container(api: RequestContext, request: ApiRequest) -> web.Stre
     body = await request.body() if action == "exec" else b""
     if action == "exec":
         _check_command(api, body)
-    await _record(api, action, target, body)
+    port = f"port {request.http.query.get('port', '')[:5]}"
+    detail = {"exec": _command_name(body), "port-forward": port}.get(action, "")
+    await _record(api, action, target, detail)
     if action == "exec":
         return await _create_exec(api, request, target, body)
-    if target.is_here:
+    if target.is_here and action != "port-forward":
         return await _on_engine(api, request, f"/containers/{target.container_id}/{action}")
     sent = _request(request, action, container_id=target.container_id)
     if (request.method, action) == ("PUT", "archive"):
@@ -308,16 +303,15 @@ async def _check_exec(api: RequestContext, request: ApiRequest, node: Node, exec
     _check_token(api, container.task)
 
 
-async def _record(api: RequestContext, action: str, target: _Target, body: bytes) -> None:
-    """Record who enters or changes a container, with the command's name only.
+async def _record(api: RequestContext, action: str, target: _Target, detail: str) -> None:
+    """Record who enters or changes a container, with the command's name or the port.
 
     The request is carried out even if there is no leader: it may be needed to repair the cluster.
     """
     word = _AUDITED.get(action)
     if word is None:
         return
-    host = target.node.shown_name
-    note = f"{_command_name(body)} on {host}" if action == "exec" else f"on {host}"
+    note = f"{detail} on {target.node.shown_name}".lstrip()
     change = AuditedChange(deed="updated", kind="container", name=target.task.name, note=note)
     log.info("container entered", who=api.author.name, action=word, task=target.task.name)
     state = api.node.replica().view()
@@ -425,7 +419,7 @@ async def _on_node(
 ) -> web.StreamResponse:
     """Have another node's engine respond."""
     upgrade = upgrade_of(request.http)
-    notices = StreamNotices(has_terminal=has_terminal)
+    notices = StreamNotices(has_terminal=has_terminal, is_raw=sent.action == "port-forward")
     async with api.node.containers().open(node, sent) as remote:
         with api.background(_feed(remote, request)) if sent.has_stream else nullcontext():
             head = await remote.head()

@@ -32,7 +32,7 @@ def run(client: EngineClient, name: str, *, detach: bool) -> None:
     A cron job is a service with 'x-stack: {schedule: ...}'. The exit code is 1 if the run fails.
     The next scheduled run is not affected.
     """
-    service = find_service(client, name)
+    service = find_service(client, name, in_any_stack=True)
     name = service["Spec"]["Name"]
     try:
         number = client.request("POST", f"/stackyard/services/{service['ID']}/run")["Number"]
@@ -67,7 +67,7 @@ def run(client: EngineClient, name: str, *, detach: bool) -> None:
 @pass_client
 def runs(client: EngineClient, name: str, *, listing: Listing) -> None:
     """List the last runs of a cron job, the newest first."""
-    service = find_service(client, name)
+    service = find_service(client, name, in_any_stack=True)
     if not is_scheduled(service):
         why = schedule_line(service) or "it has no schedule"
         raise StackError(f"service {service['Spec']['Name']} has no runs: {why}")

@@ -152,7 +152,7 @@ def rm(
     found = [one for name in names for one in _find(client, name, node=node)]
     if volumes := [one for one in found if not is_path(one["Name"])]:
         confirm(f"Remove {_listed(volumes)} with all data?", yes=yes)
-    _remove(client, found)
+    remove_volumes(client, found)
 
 
 @volume.command("prune")
@@ -176,7 +176,7 @@ def prune(client: EngineClient, *, everything: bool, yes: bool) -> None:
         say("nothing to remove")
         return
     confirm(f"Remove {_listed(found)} with all data?", yes=yes)
-    _remove(client, found, is_spare=True)
+    remove_volumes(client, found, is_spare=True)
 
 
 @volume.command("use")
@@ -225,7 +225,9 @@ def _listed(found: Iterable[Listed]) -> str:
     return ", ".join(f"{one['Name']} on {one['Node']}" for one in found)
 
 
-def _remove(client: EngineClient, found: Iterable[Listed], *, is_spare: bool = False) -> None:
+def remove_volumes(
+    client: EngineClient, found: Iterable[Listed], *, is_spare: bool = False
+) -> None:
     """Remove as many as possible, and fail if some are left."""
     left = []
     for one in found:

@@ -13,6 +13,7 @@ from cluster.errors import InvalidArgument, NotFound, PermissionDenied
 from cluster.executor.container_access import ContainerAccess
 from cluster.executor.create_payload import CLUSTER_LABEL
 from cluster.model.container_request import ContainerRequest
+from cluster.network.namespaces import inside
 from stack.engine_api.well_known import TASK_ID_LABEL
 from tests.support.identities import CLUSTER_ID
 from tests.support.remote_engine import CONTAINER_ID, EXEC_ID, PLAIN_ID, SmallEngine
@@ -43,7 +44,7 @@ async def ask(
     tmp_path: Path, request: ContainerRequest, *forbidden: str
 ) -> tuple[int, dict[str, object]]:
     async with EngineClient(tmp_path / "engine.sock") as client:
-        access = ContainerAccess(client, CLUSTER_ID, frozenset(forbidden))
+        access = ContainerAccess(client, CLUSTER_ID, frozenset(forbidden), inside)
         async with access.open(request, nothing()) as answer:
             content = b"".join([chunk async for chunk in answer.chunks()])
             return answer.status, json.loads(content)
@@ -110,3 +111,23 @@ async def test_requests_that_only_read_stay_allowed(tmp_path: Path) -> None:
     state = ContainerRequest(method="GET", action="json", exec_id=EXEC_ID)
     with pytest.raises(PermissionDenied, match="--forbid exec"):
         await ask(tmp_path, state, "exec")
+
+
+@pytest.mark.usefixtures("engine")
+@pytest.mark.parametrize(
+    ("container_id", "query", "forbidden", "text"),
+    [
+        (CONTAINER_ID, "port=80", "exec", "--forbid exec"),
+        (PLAIN_ID, "port=80", "", "not that of a task"),
+        (CONTAINER_ID, "port=65536", "", "invalid query"),
+        (CONTAINER_ID, "port=80&host=other", "", "invalid query"),
+    ],
+)
+async def test_only_ports_of_tasks_that_may_be_entered_are_forwarded(
+    tmp_path: Path, container_id: str, query: str, forbidden: str, text: str
+) -> None:
+    request = ContainerRequest(
+        method="POST", action="port-forward", container_id=container_id, query=query
+    )
+    with pytest.raises((PermissionDenied, InvalidArgument), match=text):
+        await ask(tmp_path, request, forbidden)

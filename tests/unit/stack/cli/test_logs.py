@@ -124,12 +124,17 @@ def test_control_characters_are_escaped_only_in_the_prefix_of_a_line(cli: Cli) -
     assert shown.endswith("@al\\u001b[2J pha | \x1b[32mgreen\x1b[0m\n")
 
 
-def test_the_name_in_the_compose_file_is_enough_if_one_stack_has_it(cli: Cli) -> None:
+def test_the_name_in_the_compose_file_is_enough_if_one_stack_or_the_project_has_it(
+    cli: Cli, monkeypatch: pytest.MonkeyPatch
+) -> None:
     cli(*DEPLOY)
     cli("logs", "shop_web")
     cli("logs", "web")
     by_full_name, by_short_name = cli.engine.log_queries
     assert by_short_name == by_full_name
     cli(*(word for word in DEPLOY if word != "shop"), "other")
+    cli("logs", "web", "db")
+    assert len(cli.engine.log_queries) == 4
+    monkeypatch.chdir("..")
     cli("logs", "web", code=1)
-    assert cli.err.endswith("did you mean other_web or shop_web?\n")
+    assert cli.err.endswith("write one of other_web, shop_web\n")

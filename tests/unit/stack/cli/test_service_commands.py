@@ -279,10 +279,10 @@ def test_the_help_of_a_group_lists_its_commands(tmp_path: Path, cli: Cli) -> Non
 )  # fmt: skip
 def test_an_error_suggests_the_name_with_its_stack(cli: Cli, command: str) -> None:
     cli(*DEPLOY)
-    cli("service", *command.split(), code=1)
+    cli("-p", "other", "service", *command.split(), code=1)
     assert cli.err.startswith("error: service ")
     assert cli.err.endswith("web not found\ndid you mean shop_web?\n")
-    assert cli.engine.requests in ([], ["DELETE /services/web"])
+    assert cli.engine.requests == []
     cli("service", *command.replace("web", "none").split(), code=1)
     assert cli.err.endswith("none not found\n")
 

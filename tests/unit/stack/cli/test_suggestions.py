@@ -19,15 +19,15 @@ from tests.unit.stack.cli.command_line import Cli
         ("servces", "Did you mean 'services'?"),
         ("nodes", "Did you mean 'node'?"),
         ("PS", "Did you mean 'ps'?"),
-        ("up", "'stack deploy' creates"),
-        ("down", "'stack rm STACK'"),
+        ("dwon", "Did you mean 'down'?"),
+        ("compose", "'stack up -d' is"),
+        ("tunnel", "'stack port-forward SERVICE PORT'"),
+        ("portforward", "Did you mean 'port-forward'?"),
         ("scale", "'stack service scale SERVICE=REPLICAS'"),
-        ("restart", "'stack service update --force SERVICE'"),
-        ("restrat", "'stack service update --force SERVICE'"),
+        ("restrat", "Did you mean 'restart'?"),
+        ("restor", "'stack backup restore VOLUME'"),
         ("port", "'stack services' lists the published ports"),
-        ("start", "'stack deploy' starts"),
-        ("stop", "'stack service scale SERVICE=0' stops"),
-        ("pull", "Nodes pull images themselves"),
+        ("kill", "'stack stop SERVICE'"),
         ("push", "'stack image push' pushes images"),
         ("restore", "'stack backup restore VOLUME'"),
         ("snapshots", "'stack backup offsite snapshots'"),
@@ -72,10 +72,10 @@ def test_help_begins_with_the_first_steps_and_groups_the_commands(cli: Cli) -> N
     headings = ["Options:", "Commands:", "Stacks:", "Compose files:", "Cluster:", "Tools:"]
     places = [text.index(one) for one in (*steps, *(f"\n{heading}\n" for heading in headings))]
     assert places == sorted(places)
-    listed = re.findall(r"^  ([a-z]+)  ", text.partition("\nStacks:\n")[2], re.MULTILINE)
+    listed = re.findall(r"^  ([a-z-]+)  ", text.partition("\nStacks:\n")[2], re.MULTILINE)
     assert listed == root.list_commands(click.Context(root))
 
 
 def test_a_missing_command_of_a_group_gets_what_does_its_work(cli: Cli) -> None:
     cli("service", "restart", "shop_web", code=2)
-    assert "'stack service update --force SERVICE'" in cli.err
+    assert "'stack restart SERVICE'" in cli.err

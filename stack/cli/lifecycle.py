@@ -1,0 +1,102 @@
+"""``stack stop``, ``start`` and ``restart``: apply `stack.deploy.stopping` in order, and wait."""
+
+from collections.abc import Callable, Sequence
+from copy import deepcopy
+
+import click
+
+from stack.console.command_context import pass_client, print_warnings
+from stack.console.output.deploy_output import output_of
+from stack.console.project_choice import stack_here
+from stack.console.service_names import find_service
+from stack.console.terminal import say
+from stack.console.wait_options import wait_time_options
+from stack.deploy.converge import converge, list_ended
+from stack.deploy.options import WaitOptions
+from stack.deploy.plan import in_order
+from stack.deploy.poller import Poller
+from stack.deploy.progress import has_ended
+from stack.deploy.stopping import restart_spec, start_spec, stop_spec
+from stack.engine.client import EngineClient, repeated_if_changed
+from stack.engine.payloads import Json
+from stack.engine_api.extensions import dependencies_of
+from stack.errors import StackError, TimedOut
+from stack.translate.object_names import stack_label
+
+services_argument = click.argument("names", nargs=-1, metavar="[SERVICE]...")
+
+
+@click.command()
+@services_argument
+@wait_time_options
+@pass_client
+def stop(client: EngineClient, names: tuple[str, ...], *, waiting: WaitOptions) -> None:
+    """Stop services of the project, dependents first. Their replicas are remembered."""
+    specs, stopping = _chosen(client, names), dict[str, Json]()
+    late = TimedOut(f"tasks have not stopped after {waiting.timeout_s:g} s: see 'stack ps'")
+
+    def advance() -> bool:
+        for name in [one for one in stopping if not _has_tasks(client, one)]:
+            specs.remove(stopping.pop(name))
+            say(f"{name} stopped", err=True)
+        needed = {name for one in specs for name in dependencies_of(one.get("Labels") or {})}
+        for spec in [one for one in specs if one["Name"] not in needed] or specs:  # or a cycle
+            if spec["Name"] not in stopping:
+                _update(client, spec["Name"], stop_spec)
+                stopping[spec["Name"]] = spec
+        return not specs
+
+    Poller().wait_until(advance, lambda: late, waiting.timeout_s)
+
+
+@click.command()
+@services_argument
+@wait_time_options
+@pass_client
+def start(client: EngineClient, names: tuple[str, ...], *, waiting: WaitOptions) -> None:
+    """Start stopped services of the project, and those that they depend on."""
+    chosen = [one["Name"] for one in _chosen(client, names)]
+    _roll(client, in_order((one["Spec"] for one in client.services()), chosen), start_spec, waiting)
+
+
+@click.command()
+@services_argument
+@wait_time_options
+@pass_client
+def restart(client: EngineClient, names: tuple[str, ...], *, waiting: WaitOptions) -> None:
+    """Restart services of the project in a rolling update. Changed files need 'stack up'."""
+    _roll(client, _chosen(client, names), restart_spec, waiting)
+
+
+def _chosen(client: EngineClient, names: Sequence[str]) -> list[Json]:
+    """Return the specs of the named services, or of all in the project; dependencies first."""
+    found = [find_service(client, name) for name in names]
+    if not found:
+        stack = stack_here("name a stack with 'stack -p STACK'")
+        if not (found := client.services({"label": stack_label(stack)})):
+            raise StackError(f"nothing found in stack: {stack}; 'stack up -d' deploys it")
+    return in_order(one["Spec"] for one in found)
+
+
+def _has_tasks(client: EngineClient, name: str) -> bool:
+    """Whether a task is left; a node that is down stops its tasks when it returns."""
+    nodes = {one.get("NodeID") for one in client.tasks({"service": name}) if not has_ended(one)}
+    return any(one["ID"] in nodes and one["Status"]["State"] != "down" for one in client.nodes())
+
+
+def _roll(
+    client: EngineClient, specs: list[Json], change: Callable[[Json], None], waiting: WaitOptions
+) -> None:
+    ids = [client.service(one["Name"])["ID"] for one in specs]
+    seen = list_ended(client, "", ids)
+    for service_id in ids:
+        _update(client, service_id, change)
+    converge(client, "", ids, seen, waiting, output_of().show)
+
+
+@repeated_if_changed
+def _update(client: EngineClient, name: str, change: Callable[[Json], None]) -> None:
+    found = client.service(name)
+    change(spec := deepcopy(found["Spec"]))
+    if spec != found["Spec"]:
+        print_warnings(client.update_service(found["ID"], found["Version"]["Index"], spec))

@@ -1,0 +1,74 @@
+"""``stack up`` and ``stack pull``: Compose's commands on top of `stack.cli.deploy`."""
+
+import threading
+import time
+from typing import Any
+
+import click
+
+from stack.cli.deploy import deploy
+from stack.cli.deployable import stack_of
+from stack.cli.lifecycle import restart, services_argument, stop
+from stack.cli.logs import stack_logs
+from stack.console.command_context import api_client, pass_client
+from stack.console.image_options import ImageOptions, StackPinning
+from stack.console.project import ProjectOptions, load_project
+from stack.console.terminal import say
+from stack.deploy.image_digests import image_of
+from stack.deploy.progress import has_ended
+from stack.deploy.stack_reader import read_stack
+from stack.engine.client import EngineClient
+from stack.errors import UsageError
+
+_LEFT_OUT = ("stack", "is_detached", "dry_run", "plan_path")
+
+
+@click.command(params=[one for one in deploy.params if one.name not in _LEFT_OUT])
+@services_argument
+@click.option("-d", "--detach", "--wait", is_flag=True, help="Return once the services run.")
+@click.option("--no-deps", is_flag=True, help="Leave out the services that they depend on.")
+@click.option("--force-recreate", is_flag=True, help="Also restart the unchanged ones.")
+@click.pass_context
+def up(ctx: click.Context, /, *, detach: bool, force_recreate: bool, **options: Any) -> None:
+    """Deploy the project, or some services with their dependencies, and wait until they run.
+
+    Without -d it then follows their logs, and Ctrl-C stops them. Exit codes are those of 'deploy'.
+    """
+    if options["names"] and options["prune"]:
+        raise UsageError("--prune and --remove-orphans need the whole project: name no services")
+    client = api_client(ctx)
+    before = {one["Spec"]["Name"]: one["Spec"]["TaskTemplate"] for one in client.services()}
+    since = str(client.now_s() - 1)
+    wanted = ctx.invoke(deploy, **options)
+    names = [f"{wanted.name}_{one}" for one in options["names"]]
+    names = names or [one["Name"] for one in wanted.services]
+    same = (one for one in names if client.service(one)["Spec"]["TaskTemplate"] == before.get(one))
+    if force_recreate and (kept := list(same)):
+        ctx.invoke(restart, names=kept, timeout_s=options["timeout_s"], stable_s=0)
+    if detach:
+        return
+    shown = {"names": names, "since": since, "follow": True}
+    logs = threading.Thread(target=ctx.invoke, args=[stack_logs], kwargs=shown, daemon=True)
+    try:
+        say("Following the logs; Ctrl-C stops the services.", err=True)
+        logs.start()
+        while not all(map(has_ended, client.tasks({"service": names}))):
+            time.sleep(1)
+        logs.join(2)  # for the last lines
+    except KeyboardInterrupt:
+        ctx.invoke(stop, names=names)
+        raise
+
+
+@click.command()
+@services_argument
+@click.option("--with-registry-auth", "with_login", is_flag=True, help="Use your registry logins.")
+@pass_client
+def pull(client: EngineClient, names: tuple[str, ...], *, with_login: bool) -> None:
+    """Look up the project's newest images, and fail if one is missing. Nothing is changed."""
+    loaded = load_project(ProjectOptions(services=names, no_deps=True), "")
+    wanted = stack_of(loaded, lambda: client, strict=False)
+    pinning = StackPinning(ImageOptions("always", with_login, is_preview=True), client)
+    for spec in pinning.pinned(wanted, read_stack(client, wanted)).services:
+        say(f"{spec['Name']}: {image_of(spec)}", err=True)
+    say("The nodes pull these images when 'stack up -d' deploys them.", err=True)

@@ -1,0 +1,44 @@
+"""Changes the spec of a service, in place, so that it stops, starts or restarts.
+
+A stopped service has no replicas, and their former number in a label. A global one has a constraint
+that no node meets. A deployment replaces both with what the file says.
+"""
+
+from stack.engine.payloads import Json
+from stack.engine_api.well_known import STOPPED_CONSTRAINT, STOPPED_LABEL
+
+_COUNTS = {"Replicated": "Replicas", "ReplicatedJob": "TotalCompletions"}
+_CRONJOB = "swarm.cronjob.enable"  # such a job runs even without replicas
+
+
+def stop_spec(spec: Json) -> None:
+    """Take all tasks from a service; one that is stopped stays as it is."""
+    ((mode, counts),) = spec["Mode"].items()
+    labels = spec.setdefault("Labels", {})
+    if labels.get(_CRONJOB, "").lower() in ("1", "t", "true"):
+        labels[_CRONJOB] = "stopped"
+    if mode not in _COUNTS:
+        constraints = spec["TaskTemplate"].setdefault("Placement", {}).setdefault("Constraints", [])
+        constraints += {STOPPED_CONSTRAINT} - set(constraints)
+    elif number := counts.get(_COUNTS[mode], 1):
+        labels[STOPPED_LABEL], counts[_COUNTS[mode]] = str(number), 0
+
+
+def start_spec(spec: Json) -> None:
+    """Undo `stop_spec`; a service that was scaled since keeps its number."""
+    ((mode, counts),) = spec["Mode"].items()
+    labels = spec.get("Labels") or {}
+    if labels.get(_CRONJOB) == "stopped":
+        labels[_CRONJOB] = "true"
+    number = labels.pop(STOPPED_LABEL, "")
+    if mode in _COUNTS and number.isdecimal() and not counts.get(_COUNTS[mode]):
+        counts[_COUNTS[mode]] = int(number)
+    constraints = spec["TaskTemplate"].get("Placement", {}).get("Constraints") or []
+    if STOPPED_CONSTRAINT in constraints:
+        constraints.remove(STOPPED_CONSTRAINT)
+
+
+def restart_spec(spec: Json) -> None:
+    """Replace all tasks as an update does, and start a service that is stopped."""
+    start_spec(spec)
+    spec["TaskTemplate"]["ForceUpdate"] = spec["TaskTemplate"].get("ForceUpdate", 0) + 1
