@@ -61,11 +61,12 @@ def expiry_of(certificate_pem: str) -> Timestamp:
 
 
 class SiteCertificate(NamedTuple):
-    """`names` may begin with "*."; `expires_s` is a Unix time."""
+    """`names` may begin with "*."; the times are Unix times."""
 
     names: list[str]
     issuer: str
     expires_s: int
+    begins_s: int
 
 
 def read_site_certificate(pem: bytes) -> SiteCertificate | None:
@@ -78,6 +79,7 @@ def read_site_certificate(pem: bytes) -> SiteCertificate | None:
             [name.lower() for name in names.get_values_for_type(x509.DNSName)],
             str(issuer[0].value) if issuer else "",
             int(certificate.not_valid_after_utc.timestamp()),
+            int(certificate.not_valid_before_utc.timestamp()),
         )
     except Exception:  # noqa: BLE001 - a worker has sent it, and the library raises many kinds
         return None

@@ -2,14 +2,14 @@
 
 from typing import Final
 
+from cluster.features.alerts.feature import ALERTS
 from cluster.features.backups.feature import BACKUPS
 from cluster.features.cron.feature import CRON
 from cluster.features.doctor.feature import DOCTOR
-from cluster.features.interface import Feature
 from cluster.features.proxy.feature import PROXY
 from cluster.features.registry.feature import REGISTRY
 from cluster.features.usage.feature import USAGE
 from cluster.features.volumes.feature import VOLUMES
 
-FEATURES: Final[tuple[Feature, ...]] = (PROXY, CRON, USAGE, DOCTOR, REGISTRY, VOLUMES, BACKUPS)
+FEATURES: Final = (PROXY, CRON, USAGE, DOCTOR, REGISTRY, VOLUMES, BACKUPS, ALERTS)
 """A feature comes after those whose objects it uses."""

@@ -179,6 +179,7 @@ class ManagerRole:
             volume_reports=reports,
             new_id=new_id,
             other_managers=self._other_managers,
+            engine_socket=context.config.engine_socket,
         )
         for feature in context.features:
             feature.on_manager(self.features)

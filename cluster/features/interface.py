@@ -50,6 +50,8 @@ Loop = Callable[[], Coroutine[Any, Any, None]]
 """Work that runs until it is cancelled."""
 
 Findings = Callable[["ClusterState", "Timestamp"], Iterable["Finding"]]
+Monitor = Callable[[], Awaitable[Sequence["Finding"]]]
+"""Returns the doctor's current findings, cheaply enough to be called every few seconds."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -116,6 +118,8 @@ class ManagerContext(_Context):
     volume_reports: ReportedVolumes
     new_id: NewId
     other_managers: Callable[[], list[str]]  # host:port
+    engine_socket: Path
+    monitor: Callable[[], Monitor] = field(init=False)  # the doctor makes one for each term
     duties: list[Loop] = field(default_factory=list)  # run while this manager leads
     findings: list[Findings] = field(default_factory=list)  # that need more than the state
     pushed_images: Callable[[str], tuple[PushedImage, ...]] = lambda _: ()  # by name

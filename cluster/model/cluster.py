@@ -140,6 +140,19 @@ class RemovedNode(ObjectStruct, frozen=True, kw_only=True, gc=False):
     until: Timestamp
 
 
+class AlertReceiver(SpecStruct, frozen=True, kw_only=True, gc=False):
+    """A URL that gets alerts; `cluster.features.alerts` writes it."""
+
+    url: str = ""
+    kind: Literal["webhook", "heartbeat"] = "webhook"
+    reported: Mapping[str, str] = {}  # the open problems that it was told about, by subject
+    error: str = ""  # of the last request
+
+    def __repr__(self) -> str:
+        """Leave the URL out, which is a credential."""
+        return "AlertReceiver(...)"
+
+
 class Cluster(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="cluster", tag_field="kind"):
     """The one cluster object.
 
@@ -167,6 +180,7 @@ class Cluster(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="cluster", 
     volume_homes: Mapping[str, VolumeHome] = {}  # by name; written by `cluster.locality`
     path_homes: tuple[PathHome, ...] = ()  # oldest first; written by `cluster.locality`
     left_volumes: tuple[LeftVolume, ...] = ()  # written by recoveries
+    receivers: Mapping[str, AlertReceiver] = {}  # by name
     stored_format: int = 1  # written by `store.formats`, and never lowered
     format_reason: str = ""  # the feature that first needed it
 

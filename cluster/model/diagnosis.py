@@ -6,6 +6,7 @@ derives findings from their reports.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import Final, Literal
 
@@ -16,7 +17,8 @@ from cluster.model.spec_struct import ObjectStruct
 from cluster.model.units import Timestamp
 from cluster.model.volume import VolumeHome
 
-Severity = Literal["error", "warning"]
+Severity = Literal["error", "warning", "note"]
+_Place = Node | VolumeHome | None
 
 FIREWALL_OPEN: Final = "open"
 """The host forwards all packets, and is not configured as a router."""
@@ -128,7 +130,7 @@ class NodeDiagnosis(ObjectStruct, frozen=True, kw_only=True, gc=False):
     limits: Mapping[str, TaskLimits] = {}  # by the ID of a service
 
 
-class Finding(ObjectStruct, frozen=True, kw_only=True, gc=False):
+class Finding(ObjectStruct, frozen=True, gc=False):
     """A problem: where, what, and what to do about it; `node` is "" if it is on no node."""
 
     severity: Severity
@@ -137,17 +139,26 @@ class Finding(ObjectStruct, frozen=True, kw_only=True, gc=False):
     node: str
     text: str
     remedy: str = ""
+    subject: str = ""  # NODE_ID/CHECK/TOPIC; the same as long as the problem lasts
 
 
 def finding(
-    severity: Severity, check: str, node: Node | VolumeHome | None, text: str, remedy: str
+    severity: Severity, check: str, node: _Place, text: str, remedy: str, topic: str = ""
 ) -> Finding:
-    """Return a problem of a node, of the node that has a volume, or of none."""
+    """Return a problem of a node, of the node that has a volume, or of none.
+
+    It needs a `topic` if more than the numbers in its `headline` can change while it lasts.
+    """
     node_id, name = NodeId(""), ""
     if isinstance(node, Node):
         node_id, name = node.id, node.shown_name
     elif node is not None:
         node_id, name = node.node_id, node.node_name
-    return Finding(
-        severity=severity, check=check, node_id=node_id, node=name, text=text, remedy=remedy
-    )
+    topic = topic or re.sub(r" [\d.]+ ", " ", headline(text))[:200]
+    return Finding(severity, check, node_id, name, text, remedy, f"{node_id}/{check}/{topic}")
+
+
+def headline(text: str) -> str:
+    """Return a finding's text without the cause, which may quote the output of a container."""
+    parts = text.partition("; ")[0].split(": ")
+    return ": ".join(parts[: 2 if re.fullmatch(r"(service|volume) \S+|leftover", parts[0]) else 1])

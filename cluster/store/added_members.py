@@ -30,6 +30,7 @@ ADDED: Final[Mapping[str, tuple[int, str]]] = {
     "VolumeHome.restore_test": (2, "backups of volumes"),
     "VolumeHome.failover_error": (2, "failover"),
     "TaskExtensions.has_http": (2, "domains"),
+    "Cluster.receivers": (3, "alerts"),
     "Cluster.path_homes": (3, "the nodes of bind mounts"),
     "ContainerExtensions.project_files": (3, "files of a project"),
     "ContainerExtensions.volume_fills": (3, "files of a project"),

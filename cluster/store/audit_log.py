@@ -296,6 +296,9 @@ def _of_cluster(deed: Deed, cluster: Cluster, former: Cluster | None) -> Iterato
         note = printable(there.destination.url) if there else ""
         deed = "updated" if there else "removed"
         yield AuditedChange(deed=deed, kind="cluster", name="destination", note=note)
+    for name in sorted(cluster.receivers.keys() ^ former.receivers.keys()):
+        deed = "created" if name in cluster.receivers else "removed"
+        yield AuditedChange(deed=deed, kind="cluster", name="alert receiver", note=printable(name))
     for name, is_new in (
         ("worker join token", cluster.worker_token != former.worker_token),
         ("manager join token", cluster.manager_token != former.manager_token),

@@ -79,6 +79,7 @@ SECTIONS = {
         "secret": ("cli.secrets_and_configs:secret", "Manage secrets."),
         "configs": ("cli.secrets_and_configs:configs", "Manage configs of services."),
         "token": ("cli.token:token", "Manage deploy tokens."),
+        "alert": ("features.alerts.commands:alert", "Get a message when something breaks."),
         "audit": ("cli.audit:audit", "Show the audit log of the cluster."),
         "dashboard": ("cli.ui:ui", "Open the dashboard in a browser."),
         "ui": ("cli.ui:ui", "Open the dashboard in a browser."),

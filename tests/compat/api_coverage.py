@@ -200,6 +200,7 @@ OPERATIONS: dict[str, str] = {
 
 _REVISIONS = "e2e/test_stacks.py::test_each_deployment_is_a_revision_that_can_be_restored"
 _LEASES = "e2e/test_stacks.py::test_an_operator_can_break_the_lock_of_a_deployment"
+_ALERTS = "unit/cluster/features/alerts/test_routes.py::test_a_receiver_is_added_tested_and_removed_and_its_url_is_never_shown"
 _ELSEWHERE = "e2e/test_offsite_backups.py::test_a_destroyed_cluster_comes_back_on_other_hosts"
 _VOLUME_DATA = "e2e/test_volumes.py::test_a_database_keeps_its_rows_while_its_volume_moves"
 _YESTERDAY = "e2e/test_backups.py::test_a_ruined_volume_goes_back_to_yesterday"
@@ -335,6 +336,10 @@ OWN_OPERATIONS: dict[str, str] = {
     "GET /stackyard/usage": "unit/cluster/features/usage/test_routes.py::test_the_newest_samples_are_listed_by_node_and_task",
     "GET /stackyard/usage/history": "unit/cluster/features/usage/test_routes.py::test_a_history_has_a_value_or_null_for_each_time",
     "GET /stackyard/entry": "e2e/test_proxy.py::test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_lost",
+    "GET /stackyard/alerts": _ALERTS,
+    "POST /stackyard/alerts": _ALERTS,
+    "DELETE /stackyard/alerts/{name}": _ALERTS,
+    "POST /stackyard/alerts/{name}/test": _ALERTS,
     "POST /stackyard/paths": "unit/cluster/api/test_node_paths.py::test_nodes_say_which_paths_they_have",
     "POST /stackyard/diagnosis": "e2e/network/test_doctor.py::test_closed_ports_are_found_between_the_affected_nodes",
 }  # fmt: skip

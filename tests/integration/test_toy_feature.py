@@ -95,7 +95,7 @@ async def test_a_listed_toy_has_its_route_its_step_and_its_finding(
     async with running((*FEATURES, TOY), engine, tmp_path) as api:
         assert await api("GET", "/stackyard/toy/ann") == (200, "hello ann")
         _, found = await api("POST", "/stackyard/diagnosis")
-        assert (found[-1]["Check"], found[-1]["Text"]) == ("toy", "it is a toy")
+        assert ("toy", "it is a toy") in [(one["Check"], one["Text"]) for one in found]
 
 
 async def test_a_node_without_features_serves_the_core_only(

@@ -310,6 +310,11 @@ class Cluster:
         )
         return listed
 
+    def problems(self, *, code: int = 0) -> list[dict[str, Any]]:
+        """The doctor's findings, without notes and the warning that the lab has one manager."""
+        found = json.loads(self.stack("cluster", "doctor", "--json", code=code).stdout)
+        return [one for one in found if one["Check"] != "quorum" and one["Severity"] != "note"]
+
     def api(self, method: str, path: str, body: object = None, *, host: int | None = None) -> Any:
         """Call a host's stackd."""
         return self.lab.stackd(host or self.asked, method, path, body)

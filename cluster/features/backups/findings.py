@@ -3,7 +3,12 @@
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 
-from cluster.features.backups.rules.groups import backed_up_names, backup_sets, left_backups
+from cluster.features.backups.rules.groups import (
+    backed_up_names,
+    backup_sets,
+    group_of,
+    left_backups,
+)
 from cluster.features.backups.rules.health import healths
 from cluster.features.backups.rules.lost_volumes import age_of
 from cluster.features.backups.rules.offsite import PAUSED
@@ -13,7 +18,7 @@ from cluster.features.backups.rules.retention import has_shrunk, room_warnings, 
 from cluster.locality.homes import homes_of, left_volumes
 from cluster.locality.restored import doubt_about
 from cluster.locality.storage import Storage, storage_map
-from cluster.model.diagnosis import Finding, finding
+from cluster.model.diagnosis import Finding, Severity, finding
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.units import Timestamp
@@ -21,6 +26,7 @@ from cluster.model.volume import LINK_PORT, VolumeBackup
 from cluster.model.volume_mounts import volumes_of_service
 from cluster.model.volume_recovery import ASIDE_LABEL
 from cluster.store.state import ClusterState
+from stack.engine_api.wording import name_some
 
 
 def backup_findings(
@@ -44,7 +50,8 @@ def backup_findings(
             if source and (found := len(targets(state, one.group, source))) < one.group.backups:
                 remedy = one.home.backup_error or lack_of_nodes(state, one.group, found)
             is_bad = not is_safe and bool(one.sets or one.home.backup_error)
-            yield finding("error" if is_bad else "warning", "volumes", one.home, text, remedy)
+            severity: Severity = "error" if is_bad else "warning"
+            yield finding(severity, "volumes", one.home, text, remedy, one.name)
         for warning in (shrink_warning(state, one.group, one.name), lacked_room.get(one.name)):
             if warning:
                 text = f"volume {one.name} {warning[0]}"
@@ -69,7 +76,7 @@ def backup_findings(
             reason = "; ".join(filter(None, (there.reason, delay)))
             reason = (delay or "wait for it, or raise every") if there.reason == LATE else reason
             text, remedy = f"{what} {there.trouble}", reason or "wait until it has arrived"
-            yield finding("error" if is_bad else "warning", "volumes", None, text, remedy)
+            yield finding("error" if is_bad else "warning", "volumes", None, text, remedy, what)
     yield from _stale_findings(state, now)
 
 
@@ -104,7 +111,7 @@ def _stale_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
 
 
 def volume_findings(state: ClusterState) -> Iterator[Finding]:
-    """Yield the volumes that services need and miss, and those that recoveries have left."""
+    """Yield the volumes that are missing, have no backup, or were left by recoveries."""
     yield from _left_findings(state)
     needed = {
         name
@@ -112,6 +119,10 @@ def volume_findings(state: ClusterState) -> Iterator[Finding]:
         if service.spec.is_global or service.spec.replicas
         for name in volumes_of_service(service)
     }
+    if bare := sorted(name for name in needed & {*homes_of(state)} if not group_of(state, name)):
+        text = f"volumes without a backup are lost with their node: {name_some(bare, 5)}"
+        key = "backups: 1" if len(state.nodes) > 1 else "offsite: true"
+        yield finding("note", "volumes", None, text, f"give them x-stack: {{{key}}}")
     for name, home in homes_of(state).items():
         node = state.node(home.node_id)
         if name not in needed or home.may_create or home.is_awaited or doubt_about(state, name):
@@ -122,18 +133,10 @@ def volume_findings(state: ClusterState) -> Iterator[Finding]:
             text = f"volume {name} is missing, and its services wait for it"
         else:
             continue
-        way = (
-            "backup restore {}"
-            if backup_sets(state, [name])
-            else "volume load {} -i FILE --node NODE"
-        )
-        yield finding(
-            "error",
-            "volumes",
-            home,
-            text,
-            f"stack {way.format(name)}, or begin empty: stack volume use {name} NODE",
-        )
+        load = f"volume load {name} -i FILE --node NODE"
+        way = f"backup restore {name}" if backup_sets(state, [name]) else load
+        remedy = f"stack {way}, or begin empty: stack volume use {name} NODE"
+        yield finding("error", "volumes", home, text, remedy)
 
 
 def _left_findings(state: ClusterState) -> Iterator[Finding]:

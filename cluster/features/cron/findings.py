@@ -16,9 +16,8 @@ def schedule_findings(state: ClusterState) -> Iterator[Finding]:
     for service in state.services:
         if found := _of_service(state, service):
             severity, text, remedy = found
-            yield finding(
-                severity, "schedules", None, f"service {service.spec.name}: {text}", remedy
-            )
+            name = service.spec.name
+            yield finding(severity, "schedules", None, f"service {name}: {text}", remedy, name)
 
 
 def _of_service(state: ClusterState, service: Service) -> tuple[Severity, str, str] | None:

@@ -4,6 +4,7 @@ from functools import partial
 from typing import Final
 
 from cluster.features.doctor import routes
+from cluster.features.doctor.leader.logins import LoginChecks
 from cluster.features.doctor.leader.queries import Doctor
 from cluster.features.doctor.node.checks import NodeChecks, read_counters
 from cluster.features.interface import Feature, ManagerContext, NodeContext
@@ -14,8 +15,10 @@ from cluster.rpc import methods
 
 def _on_manager(manager: ManagerContext) -> None:
     findings = manager.findings  # later features add to it
-    findings += [feature.findings for feature in manager.features]
-    manager.add(Doctor(manager.store, manager.dispatcher, manager.clock, manager.new_id, findings))
+    logins = LoginChecks(manager)
+    findings += [logins.findings, *(feature.findings for feature in manager.features)]
+    parts = manager.store, manager.dispatcher, manager.clock, manager.new_id
+    manager.monitor = manager.add(Doctor(*parts, findings, logins.run)).monitor
 
 
 def _on_node(node: NodeContext) -> None:

@@ -3,7 +3,7 @@
 from typing import Final
 
 from cluster.features.interface import Feature, ManagerContext, NodeContext
-from cluster.features.proxy import admission, routes
+from cluster.features.proxy import admission, certificates, routes
 from cluster.features.proxy.leader import ProxyKeeper
 from cluster.store.admission import Admission
 from stack.engine_api.proxy import FEATURE
@@ -23,6 +23,7 @@ PROXY: Final = Feature(
     name="proxy",
     routes=routes.ROUTES,
     admission=Admission(admission.check_domains, admission.domain_warnings),
+    findings=certificates.certificate_findings,
     on_manager=_on_manager,
     on_node=_on_node,
 )

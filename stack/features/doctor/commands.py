@@ -22,19 +22,15 @@ _COLUMNS = {
 
 
 @click.command()
+@click.option("--strict", is_flag=True, help="Exit with 1 for warnings too.")
 @list_options
 @pass_client
-def doctor(client: EngineClient, *, listing: Listing) -> None:
+def doctor(client: EngineClient, *, strict: bool, listing: Listing) -> None:
     """Diagnose problems on all nodes and between them.
 
-    Takes about five seconds. Finds nodes that are down, engines that do not respond, full disks,
-    services whose tasks fail or find no node, managers that lag behind the leader, different
-    releases of stackd, closed ports (2377, 4788, 4789), MTU problems, firewalls that are open or
-    block published ports, clocks that differ, certificates that were not renewed, leftovers of
-    networks, nodes without stack-netd, and published ports that are in use by other programs. The
-    content of volumes is not checked.
-
-    If networks are encrypted, it says which and with what, and finds nodes that cannot encrypt.
+    Takes about five seconds. Checks nodes, managers, engines, disks, services, cron jobs, volumes,
+    backups, registry logins, certificates, releases, clocks, ports (2377, 4788, 4789), MTUs,
+    firewalls and networks, and says which networks are encrypted.
 
     Without a leader, and on a locked manager, only the managers are checked.
 
@@ -42,14 +38,14 @@ def doctor(client: EngineClient, *, listing: Listing) -> None:
     """
     found = client.diagnose()
     is_for_people = listing.form == "table" and not listing.quiet
-    if is_for_people and not found:
+    problems = [one for one in found if one["Severity"] != "note"]
+    if found or not is_for_people:
+        listing.show(problems if listing.quiet else found, _COLUMNS, "Node")
+    if is_for_people and not problems:
         say("No problems found.")
-    else:
-        listing.show(found, _COLUMNS, "Node")
     if is_for_people and not any(one["Check"] == "managers" for one in found):  # or no state
         with contextlib.suppress(StackError):
             for line in encryption_summary(client):
                 say(line)
-    errors = sum(1 for one in found if one["Severity"] == "error")
-    if errors:
-        raise StackError(f"{counted(errors, 'error')} found")
+    if count := sum(strict or one["Severity"] == "error" for one in problems):
+        raise StackError(f"{counted(count, 'problem' if strict else 'error')} found")

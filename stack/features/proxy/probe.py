@@ -37,6 +37,8 @@ def problems_of(client: EngineClient, proxy: Json) -> list[list[str]]:
             found.append("needs a newer certificate: give it with 'stack proxy up --certificate'")
         elif certificate["Expires"] < now_s:
             found.append(f"has an expired certificate{errors.get(name, '')}")
+        elif certificate.get("RenewBy", now_s) < now_s:
+            found.append(f"has a certificate that was not renewed in time{errors.get(name, '')}")
         return [f"{name} {text}" for text in found]
 
     with ThreadPoolExecutor(32) as pool:

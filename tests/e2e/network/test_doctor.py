@@ -27,8 +27,7 @@ table inet firewalld {
 
 def findings(cluster: Cluster, *, code: int) -> set[tuple[str, str, str]]:
     """Severity, check and node of everything that is found; the exit code is checked."""
-    done = cluster.stack("cluster", "doctor", "--format", "json", code=code)
-    return {(f["Severity"], f["Check"], f["Node"]) for f in json.loads(done.stdout)}
+    return {(f["Severity"], f["Check"], f["Node"]) for f in cluster.problems(code=code)}
 
 
 @contextlib.contextmanager
@@ -50,10 +49,11 @@ def mtu(cluster: Cluster, host: int, size: int) -> Iterator[None]:
         cluster.lab.enter(host, "ip", "link", "set", "eth0", "mtu", "1500")
 
 
-def test_a_healthy_cluster_has_no_findings_and_the_diagnosis_leaves_nothing_behind(
+def test_a_healthy_cluster_lacks_only_managers_and_the_diagnosis_leaves_nothing_behind(
     cluster: Cluster,
 ) -> None:
-    assert cluster.stack("cluster", "doctor").stdout == "No problems found.\n"
+    [found] = json.loads(cluster.stack("cluster", "doctor", "--strict", "--json", code=1).stdout)
+    assert (found["Severity"], found["Remedy"]) == ("warning", "stack node promote h2 h3")
     for host in HOSTS:
         left = cluster.lab.enter(host, "sh", "-c", "ls /run/netns | grep stknet-doctor || true")
         assert not left.stdout

@@ -103,13 +103,13 @@ def test_the_listener_finds_the_canary_of_a_plain_network_and_port_but_not_of_an
         assert not deploy(cluster, services, networks)
         wait_for_echo(cluster, "shop_private", 2, 3)
         with streaming(client.argv, "port", cluster.address(1), 8080):
-            doctor = cluster.stack("cluster", "doctor").stdout.splitlines()
+            _, *doctor = cluster.stack("cluster", "doctor").stdout.splitlines()
     assert set(heard.words) == {"plain", "port"}
     assert heard.encrypted
 
     kind = cluster.node(2)["Description"]["WireGuard"]["Implementation"]
-    assert doctor[:3] == [
-        "No problems found.",
+    assert doctor[0].split()[:2] == ["warning", "quorum"], "the only finding"
+    assert doctor[1:3] == [
         "Encrypted with WireGuard on UDP port 4788: shop_back",
         "Not encrypted: ingress, shop_front",
     ]

@@ -56,7 +56,7 @@ def test_the_doctor_names_exactly_the_ports_that_an_outsider_reaches_past_a_fire
 
     with ufw(cluster.lab, 2, *allowed), firewalld(cluster.lab, 3, *allowed):  # and h1 has none
         try:
-            [flushed] = cluster.rows("cluster", "doctor")
+            [flushed] = cluster.problems()
             assert (flushed["Node"], flushed["Remedy"]) == ("h3", "restart the Docker Engine there")
             restart_engine(cluster.lab, 3)
             cluster.deploy("shop", services)
@@ -66,7 +66,7 @@ def test_the_doctor_names_exactly_the_ports_that_an_outsider_reaches_past_a_fire
                     lambda h=host: reached(h) == {*bypassing, OPENED},
                     limit_s=60,
                 )
-            found = cluster.rows("cluster", "doctor")
+            found = cluster.problems()
         finally:
             cluster.remove_services()
             wait_for("the containers to go", lambda: not cluster.containers(all_states=True))

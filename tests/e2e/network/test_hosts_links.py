@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import json
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -163,13 +162,13 @@ def test_the_doctor_names_a_pair_whose_path_is_too_small_and_its_remedy_helps(
     ipv6: Cluster,
 ) -> None:
     with links(ipv6, 1500, 1400):
-        found = json.loads(ipv6.stack("cluster", "doctor", "--format", "json", code=1).stdout)
+        found = ipv6.problems(code=1)
     assert {(one["Check"], one["Node"], one["Text"][:6]) for one in found} == {
         ("mtu", "h1", "and h2")
     }
     assert "ip link set DEVICE mtu 1400" in found[0]["Remedy"]
     with links(ipv6, 1400, 1400):
-        assert ipv6.rows("cluster", "doctor") == []
+        assert ipv6.problems() == []
 
 
 def test_images_and_volumes_travel_over_ipv6(ipv6: Cluster) -> None:
@@ -221,7 +220,7 @@ def test_a_node_of_the_other_family_is_refused_and_one_that_changes_harms_no_oth
         ipv6.lab.start_stackd(OUTSIDER, "--advertise-addr", other)
         wait_for("its address", lambda: ipv6.node(OUTSIDER)["Status"]["Addr"] == other)
         ipv6.deploy("shop", {"one": idle(placement=on(1))}, "--timeout", "120s")
-        found = json.loads(ipv6.stack("cluster", "doctor", "--format", "json", code=1).stdout)
+        found = ipv6.problems(code=1)
         assert [one["Node"] for one in found] == ["h1", "h2"]
         assert all("and h3 IPv4" in one["Text"] for one in found)
     finally:

@@ -151,4 +151,4 @@ def _check_that_networks_work(cluster: Cluster) -> None:
             return seen == servers  # noqa: B023
 
         wait_for(f"h{client.host} to be answered from all hosts", all_seen)
-    assert cluster.rows("cluster", "doctor") == []
+    assert cluster.problems() == []

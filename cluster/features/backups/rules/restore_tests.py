@@ -99,4 +99,4 @@ def restore_test_findings(
             remedy = delay_of(name) or f"see why: stack backup verify {name}"
         else:
             continue
-        yield finding(severity, "volumes", home, f"volume {name}: {text}", remedy)
+        yield finding(severity, "volumes", home, f"volume {name}: {text}", remedy, f"test {name}")

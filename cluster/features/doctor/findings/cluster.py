@@ -51,27 +51,8 @@ from stack.engine_api.well_known import FREE_SPACE
 TIMEOUT_S: Final = 20.0
 """Nodes take about five seconds; busy ones more."""
 
-CHECKS: Final = (
-    "nodes",
-    "managers",
-    "engine",
-    "disk",
-    "services",
-    "schedules",
-    "volumes",
-    "versions",
-    "stack-netd",
-    "manager port",
-    "data port",
-    "encryption",
-    "mtu",
-    "firewall",
-    "clock",
-    "certificates",
-    "leftovers",
-    "networks",
-)
-"""The checks, in the order in which findings are shown."""
+_CAUSES: Final = ("nodes", "managers", "engine", "disk")
+"""These checks are shown first, as their findings explain others."""
 
 SKEW_WARNING_S: Final = 1.0
 SKEW_ERROR_S: Final = 30.0
@@ -103,6 +84,7 @@ FIREWALLS: Final = {
 }
 """The finding and the remedy for each firewall problem that a node may report."""
 
+Responses = Mapping[NodeId, Response[NodeDiagnosis]]
 _Tested = tuple[Node, NetworkDiagnosis]
 
 
@@ -141,29 +123,31 @@ def orders_for(state: ClusterState, order_id: str) -> dict[NodeId, DiagnosisOrde
 
 def findings(
     state: ClusterState,
-    responses: Mapping[NodeId, Response[NodeDiagnosis]],
+    responses: Responses | None,
     now: Timestamp,
     lagging: Sequence[ManagerLag] = (),
     hosts: Mapping[NodeId, bool] = {},
     further: Sequence[Finding] = (),
 ) -> tuple[Finding, ...]:
-    """Return all problems, sorted by check and node.
+    """Return all problems: likely causes first, then errors, warnings and notes.
 
     Args:
         state: the cluster's.
-        responses: those that arrived in time.
+        responses: those that arrived in time; None if the nodes were not asked.
         now: the leader's time.
         lagging: managers that lag behind the leader.
         hosts: for nodes that are down, whether their hosts respond.
-        further: what features have found; checks that are not in `CHECKS` come last.
+        further: what features have found.
     """
     found: list[Finding] = [*_lagging_managers(state, lagging), *further]
     for node in state.nodes:
         if node.status.state == "ready" or node.status.has_left:
-            found += _of_node(node, responses.get(node.id), state, now)
+            found += _of_node(node, responses, state, now)
         else:
             found += _absence(node, state, now, responds=hosts.get(node.id))
+    responses = responses or {}
     found += _versions(state)
+    found += _few_managers(state)
     found += service_findings(state, now)
     found += storage_findings(state)
     found += limit_findings(state, responses)
@@ -171,7 +155,8 @@ def findings(
     networks = {node_id: one.content.network for node_id, one in responses.items()}
     found += firewall_findings(state, {key: one.bypassed for key, one in networks.items() if one})
     found += dict.fromkeys(_between(state, responses))
-    return tuple(sorted(found, key=lambda f: ((*CHECKS, f.check).index(f.check), f.node, f.text)))
+    found.sort(key=lambda f: (f.severity == "note", f.severity, f.check, f.node, f.text))
+    return tuple(sorted(found, key=lambda f: (*_CAUSES, f.check).index(f.check)))
 
 
 def clock_offset_s(response: Response[NodeDiagnosis]) -> tuple[float, float]:
@@ -182,10 +167,7 @@ def clock_offset_s(response: Response[NodeDiagnosis]) -> tuple[float, float]:
     diagnosis = response.content
     there = diagnosis.asked_at - response.sent_at
     back = diagnosis.answered_at - response.received_at
-    round_trip = (response.received_at - response.sent_at) - (
-        diagnosis.answered_at - diagnosis.asked_at
-    )
-    return (there + back) / 2 / SECOND_NS, max(0, round_trip) / 2 / SECOND_NS
+    return (there + back) / 2 / SECOND_NS, max(0, there - back) / 2 / SECOND_NS
 
 
 def _lagging_managers(state: ClusterState, lagging: Sequence[ManagerLag]) -> Iterator[Finding]:
@@ -194,7 +176,7 @@ def _lagging_managers(state: ClusterState, lagging: Sequence[ManagerLag]) -> Ite
         node = by_raft_id.get(lag.raft_id)
         if node is not None:
             remedy = "check its disk and network; stop no other manager until it has caught up"
-            yield finding("error", "managers", node, f"is {lag}", remedy)
+            yield finding("error", "managers", node, f"is {lag}", remedy, "lag")
 
 
 def _typed_name(node: Node, state: ClusterState) -> str:
@@ -205,7 +187,7 @@ def _typed_name(node: Node, state: ClusterState) -> str:
 
 
 def _of_node(
-    node: Node, response: Response[NodeDiagnosis] | None, state: ClusterState, now: Timestamp
+    node: Node, responses: Responses | None, state: ClusterState, now: Timestamp
 ) -> Iterator[Finding]:
     if node.status.has_left and node.is_unreported:
         text = "was a member before the restore, and may have data of volumes"
@@ -216,10 +198,12 @@ def _of_node(
         yield finding("warning", "nodes", node, "has left the cluster", remedy)
         return
     yield from _certificate(node, state, now)
-    if response is None:
+    response = responses.get(node.id) if responses else None
+    yield from _disks(node, response.content.full_disks if response else {})
+    if response is not None:
+        yield from _of_ready_node(node, response, state)
+    elif responses is not None:
         yield finding("error", "nodes", node, "did not respond in time", "check the node's log")
-        return
-    yield from _of_ready_node(node, response, state)
 
 
 def _of_ready_node(
@@ -305,7 +289,7 @@ def _absence(
         managers = state.nodes.find("manager", "")
         up = sum(other.is_reporting for other in managers)
         text += f"; {up} of {len(managers)} managers are up, {majority(len(managers))} are needed"
-    yield finding("error", "nodes", node, text, remedy)
+    yield finding("error", "nodes", node, text, remedy, "down")
 
 
 def _engine(node: Node, diagnosis: NodeDiagnosis) -> Iterator[Finding]:
@@ -316,11 +300,24 @@ def _engine(node: Node, diagnosis: NodeDiagnosis) -> Iterator[Finding]:
         text = f"cannot report its volumes, so they get no backups: {diagnosis.volumes_error}"
         remedy = "see 'docker volume ls' there, and remove the volumes that nobody needs"
         yield finding("error", "volumes", node, text, remedy)
-    for directory in sorted({*diagnosis.full_disks, *node.full_disks}):
-        free = diagnosis.full_disks.get(directory)
+
+
+def _disks(node: Node, free_bytes: Mapping[str, int]) -> Iterator[Finding]:
+    for directory in sorted({*free_bytes, *node.full_disks}):
+        free = free_bytes.get(directory)
         amount = "" if free is None else f": {free // 1_000_000} MB are free"
         text = f"the disk of {directory} is nearly full{amount}; it gets no new tasks or images"
         yield finding("error", "disk", node, text, FREE_SPACE)
+
+
+def _few_managers(state: ClusterState) -> Iterator[Finding]:
+    members = [node for node in state.nodes if not node.status.has_left]
+    workers = [node for node in members if node.spec.role != "manager"]
+    if 0 < (managers := len(members) - len(workers)) < 3 <= len(members):
+        workers.sort(key=lambda node: (not node.is_reporting, node.shown_name))
+        names = " ".join(_typed_name(node, state) for node in workers[: 3 - managers])
+        text = f"the cluster does not survive the loss of a manager: it has only {managers}"
+        yield finding("warning", "quorum", None, text, f"stack node promote {names}")
 
 
 def _versions(state: ClusterState) -> Iterator[Finding]:
@@ -366,16 +363,14 @@ def _certificate(node: Node, state: ClusterState, now: Timestamp) -> Iterator[Fi
     left_ns = node.certificates[0].not_after - now
     remedy = "find the reason in the node's log; once it has expired, leave and join again"
     if left_ns <= 0:
-        yield finding("error", "certificates", node, "its certificate has expired", remedy)
+        yield finding("error", "certificates", node, "its certificate has expired", remedy, "end")
     elif left_ns < cluster.node_cert_expiry_ns * RENEWAL_OVERDUE:
         hours = left_ns / SECOND_NS / 3600
         text = f"its certificate expires in {hours:.1f} hours and should have been renewed"
-        yield finding("warning", "certificates", node, text, remedy)
+        yield finding("warning", "certificates", node, text, remedy, "end")
 
 
-def _between(
-    state: ClusterState, responses: Mapping[NodeId, Response[NodeDiagnosis]]
-) -> Iterator[Finding]:
+def _between(state: ClusterState, responses: Responses) -> Iterator[Finding]:
     tested = [
         (node, network)
         for node in sorted(state.nodes, key=lambda node: (node.hostname, node.id))

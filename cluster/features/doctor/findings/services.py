@@ -7,10 +7,12 @@ deployments (`cluster.orchestrator.rollout_outcome`), as if it had been deployed
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from cluster.locality.homes import homes_of
 from cluster.model.diagnosis import Finding, Severity
 from cluster.model.hooks import IS_RUNNING
 from cluster.model.ids import NodeId, TaskId
 from cluster.model.stack import Rollout, stack_of
+from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.orchestrator.rollout_outcome import service_facts
 from cluster.store.state import ClusterState
@@ -28,6 +30,7 @@ from stack.engine_api.well_known import FREE_SPACE
 MINUTES: Final = 10
 """Failures of tasks that run again count for so long."""
 
+_ENDS: Final = frozenset({TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED})
 _REMEDIES: Final = (
     ("no room for image", ""),  # the error has the remedy
     ("keeps the options", ""),
@@ -55,6 +58,9 @@ def service_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
     for service in state.services:
         update = service.update_status
         is_paused = update is not None and update.state in PAUSED
+        tasks = state.tasks.each("service", service.id)
+        if not is_paused and not any(t.status.error or t.status.state in _ENDS for t in tasks):
+            continue  # alerts ask often, and the facts of many tasks take long
         facts = service_facts(state, service, recent, now)._replace(
             update=update.state if update is not None and is_paused else "",
             update_message=update.message if update is not None and is_paused else "",
@@ -81,7 +87,9 @@ def _not_running(state: ClusterState, facts: ServiceFacts) -> Iterator[Finding]:
     if not culprits:  # it is starting
         return
     text = f"{facts.filled} of {facts.wanted or 0} tasks run{_reason(culprits)}"
-    yield _finding(state, facts, "error", text, _remedy(facts, text), culprits)
+    holds = (f"volume {name} {h.hold.reason}" for name, h in homes_of(state).items() if h.hold)
+    severity: Severity = "note" if any(hold in text for hold in holds) else "error"  # as in a drain
+    yield _finding(state, facts, severity, text, _remedy(facts, text), culprits)
 
 
 def _is_starting(task: TaskFacts) -> bool:
@@ -116,11 +124,6 @@ def _finding(
     shown = node.shown_name if node is not None else node_id
     if task is not None:  # the message of an update has the ID
         text = text.replace(f"task {task.id}", f"task {facts.name}.{task.slot or shown}")
-    return Finding(
-        severity=severity,
-        check="services",
-        node_id=node_id,
-        node=shown,
-        text=f"service {facts.name}: {text}",
-        remedy=remedy,
-    )
+    subject = f"/services/{facts.name}"  # of no node, as the next task may fail on another
+    text = f"service {facts.name}: {text}"
+    return Finding(severity, "services", node_id, shown, text, remedy, subject)

@@ -56,7 +56,7 @@ def _users(state: ClusterState) -> dict[Storage, list[_User]]:
     found: defaultdict[Storage, list[_User]] = defaultdict(list)
     storages = storage_map(state)
     for service in state.services:
-        if service.spec.is_global or service.spec.is_job:
+        if service.spec.is_global or service.spec.is_job or not any(uses_of(service)):
             continue
         for task in state.tasks_of_service(service.id):
             node = state.node(task.node_id)

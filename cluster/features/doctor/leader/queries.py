@@ -1,7 +1,7 @@
 """Asks all nodes for their checks or their network statistics, and combines the responses."""
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from cluster.clock import Clock
@@ -10,13 +10,15 @@ from cluster.dispatcher.host_check import responding_hosts
 from cluster.errors import NotFound, Unavailable
 from cluster.features.doctor.findings import cluster as diagnosis
 from cluster.features.doctor.leader import network_stats
+from cluster.features.interface import Findings, Loop, Monitor
 from cluster.model.diagnosis import Finding, NodeDiagnosis
-from cluster.model.ids import NetworkId, NewId
+from cluster.model.ids import NetworkId, NewId, NodeId
 from cluster.model.network_counters import CountersOrder, CountersReport, NetworkCount
-from cluster.model.units import Timestamp
-from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
 from cluster.task_group import TaskGroup
+
+ASK_EVERY_S = 900.0
+CONFIRM_AFTER_S = 50.0  # a change in what nodes report, before it causes an alert
 
 
 @dataclass(eq=False, repr=False)
@@ -27,7 +29,9 @@ class Doctor:
     _dispatcher: Dispatcher
     _clock: Clock
     _new_id: NewId
-    _of_features: Sequence[Callable[[ClusterState, Timestamp], Iterable[Finding]]] = ()
+    _of_features: Sequence[Findings] = ()
+    _try_logins: Loop = field(default=lambda: asyncio.sleep(0))
+    _asking: asyncio.Lock = field(default_factory=asyncio.Lock)  # nodes run one at a time
     _diagnosing: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     async def diagnose(self) -> tuple[Finding, ...]:
@@ -36,17 +40,44 @@ class Doctor:
         Raises:
             Unavailable: a diagnosis is running already.
         """
-        queries = self._dispatcher.queries
-        if self._diagnosing.locked():  # nodes run one at a time
+        if self._diagnosing.locked():
             raise Unavailable("a diagnosis is already running: retry in a few seconds")
-        async with self._diagnosing, TaskGroup() as group:
+        async with self._diagnosing:
+            return await self._ask_nodes()
+
+    def monitor(self) -> Monitor:
+        """Return a function that finds problems in the state, and seldom asks the nodes too."""
+        of_nodes: dict[str, Finding] = {}
+        ask_at_s = self._clock.monotonic_s()
+
+        async def current() -> Sequence[Finding]:
+            nonlocal of_nodes, ask_at_s
+            is_due = self._clock.monotonic_s() >= ask_at_s
+            asked = await self._ask_nodes() if is_due else ()
+            found = {one.subject: one for one in self._findings(None, {})}
+            if is_due:
+                new = {one.subject: one for one in asked if one.subject not in found}
+                pause_s = ASK_EVERY_S if new.keys() == of_nodes.keys() else CONFIRM_AFTER_S
+                of_nodes, ask_at_s = new, self._clock.monotonic_s() + pause_s
+            return [*(found | of_nodes).values()]
+
+        return current
+
+    async def _ask_nodes(self) -> tuple[Finding, ...]:
+        queries = self._dispatcher.queries
+        async with self._asking, TaskGroup() as group:
+            group.create_task(self._try_logins())
             hosts = group.create_task(responding_hosts(self._store.view().nodes))
             orders = diagnosis.orders_for(self._store.view(), self._new_id())
             responses = await queries.run(orders, NodeDiagnosis, timeout_s=diagnosis.TIMEOUT_S)
+        return self._findings(responses, hosts.result())
+
+    def _findings(
+        self, responses: diagnosis.Responses | None, hosts: Mapping[NodeId, bool]
+    ) -> tuple[Finding, ...]:
         state, now = self._store.view(), self._clock.now()
         further = [one for find in self._of_features for one in find(state, now)]
-        lagging = self._dispatcher.lagging()
-        return diagnosis.findings(state, responses, now, lagging, hosts.result(), further)
+        return diagnosis.findings(state, responses, now, self._dispatcher.lagging(), hosts, further)
 
     async def count(self, network_id: NetworkId) -> NetworkCount:
         """Query the nodes in a network for its statistics.

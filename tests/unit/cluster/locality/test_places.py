@@ -176,7 +176,9 @@ def test_the_diagnosis_names_lost_data_of_services() -> None:
         ([node("b")], "volume data is missing, and its services wait for it"),
         ([node("b", "data")], ""),
     ):
-        found = volume_findings(make_state(*nodes, db, cluster(data=home("b"))))
+        note, *found = volume_findings(make_state(*nodes, db, cluster(data=home("b"))))
+        assert note.severity == "note"
+        assert note.text == "volumes without a backup are lost with their node: data"
         assert [one.text for one in found] == [text] * bool(text)
     assert not list(volume_findings(make_state(cluster(data=home("b"))))), "nobody needs it"
 

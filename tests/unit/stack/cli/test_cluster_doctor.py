@@ -48,6 +48,16 @@ def test_warnings_are_shown_and_have_exit_code_0(engine: Any, capsys: Any) -> No
     assert row.split()[:3] == ["warning", "mtu", "alpha"]
 
 
+def test_strict_fails_for_warnings_but_not_for_notes(engine: Any, capsys: Any) -> None:
+    server, host = engine
+    server.findings = [finding("note")]
+    assert run(["-H", host, "cluster", "doctor", "--strict"]) == 0
+    assert capsys.readouterr().out.endswith("give them the same\nNo problems found.\n")
+    server.findings.append(finding("warning"))
+    assert run(["-H", host, "cluster", "doctor", "--strict"]) == 1
+    assert "1 problem found" in capsys.readouterr().err
+
+
 def test_errors_are_counted_and_have_exit_code_1(engine: Any, capsys: Any) -> None:
     server, host = engine
     server.findings = [finding("error"), finding("warning"), finding("error", "data port")]

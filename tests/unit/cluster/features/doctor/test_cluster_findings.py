@@ -228,8 +228,8 @@ def test_problems_reported_by_a_node_are_found() -> None:
     said = response(reach(2), managers=managers, leftovers=("link v1",), problems={"host": "no"})
     assert found(said, response(reach(1))) == [
         ("error", "manager port", "a"),
-        ("warning", "leftovers", "a"),
         ("error", "networks", "a"),
+        ("warning", "leftovers", "a"),
     ]
     taken = "port 80/tcp cannot be published on this node: Address already in use"
     said = response(reach(2), ports=(taken,))
@@ -294,3 +294,30 @@ def test_the_doctor_tries_every_pair_of_a_small_cluster_and_grows_evenly_beyond(
 
     assert examine(33) == 33 * 32 // 2
     assert lines_of(lambda: examine(120)) < 3.1 * lines_of(lambda: examine(40))
+
+
+@pytest.mark.parametrize(
+    ("roles", "promoted"), [("mw", []), ("mwww", ["h1 h2"]), ("mmw", ["h2"]), ("mmmw", [])]
+)
+def test_three_nodes_should_have_three_managers(roles: str, promoted: list[str]) -> None:
+    nodes = (
+        make_node(f"h{number}", role="manager" if role == "m" else "worker")
+        for number, role in enumerate(roles)
+    )
+    remedies = [one.remedy for one in findings(make_state(*nodes), None, NOW)]
+    assert remedies == [f"stack node promote {names}" for names in promoted]
+
+
+@pytest.mark.parametrize(
+    ("addresses", "is_found"),
+    [
+        (("11.0.0.1", "10.0.0.2"), True),
+        (("2a00::1", "2a00::2"), True),
+        (("11.0.0.1",), False),
+        (("10.0.0.1", "100.64.0.2", "fd00::1", ""), False),
+    ],
+)
+def test_plain_networks_between_public_addresses_are_found(addresses, is_found) -> None:
+    nodes = (make_node(f"h{number}", addr=one) for number, one in enumerate(addresses))
+    texts = [one.text for one in findings(make_state(*nodes, make_network("front")), None, NOW)]
+    assert texts == ["networks are not encrypted between public addresses: front"] * is_found

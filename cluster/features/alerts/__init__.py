@@ -1,0 +1,1 @@
+"""Alerts: messages to webhooks about the problems that the doctor finds, and heartbeats."""

@@ -1,0 +1,16 @@
+"""Plugs alerts into the core."""
+
+from typing import Final
+
+from cluster.features.alerts import routes, rules
+from cluster.features.alerts.leader import Alerter
+from cluster.features.interface import Feature, ManagerContext
+
+
+def _on_manager(manager: ManagerContext) -> None:
+    manager.duties.append(lambda: Alerter(manager.store, manager.clock, manager.monitor()).run())
+
+
+ALERTS: Final = Feature(
+    name="alerts", routes=routes.ROUTES, findings=rules.receiver_findings, on_manager=_on_manager
+)

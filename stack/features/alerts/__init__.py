@@ -1,0 +1,1 @@
+"""``stack alert``: manages the webhooks that are told about problems."""

@@ -1,0 +1,73 @@
+"""``stack alert``: adds, lists, tests and removes the receivers of alerts."""
+
+import sys
+from urllib.parse import quote
+
+import click
+
+from stack.console.command_context import pass_client
+from stack.console.output.tables import Listing, list_options
+from stack.console.terminal import say
+from stack.engine.client import EngineClient
+from stack.engine.payloads import Json
+from stack.errors import NotFound, StackError
+
+_PATH = "/stackyard/alerts"
+_COLUMNS = {"Name": "NAME", "Kind": "KIND", "Firing": "FIRING", "Error": "LAST ERROR"}
+
+
+@click.group()
+def alert() -> None:
+    """Get a message when something breaks."""
+
+
+@alert.command()
+@click.argument("url")
+@click.option("--heartbeat", is_flag=True, help="Call URL each minute while there is a leader.")
+@pass_client
+def add(client: EngineClient, url: str, *, heartbeat: bool) -> None:
+    """Send alerts to Slack, Discord, ntfy or any webhook.
+
+    URL gets a test message now, one message when a finding of 'stack cluster doctor' has lasted a
+    minute, and one when it is over. With '-' the URL is read from standard input.
+    """
+    _receivers(client)
+    url = sys.stdin.readline().strip() if url == "-" else url
+    body = {"Url": url, "Kind": "heartbeat" if heartbeat else "webhook"}
+    say(f"Added receiver {client.request('POST', _PATH, body=body)['Name']}; it accepted a test")
+
+
+@alert.command()
+@list_options
+@pass_client
+def ls(client: EngineClient, *, listing: Listing) -> None:
+    """List the receivers; their URLs are never shown."""
+    listing.show(_receivers(client), _COLUMNS, "Name")
+
+
+@alert.command()
+@click.argument("name")
+@pass_client
+def rm(client: EngineClient, name: str) -> None:
+    """Remove a receiver."""
+    client.request("DELETE", f"{_PATH}/{quote(name, safe='')}")
+    say(name)
+
+
+@alert.command("test")
+@pass_client
+def send_test(client: EngineClient) -> None:
+    """Send a test message to all receivers; the exit code is 1 if one fails."""
+    errors = []
+    for one in _receivers(client):
+        errors.append(client.request("POST", f"{_PATH}/{quote(one['Name'])}/test")["Error"])
+        say(f"{one['Name']}: {errors[-1] or 'accepted'}")
+    if any(errors) or not errors:
+        raise StackError("a test failed" if errors else "no receivers: run 'stack alert add URL'")
+
+
+def _receivers(client: EngineClient) -> list[Json]:
+    try:
+        return list(client.request("GET", _PATH))
+    except NotFound:
+        raise StackError("this server has no alerts: upgrade stackd on the managers") from None

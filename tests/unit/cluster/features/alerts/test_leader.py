@@ -1,0 +1,200 @@
+"""Which messages the doctor's findings cause, in virtual time."""
+
+import asyncio
+from contextlib import asynccontextmanager
+from types import SimpleNamespace
+
+import pytest
+from msgspec.structs import replace
+
+from cluster.dispatcher.node_queries import Response
+from cluster.features.alerts import leader, rules
+from cluster.features.doctor.findings.cluster import findings
+from cluster.features.doctor.leader.queries import ASK_EVERY_S, Doctor
+from cluster.model.cluster import AlertReceiver
+from cluster.model.diagnosis import NetworkDiagnosis, NodeDiagnosis, finding
+from cluster.model.task_state import TaskState
+from cluster.model.volume import VolumeHold, VolumeHome
+from tests.support.builders import make_node, make_service, make_state, make_task
+from tests.support.growth import lines_of
+from tests.support.memory_store import MemoryStore
+from tests.support.virtual_time import VirtualClock, in_virtual_time
+from tests.unit.cluster.dispatcher.peers import CLUSTER
+
+WEB = make_service("web")
+CHAT = AlertReceiver(url="chat")
+
+
+class World:
+    """A real doctor and alerter, with nodes that report `firewall`, and receivers that record."""
+
+    def __init__(self) -> None:
+        self.sent, self.further, self.errors = [], [], {}
+        self.firewall, self.queries, self.checks = (), 0, 0
+        cluster = replace(CLUSTER, receivers={"chat": CHAT}, stored_format=3)
+        self.store = MemoryStore(cluster, make_node("h1"), make_node("h2"), WEB)
+        dispatcher = SimpleNamespace(queries=self, lagging=tuple)
+        features = self.find, rules.receiver_findings
+        self.doctor = Doctor(self.store, dispatcher, VirtualClock(), str, features)
+
+    def find(self, *_):
+        self.checks += 1
+        return self.further
+
+    async def run(self, orders, *_, **__):
+        self.queries += 1
+        await asyncio.sleep(5)
+        network = NetworkDiagnosis(firewall=self.firewall)
+        content = NodeDiagnosis(asked_at=0, answered_at=0, network=network)
+        return dict.fromkeys(orders, Response(sent_at=0, received_at=0, content=content))
+
+    async def send(self, receiver, message):
+        if receiver.url not in self.errors:
+            self.sent.append(message)
+        return self.errors.get(receiver.url, "")
+
+    def change(self, **members):
+        self.store.put(replace(self.store.view().cluster, **members))
+
+    def wait_for_node(self, error="no suitable node"):
+        self.store.put(make_task("t", WEB, state=TaskState.PENDING, error=error))
+
+    @asynccontextmanager
+    async def term(self):
+        async with asyncio.TaskGroup() as group:
+            alerter = leader.Alerter(self.store, VirtualClock(), self.doctor.monitor())
+            duty = group.create_task(alerter.run())
+            yield
+            duty.cancel()
+
+    async def within(self, seconds):
+        before = len(self.sent)
+        await asyncio.sleep(seconds)
+        return [(one["firing"], one["resolved"]) for one in self.sent[before:]]
+
+
+@pytest.fixture
+def world(monkeypatch):
+    made = World()
+    monkeypatch.setattr(leader, "send", made.send)
+    return made
+
+
+@in_virtual_time
+async def test_a_lost_node_and_what_follows_is_one_message_and_its_return_another(world):
+    both = ["[h1] is down", "service web: 0 of 1 tasks run"]
+    async with world.term():
+        world.store.put(make_node("h1", state="down"))
+        assert await world.within(40) == []
+        world.wait_for_node()
+        assert await world.within(90) == [(both, [])]
+        world.further = [finding("error", "volumes", make_node("h1"), "has old backups", "")]
+        assert await world.within(2000) == []
+    async with world.term():
+        world.store.put(make_node("h1", state="unknown"))
+        assert await world.within(300) == [], "a new leader repeats nothing"
+        world.store.put(make_node("h1"))
+        assert await world.within(25) == []
+        world.further = []
+        world.store.put(make_task("t", WEB, node="h1"))
+        assert await world.within(2000) == [([], both)]
+
+
+@in_virtual_time
+async def test_short_problems_and_a_long_move_of_a_volume_cause_no_message(world):
+    async with world.term():
+        for state in ("down", "ready") * 20:
+            world.store.put(make_node("h1", state=state))
+            assert await world.within(50) == []
+        hold = VolumeHold(id="1", reason="is being moved to h2")
+        world.change(volume_homes={"db": VolumeHome(node_id="h1", node_name="h1", hold=hold)})
+        world.wait_for_node(f"volume db {hold.reason}")
+        assert await world.within(600) == []
+
+
+@in_virtual_time
+async def test_a_crash_loop_across_nodes_is_one_message_without_the_containers_output(world):
+    async with world.term():
+        for number in range(30):
+            task = make_task(f"t{number}", WEB, node=f"h{number % 2 + 1}")
+            world.store.put(task)
+            await asyncio.sleep(7)
+            end = {"error": "unhealthy container: hunter2", "timestamp": VirtualClock().now()}
+            world.store.put(
+                replace(task, status=replace(task.status, state=TaskState.FAILED, **end))
+            )
+            await asyncio.sleep(7)
+    [message] = world.sent
+    assert "service web: " in message["text"]
+    assert "hunter2" not in str(message)
+
+
+@in_virtual_time
+async def test_a_full_disk_is_reported_without_waiting_for_the_next_query_to_nodes(world):
+    node = make_node("h1")
+    async with world.term():
+        await asyncio.sleep(60)
+        world.store.put(replace(node, description=replace(node.description, full_disks=("/var",))))
+        assert await world.within(80) == [(["[h1] the disk of /var is nearly full"], [])]
+
+
+@in_virtual_time
+async def test_what_only_nodes_see_is_reported_once_they_have_confirmed_it(world):
+    async with world.term():
+        world.firewall = ("strict",)
+        await asyncio.sleep(11)
+        assert len(await world.doctor.diagnose()) == 2, "a user waits for the running query"
+        world.firewall = ()
+        assert await world.within(300) == []
+        world.firewall = ("strict",)
+        assert len(await world.within(ASK_EVERY_S)) == 1
+    async with world.term():
+        world.queries = 0
+        assert await world.within(3600) == []
+        assert world.queries == 5
+
+
+@in_virtual_time
+async def test_a_failed_message_is_repeated_and_other_receivers_hear_of_the_failure(world):
+    down, broken = ["[h1] is down"], ["receiver chat cannot be reached"]
+    world.change(receivers={"chat": CHAT, "other": AlertReceiver(url="other")})
+    world.errors["chat"] = "it responded with status 500"
+    async with world.term():
+        world.store.put(make_node("h1", state="down"))
+        assert await world.within(600) == [(down, []), (broken, [])]
+        world.errors.clear()
+        assert await world.within(600) == [(down, []), ([], broken)]
+
+
+@in_virtual_time
+async def test_thousands_of_problems_fit_a_chat_and_hide_no_lost_node(world):
+    texts = (f"v{number} @everyone <!here> {'x' * 500}" for number in range(2000))
+    world.further = [finding("warning", "volumes", None, text, "") for text in texts]
+    async with world.term():
+        [(firing, _)] = await world.within(100)
+        assert firing[50:] == ["volumes: 1950 more problems"]
+        assert len(world.sent[0]["content"]) <= 2000
+        assert not {"@", "<"} & set(world.sent[0]["content"])
+        world.store.put(make_node("h1", state="down"))
+        assert await world.within(100) == [(["[h1] is down"], [])]
+
+
+@in_virtual_time
+async def test_heartbeats_come_each_minute_and_cost_no_check_and_no_write(world):
+    world.change(receivers={})
+    async with world.term():
+        assert await world.within(600) == []
+        world.change(receivers={"beat": AlertReceiver(url="beat", kind="heartbeat")})
+        revision = world.store.view().revision
+        assert len(await world.within(595)) == 10
+    assert (world.checks, world.queries, world.store.view().revision) == (0, 0, revision)
+
+
+def test_the_periodic_check_spends_a_few_lines_on_a_healthy_task():
+    def lines(count):
+        web = make_service("web", replicas=count)
+        tasks = (make_task(f"t{n}", web, slot=n + 1, node="h1") for n in range(count))
+        state = make_state(CLUSTER, make_node("h1"), web, *tasks)
+        return lines_of(lambda: findings(state, None, 0))
+
+    assert lines(2000) - lines(1000) < 5 * 1000
